@@ -6,38 +6,38 @@
 
 enum {
     KEYSPACE_NAME_MAX = 64,
-    OBJECT_SHOWN_MAX = 256, /* A denial's text shows at most this much of a key. */
+    QUOTED_OBJECT_MAX = 256, /* A denial's text shows at most this much of a key. */
 };
 
-struct call {
+struct checked_command {
     const struct command *c;
     const struct bytes *args;
     uint32_t n_args;
 };
 
 /* A selector's reason for denying a command, and the argument that it failed on. */
-struct failure {
+struct selector_denial {
     struct acl_denial denial;
-    uint32_t at;
+    uint32_t arg_index;
 };
 
 /* ---- The access that a command needs ---- */
 
-static uint32_t access_of_flags(uint32_t flags)
+static uint32_t access_from_key_flags(uint32_t flags)
 {
     const uint32_t writes = CF_KEY_UPDATE | CF_KEY_INSERT | CF_KEY_DELETE;
 
     return ((flags & CF_KEY_ACCESS) ? ACL_READ : 0u) | ((flags & writes) ? ACL_WRITE : 0u);
 }
 
-static bool has_word(const struct call *call, uint32_t from, const char *word)
+static bool has_option_word(const struct checked_command *call, uint32_t from, const char *word)
 {
     for (uint32_t i = from; i < call->n_args; i++)
         if (bytes_equal_nocase(call->args[i], word)) return true;
     return false;
 }
 
-static bool bitfield_only_reads(const struct call *call)
+static bool bitfield_only_reads(const struct checked_command *call)
 {
     uint32_t at = 2;
 
@@ -53,28 +53,28 @@ static bool bitfield_only_reads(const struct call *call)
 }
 
 /* Returns the access that the command needs to its first key, or to one of the others. */
-static uint32_t key_access(const struct call *call, bool first)
+static uint32_t required_key_access(const struct checked_command *call, bool first)
 {
     const struct command *c = call->c;
 
     switch ((int)c->id) {
-    case COMMAND_SET: return has_word(call, 3, "get") ? ACL_READ | ACL_WRITE : ACL_WRITE;
+    case COMMAND_SET: return has_option_word(call, 3, "get") ? ACL_READ | ACL_WRITE : ACL_WRITE;
     case COMMAND_BITFIELD: return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
     }
     if (c->flags & CF_KEY_TARGET) {
         const uint32_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
-        return first ? access_of_flags(c->flags & ~of_target) : ACL_WRITE;
+        return first ? access_from_key_flags(c->flags & ~of_target) : ACL_WRITE;
     }
-    return !first && (c->flags & CF_KEY_SOURCES) ? ACL_READ : access_of_flags(c->flags);
+    return !first && (c->flags & CF_KEY_SOURCES) ? ACL_READ : access_from_key_flags(c->flags);
 }
 
-uint8_t selector_grant(const struct command *c)
+uint8_t selector_grant_flags(const struct command *c)
 {
     if (c->next_key != NULL || c->first_key != 1 || c->last_key != 1) return GRANT_COMMAND;
-    return (uint8_t)(GRANT_COMMAND | GRANT_ONE_KEY | access_of_flags(c->flags));
+    return (uint8_t)(GRANT_COMMAND | GRANT_ONE_KEY | access_from_key_flags(c->flags));
 }
 
-uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
+uint32_t acl_keyspace_arg_index(const struct command *c, uint32_t *access)
 {
     const bool reads = c->id == COMMAND_KEYSPACE_DIGEST || c->id == COMMAND_KEYSPACE_CHECK;
 
@@ -94,7 +94,7 @@ uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
 }
 
 /* Returns the access that the command needs to every key, or 0 if it needs none. */
-static uint32_t all_keys_access(const struct call *call)
+static uint32_t required_all_keys_access(const struct checked_command *call)
 {
     uint32_t access;
 
@@ -109,16 +109,16 @@ static uint32_t all_keys_access(const struct call *call)
     case COMMAND_BACKUP_FIX:
     case COMMAND_BACKUP_NEXT: return ACL_READ;
     case COMMAND_KEYSPACE_CREATE:
-        if (has_word(call, 3, "database")) return ACL_WRITE;
+        if (has_option_word(call, 3, "database")) return ACL_WRITE;
         break;
     }
-    const uint32_t at = acl_keyspace_argument(call->c, &access);
+    const uint32_t at = acl_keyspace_arg_index(call->c, &access);
     return at != 0 && bytes_equal(call->args[at], BYTES_OF("default")) ? access : 0;
 }
 
 /* ---- One selector ---- */
 
-static bool permits_command(const struct acl_selector *s, const struct call *call)
+static bool permits_command(const struct acl_selector *s, const struct checked_command *call)
 {
     if (s->grants[call->c->id] != 0) return true;
     if (call->n_args < 2) return false;
@@ -129,7 +129,7 @@ static bool permits_command(const struct acl_selector *s, const struct call *cal
         const struct command_rule *rule = &s->rules[i];
         if (rule->first_argument_of != call->c->id || rule->text.len != skip + word.len) continue;
         size_t n = 0;
-        while (n < word.len && lower_case(word.at[n]) == rule->text.at[skip + n])
+        while (n < word.len && acl_lowercase_char(word.at[n]) == rule->text.at[skip + n])
             n++;
         if (n == word.len) return true;
     }
@@ -153,18 +153,18 @@ static bool permits_keyspace(const struct acl_selector *s, const struct command 
 
 static bool permits_channel(const struct acl_selector *s, struct bytes channel, bool is_pattern)
 {
-    if (s->channels.all) return true;
+    if (s->channels.matches_all) return true;
     if (!is_pattern) return pattern_set_matches(&s->channels, channel, 0);
 
     /* A pattern begins with its own prefix, so an equal pattern is a candidate. */
-    const struct pattern *p = pattern_set_candidates(&s->channels, channel);
+    const struct acl_pattern *p = pattern_set_first_candidate(&s->channels, channel);
     while (p != NULL && !bytes_equal(p->text, channel))
-        p = p->shorter;
+        p = p->next_candidate;
     return p != NULL;
 }
 
 /* Returns the number of channels that the command uses. They start at args[1]. */
-static uint32_t count_channels(const struct call *call)
+static uint32_t count_channels(const struct checked_command *call)
 {
     switch ((int)call->c->id) {
     case COMMAND_PUBLISH:
@@ -176,73 +176,75 @@ static uint32_t count_channels(const struct call *call)
     return 0;
 }
 
-static bool fail(struct failure *f, enum acl_reason reason, enum acl_scope scope,
-                 struct bytes object, uint32_t at)
+static bool deny_command(struct selector_denial *f, enum acl_reason reason, enum acl_scope scope,
+                         struct bytes object, uint32_t at)
 {
-    *f = (struct failure){{reason, object, scope}, at};
+    *f = (struct selector_denial){{reason, object, scope}, at};
     return false;
 }
 
-static bool permits_keys(const struct acl_selector *s, const struct call *call, struct failure *f)
+static bool permits_keys(const struct acl_selector *s, const struct checked_command *call,
+                         struct selector_denial *f)
 {
     const struct bytes *args = call->args;
-    uint32_t at = 0, access = key_access(call, true);
+    uint32_t at = 0, access = required_key_access(call, true);
 
     while ((at = command_next_key(call->c, at, args, call->n_args)) != 0) {
         if (!pattern_set_matches(&s->keys, args[at], access))
-            return fail(f, ACL_DENIED_KEY, ACL_ONE_KEY, args[at], at);
-        access = key_access(call, false);
+            return deny_command(f, ACL_DENIED_KEY, ACL_ONE_KEY, args[at], at);
+        access = required_key_access(call, false);
     }
-    access = all_keys_access(call);
+    access = required_all_keys_access(call);
     if (access != 0 && !pattern_set_matches_all(&s->keys, access))
-        return fail(f, ACL_DENIED_KEY, ACL_ALL_KEYS, BYTES_OF("*"), 1);
-    at = acl_keyspace_argument(call->c, &access);
+        return deny_command(f, ACL_DENIED_KEY, ACL_ALL_KEYS, BYTES_OF("*"), 1);
+    at = acl_keyspace_arg_index(call->c, &access);
     if (at != 0 && !permits_keyspace(s, call->c, args[at], access))
-        return fail(f, ACL_DENIED_KEY, ACL_KEYSPACE, args[at], at);
+        return deny_command(f, ACL_DENIED_KEY, ACL_KEYSPACE, args[at], at);
     return true;
 }
 
-static bool permits(const struct acl_selector *s, const struct call *call, struct failure *f)
+static bool selector_permits_call(const struct acl_selector *s, const struct checked_command *call,
+                                  struct selector_denial *f)
 {
     if (!permits_command(s, call))
-        return fail(f, ACL_DENIED_COMMAND, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
-    if (!s->keys.all && !permits_keys(s, call, f)) return false;
+        return deny_command(f, ACL_DENIED_COMMAND, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
+    if (!s->keys.matches_all && !permits_keys(s, call, f)) return false;
 
     const uint32_t n_channels = count_channels(call);
     for (uint32_t at = 1; at <= n_channels; at++)
         if (!permits_channel(s, call->args[at], call->c->id == COMMAND_PSUBSCRIBE))
-            return fail(f, ACL_DENIED_CHANNEL, ACL_ONE_KEY, call->args[at], at);
+            return deny_command(f, ACL_DENIED_CHANNEL, ACL_ONE_KEY, call->args[at], at);
     return true;
 }
 
 /* ---- All selectors ---- */
 
-/* Does the work of acl_check(). As in Redis, the denial is that of the selector that got
+/* Does the work of acl_check_command(). As in Redis, the denial is that of the selector that got
  * furthest in the command. */
 static NOT_INLINED bool check_selectors(const struct acl_user *user, const struct command *c,
                                         const struct bytes *args, uint32_t n_args,
                                         struct acl_denial *denial)
 {
-    const struct call call = {c, args, n_args};
-    struct failure furthest = {.at = 0}, f;
+    const struct checked_command call = {c, args, n_args};
+    struct selector_denial furthest = {.arg_index = 0}, f;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
-        if (permits(&user->selectors[i], &call, &f)) return true;
-        if (i == 0 || f.at > furthest.at) furthest = f;
+        if (selector_permits_call(&user->selectors[i], &call, &f)) return true;
+        if (i == 0 || f.arg_index > furthest.arg_index) furthest = f;
     }
     *denial = furthest.denial;
     return false;
 }
 
-bool acl_check(const struct acl_user *user, const struct command *c, const struct bytes *args,
-               uint32_t n_args, struct acl_denial *denial)
+bool acl_check_command(const struct acl_user *user, const struct command *c,
+                       const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
 {
     const struct acl_selector *root = &user->selectors[0];
     const uint32_t grant = root->grants[c->id];
 
     /* This shortcut accepts the usual case: one key and a pattern such as "orders:*". */
     if (LIKELY(grant & GRANT_ONE_KEY)) {
-        const struct pattern *p = pattern_set_candidates(&root->keys, args[1]);
+        const struct acl_pattern *p = pattern_set_first_candidate(&root->keys, args[1]);
         if (LIKELY(p != NULL && p->rest == REST_ANYTHING &&
                    (grant & (ACL_READ | ACL_WRITE) & ~(uint32_t)p->access) == 0 &&
                    pattern_prefix_matches(p, args[1])))
@@ -255,14 +257,14 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
                         const struct bytes *args, uint32_t n_args, const struct bytes *key,
                         uint32_t access)
 {
-    const struct call call = {c, args, n_args};
-    struct failure unused;
+    const struct checked_command call = {c, args, n_args};
+    struct selector_denial unused;
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
         if ((key != NULL ? pattern_set_matches(&s->keys, *key, access)
                          : pattern_set_matches_all(&s->keys, access)) &&
-            (user->n_selectors == 1 || permits(s, &call, &unused)))
+            (user->n_selectors == 1 || selector_permits_call(s, &call, &unused)))
             return true;
     }
     return false;
@@ -271,8 +273,8 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
 bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
                     uint32_t n_args, struct acl_denial *denial)
 {
-    const struct call call = {c, args, n_args};
-    const struct command *missing = c, *feed = command_row(COMMAND_KEYSPACE_FEED);
+    const struct checked_command call = {c, args, n_args};
+    const struct command *missing = c, *feed = command_by_id(COMMAND_KEYSPACE_FEED);
 
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         if (!permits_command(&user->selectors[i], &call)) continue;
@@ -302,7 +304,7 @@ bool acl_key_allowed(const struct acl_user *user, const struct command *c, struc
     return false;
 }
 
-uint64_t acl_match_steps(const struct acl_user *user)
+uint64_t acl_glob_match_steps(const struct acl_user *user)
 {
     uint64_t steps = 0;
 
@@ -314,7 +316,7 @@ uint64_t acl_match_steps(const struct acl_user *user)
     return steps;
 }
 
-bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access)
+bool acl_all_keys_allowed(const struct acl_user *user, const struct command *c, uint32_t access)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
@@ -323,7 +325,7 @@ bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t
     return false;
 }
 
-static bool reads_keyspace(const struct acl_selector *s, struct bytes name)
+static bool can_read_entire_keyspace(const struct acl_selector *s, struct bytes name)
 {
     const uint32_t access = ACL_READ | PATTERN_OPEN_ENDED;
     uint8_t tagged[KEYSPACE_NAME_MAX + 2] = {'{'};
@@ -341,8 +343,8 @@ bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && selector_may_run(s, command_row(COMMAND_KEYSPACE_FEED)) &&
-            reads_keyspace(s, prefix))
+        if (selector_may_run(s, c) && selector_may_run(s, command_by_id(COMMAND_KEYSPACE_FEED)) &&
+            can_read_entire_keyspace(s, prefix))
             return true;
     }
     return false;
@@ -355,8 +357,8 @@ bool acl_channel_allowed(const struct acl_user *user, struct bytes channel, bool
     return false;
 }
 
-void acl_denial_text(const struct acl_user *user, const struct command *c,
-                     const struct acl_denial *denial, bool verbose, struct buf *out)
+void acl_format_denial(const struct acl_user *user, const struct command *c,
+                       const struct acl_denial *denial, bool verbose, struct buf *out)
 {
     const char *name = (const char *)user->name.at;
     const char *kind = denial->reason == ACL_DENIED_CHANNEL ? "channel" : "key";
@@ -372,7 +374,7 @@ void acl_denial_text(const struct acl_user *user, const struct command *c,
     }
     if (verbose) {
         buf_putf(out, "User %s has no permissions to access the '", name);
-        buf_put(out, object.at, object.len < OBJECT_SHOWN_MAX ? object.len : OBJECT_SHOWN_MAX);
+        buf_put(out, object.at, object.len < QUOTED_OBJECT_MAX ? object.len : QUOTED_OBJECT_MAX);
         buf_putf(out, "' %s", denial->scope == ACL_KEYSPACE ? "keyspace" : kind);
     } else {
         buf_putf(out, "No permissions to access a %s", kind);

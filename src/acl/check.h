@@ -25,15 +25,15 @@ struct acl_denial {
 /* Returns whether one of the user's selectors permits the command together with all its
  * keys, keyspaces and channels. Otherwise fills `denial`. The caller must have checked
  * the arity. Commands such as AUTH, which need no login, are always permitted. */
-bool acl_check(const struct acl_user *user, const struct command *c, const struct bytes *args,
-               uint32_t n_args, struct acl_denial *denial);
+bool acl_check_command(const struct acl_user *user, const struct command *c,
+                       const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
 
-/* Returns whether one selector permits the command, which acl_check() has accepted, and also
- * grants `access` to `key`, or to all keys if `key` is NULL. */
+/* Returns whether one selector permits the command, which acl_check_command() has accepted, and
+ * also grants `access` to `key`, or to all keys if `key` is NULL. */
 bool acl_check_with_key(const struct acl_user *user, const struct command *c,
                         const struct bytes *args, uint32_t n_args, const struct bytes *key,
                         uint32_t access);
-/* Works like acl_check() for an XREAD or XINFO STREAM of the change feed. One selector must
+/* Works like acl_check_command() for an XREAD or XINFO STREAM of the change feed. One selector must
  * permit both the command and KEYSPACE FEED. The names of the streams need no permission. */
 bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
                     uint32_t n_args, struct acl_denial *denial);
@@ -43,9 +43,9 @@ bool acl_check_feed(const struct acl_user *user, const struct command *c, const 
 bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
                      uint32_t access);
 /* Returns the work (base/glob.h) that all checks for this user have spent on glob patterns. */
-uint64_t acl_match_steps(const struct acl_user *user);
+uint64_t acl_glob_match_steps(const struct acl_user *user);
 /* Works like acl_key_allowed(), but asks for every possible key. */
-bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access);
+bool acl_all_keys_allowed(const struct acl_user *user, const struct command *c, uint32_t access);
 /* Returns whether one selector permits `c` and KEYSPACE FEED, and may read every key that
  * begins with "prefix:" or "{prefix:". An empty `prefix` stands for all keys. */
 bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c,
@@ -61,12 +61,12 @@ bool acl_channel_allowed(const struct acl_user *user, struct bytes channel, bool
 /* If the command needs access to the keys of the keyspace that it names, returns the index
  * of that argument and sets *access. Otherwise returns 0.
  *
- * acl_check() assumes that a keyspace other than `default` holds the keys with its prefix.
+ * acl_check_command() assumes that a keyspace other than `default` holds the keys with its prefix.
  * A numbered database holds keys of any name, and this module cannot look keyspaces up.
  * users_check() (context/users_check.h) adds the check for numbered databases. */
-uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access);
+uint32_t acl_keyspace_arg_index(const struct command *c, uint32_t *access);
 
 /* Appends Redis' text for a denial, without the error code NOPERM. Only a `verbose` text,
  * which ACL DRYRUN uses, names the key or channel. */
-void acl_denial_text(const struct acl_user *user, const struct command *c,
-                     const struct acl_denial *denial, bool verbose, struct buf *out);
+void acl_format_denial(const struct acl_user *user, const struct command *c,
+                       const struct acl_denial *denial, bool verbose, struct buf *out);

@@ -13,27 +13,27 @@
 
 enum { FLAG_ENABLED = 1, FLAG_NOPASS = 2, FLAG_SKIP_SANITIZE = 4, FLAGS_ALL = 7 };
 
-static void put_rule(struct buf *out, const char *sign, struct bytes text)
+static void encode_rule(struct buf *out, const char *prefix, struct bytes text)
 {
-    buf_put_varint(out, strlen(sign) + text.len);
-    buf_put(out, sign, strlen(sign));
+    buf_put_varint(out, strlen(prefix) + text.len);
+    buf_put(out, prefix, strlen(prefix));
     buf_put(out, text.at, text.len);
 }
 
-static void put_key_rules(struct buf *out, const struct acl_selector *s)
+static void encode_key_rules(struct buf *out, const struct acl_selector *s)
 {
     for (uint32_t i = 0; i < s->keys.n; i++) {
-        const struct pattern *p = &s->keys.patterns[i];
-        put_rule(out, selector_key_sign(s, p), p->text);
+        const struct acl_pattern *p = &s->keys.patterns[i];
+        encode_rule(out, selector_key_rule_prefix(s, p), p->text);
     }
 }
 
-static void put_selector(struct buf *out, const struct acl_selector *s)
+static void encode_selector(struct buf *out, const struct acl_selector *s)
 {
-    put_key_rules(out, s);
+    encode_key_rules(out, s);
     for (uint32_t i = 0; i < s->channels.n; i++)
-        put_rule(out, "&", s->channels.patterns[i].text);
-    if (s->from_all) put_rule(out, "+", BYTES_OF("@all"));
+        encode_rule(out, "&", s->channels.patterns[i].text);
+    if (s->starts_from_all) encode_rule(out, "+", BYTES_OF("@all"));
     for (uint32_t i = 0; i < s->n_rules; i++)
         buf_put_blob(out, buf_bytes(&s->rules[i].text));
     buf_put_u8(out, 0);
@@ -48,7 +48,7 @@ void acl_user_encode(const struct acl_user *user, struct buf *out)
     for (uint32_t i = 0; i < user->n_passwords; i++)
         buf_put(out, user->passwords[i], ACL_HASH_BYTES);
     for (uint32_t i = 0; i < user->n_selectors; i++)
-        put_selector(out, &user->selectors[i]);
+        encode_selector(out, &user->selectors[i]);
 }
 
 void acl_user_encode_keys(const struct acl_user *user, const struct command *c,
@@ -59,14 +59,14 @@ void acl_user_encode_keys(const struct acl_user *user, const struct command *c,
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
         if (selector_may_run(s, c) && selector_may_run(s, also)) {
-            put_key_rules(out, s);
-            put_rule(out, "+", BYTES_OF("@all"));
+            encode_key_rules(out, s);
+            encode_rule(out, "+", BYTES_OF("@all"));
         }
         buf_put_u8(out, 0);
     }
 }
 
-static bool get_head(struct cursor *in, struct acl_user *user)
+static bool decode_flags_and_passwords(struct cursor *in, struct acl_user *user)
 {
     uint8_t flags;
     uint64_t n;
@@ -85,13 +85,14 @@ static bool get_head(struct cursor *in, struct acl_user *user)
     return true;
 }
 
-static bool get_selector(struct cursor *in, struct acl_user *user, struct acl_selector *s)
+static bool decode_selector(struct cursor *in, struct acl_user *user, struct acl_selector *s)
 {
     struct bytes rule;
 
     while (get_blob(in, &rule)) {
         if (rule.len == 0) return true;
-        if (selector_apply(s, user->mem, rule, true) != RULE_OK || user_size(user) > ACL_RULES_MAX)
+        if (selector_apply_rule(s, user->mem, rule, true) != RULE_OK ||
+            user_count_rules(user) > ACL_RULES_MAX)
             break;
     }
     return false;
@@ -101,12 +102,12 @@ struct acl_user *acl_user_decode(struct mem *mem, struct bytes name, struct byte
 {
     struct acl_user *user = acl_user_new(mem, name);
     struct cursor in = cursor_of(encoded);
-    bool valid = encoded.len <= ACL_USER_BYTES_MAX && get_head(&in, user) &&
-                 get_selector(&in, user, &user->selectors[0]);
+    bool valid = encoded.len <= ACL_USER_BYTES_MAX && decode_flags_and_passwords(&in, user) &&
+                 decode_selector(&in, user, &user->selectors[0]);
 
-    while (valid && cursor_left(&in) > 0)
+    while (valid && cursor_remaining(&in) > 0)
         valid = user->n_selectors <= ACL_SELECTORS_MAX &&
-                get_selector(&in, user, user_add_selector(user));
+                decode_selector(&in, user, user_add_selector(user));
     if (!valid) {
         acl_user_free(user);
         return NULL;

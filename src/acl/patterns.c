@@ -8,14 +8,14 @@
 #include "base/glob_set.h"
 #include "data/effect.h"
 
-struct pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)
+struct acl_pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)
 {
     for (uint32_t i = 0; i < set->n; i++)
         if (bytes_equal(set->patterns[i].text, text)) return &set->patterns[i];
     return NULL;
 }
 
-static bool is_special(uint8_t c)
+static bool is_glob_metachar(uint8_t c)
 {
     return c == '*' || c == '?' || c == '[' || c == '\\';
 }
@@ -45,7 +45,7 @@ void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text
     size_t prefix = 0;
 
     if (text.len > 0) memcpy(copy, text.at, text.len);
-    while (prefix < text.len && !is_special(text.at[prefix]))
+    while (prefix < text.len && !is_glob_metachar(text.at[prefix]))
         prefix++;
     size_t stars_end = prefix;
     while (stars_end < text.len && text.at[stars_end] == '*')
@@ -57,7 +57,7 @@ void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text
                                    cap * sizeof *set->patterns);
         set->cap = cap;
     }
-    set->patterns[set->n++] = (struct pattern){
+    set->patterns[set->n++] = (struct acl_pattern){
         .text = {copy, text.len},
         .prefix_len = (uint32_t)prefix,
         .access = (uint8_t)(access | (is_open_ended(text) ? PATTERN_OPEN_ENDED : 0)),
@@ -67,7 +67,7 @@ void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text
     };
 }
 
-static void index_free(struct pattern_set *set, struct mem *mem)
+static void free_pattern_index(struct pattern_set *set, struct mem *mem)
 {
     for (uint32_t i = 0; i < set->n_nodes; i++)
         mem_free(mem, set->nodes[i].children, set->nodes[i].span * sizeof(uint16_t));
@@ -82,7 +82,7 @@ static void index_free(struct pattern_set *set, struct mem *mem)
 
 void pattern_set_clear(struct pattern_set *set, struct mem *mem)
 {
-    index_free(set, mem);
+    free_pattern_index(set, mem);
     for (uint32_t i = 0; i < set->n; i++)
         mem_free(mem, (void *)(uintptr_t)set->patterns[i].text.at, set->patterns[i].text.len);
     mem_free(mem, set->patterns, set->cap * sizeof *set->patterns);
@@ -93,19 +93,19 @@ void pattern_set_clear(struct pattern_set *set, struct mem *mem)
 
 /* The patterns below one node: a range of the array that is sorted by prefix. */
 struct subtree {
-    struct pattern **first, **end;
+    struct acl_pattern **first, **end;
 };
 
-static int prefix_compare(const void *a, const void *b)
+static int compare_prefixes(const void *a, const void *b)
 {
-    const struct pattern *p = *(struct pattern *const *)a;
-    const struct pattern *q = *(struct pattern *const *)b;
+    const struct acl_pattern *p = *(struct acl_pattern *const *)a;
+    const struct acl_pattern *q = *(struct acl_pattern *const *)b;
 
     return bytes_compare((struct bytes){p->text.at, p->prefix_len},
                          (struct bytes){q->text.at, q->prefix_len});
 }
 
-static uint32_t common_length(const struct pattern *p, const struct pattern *q)
+static uint32_t common_prefix_len(const struct acl_pattern *p, const struct acl_pattern *q)
 {
     uint32_t n = 0;
 
@@ -115,15 +115,15 @@ static uint32_t common_length(const struct pattern *p, const struct pattern *q)
 }
 
 /* Fills node `at` and appends its children, which inherit the node's candidates. */
-static void node_build(struct pattern_set *set, struct mem *mem, struct subtree *subtrees,
-                       uint32_t at)
+static void build_trie_node(struct pattern_set *set, struct mem *mem, struct subtree *subtrees,
+                            uint32_t at)
 {
     struct pattern_node *node = &set->nodes[at];
-    struct pattern **p = subtrees[at].first, **const end = subtrees[at].end;
-    const uint32_t position = common_length(*p, end[-1]);
+    struct acl_pattern **p = subtrees[at].first, **const end = subtrees[at].end;
+    const uint32_t position = common_prefix_len(*p, end[-1]);
 
     for (; p < end && (*p)->prefix_len == position; p++) {
-        (*p)->shorter = node->longest;
+        (*p)->next_candidate = node->longest;
         node->longest = *p;
     }
     if (p == end) return;
@@ -131,7 +131,7 @@ static void node_build(struct pattern_set *set, struct mem *mem, struct subtree 
     node->position = position;
     node->low = (*p)->text.at[position];
     node->span = (uint16_t)(end[-1]->text.at[position] - node->low + 1);
-    node->children = mem_zero(mem, node->span * sizeof(uint16_t));
+    node->children = mem_alloc_zeroed(mem, node->span * sizeof(uint16_t));
     while (p < end) {
         const uint8_t byte = (*p)->text.at[position];
         const uint32_t child = set->n_nodes++;
@@ -145,41 +145,41 @@ static void node_build(struct pattern_set *set, struct mem *mem, struct subtree 
     }
 }
 
-static void globs_build(struct pattern_set *set, struct mem *mem)
+static void build_glob_set(struct pattern_set *set, struct mem *mem)
 {
     struct bytes *texts = mem_alloc(mem, set->n * sizeof *texts);
     uint16_t n = 0;
 
-    for (struct pattern *p = set->patterns; p < set->patterns + set->n; p++) {
+    for (struct acl_pattern *p = set->patterns; p < set->patterns + set->n; p++) {
         if (p->rest != REST_GLOB) continue;
         p->glob_number = n;
         texts[n++] = p->text;
     }
-    if (n > 0) set->globs = mem_zero(mem, sizeof *set->globs);
+    if (n > 0) set->globs = mem_alloc_zeroed(mem, sizeof *set->globs);
     if (n > 1) set->globs->all = glob_set_new(mem, texts, n);
     mem_free(mem, texts, set->n * sizeof *texts);
 }
 
-void pattern_set_index(struct pattern_set *set, struct mem *mem)
+void pattern_set_build_index(struct pattern_set *set, struct mem *mem)
 {
     check(set->n <= UINT16_MAX / 2);
-    index_free(set, mem);
+    free_pattern_index(set, mem);
     /* Each node holds a pattern or has at least two children. */
     set->nodes_cap = set->n > 0 ? 2 * set->n - 1 : 1;
     set->nodes = mem_alloc(mem, set->nodes_cap * sizeof *set->nodes);
     set->nodes[set->n_nodes++] = (struct pattern_node){.position = UINT32_MAX};
     if (set->n == 0) return;
-    globs_build(set, mem);
+    build_glob_set(set, mem);
 
-    const size_t sorted_bytes = set->n * sizeof(struct pattern *);
-    struct pattern **sorted = mem_alloc(mem, sorted_bytes);
+    const size_t sorted_bytes = set->n * sizeof(struct acl_pattern *);
+    struct acl_pattern **sorted = mem_alloc(mem, sorted_bytes);
     struct subtree *subtrees = mem_alloc(mem, set->nodes_cap * sizeof *subtrees);
     for (uint32_t i = 0; i < set->n; i++)
         sorted[i] = &set->patterns[i];
-    qsort(sorted, set->n, sizeof(struct pattern *), prefix_compare);
+    qsort(sorted, set->n, sizeof(struct acl_pattern *), compare_prefixes);
     subtrees[0] = (struct subtree){sorted, sorted + set->n};
     for (uint32_t at = 0; at < set->n_nodes; at++)
-        node_build(set, mem, subtrees, at);
+        build_trie_node(set, mem, subtrees, at);
     mem_free(mem, subtrees, set->nodes_cap * sizeof *subtrees);
     mem_free(mem, sorted, sorted_bytes);
 }
@@ -187,23 +187,23 @@ void pattern_set_index(struct pattern_set *set, struct mem *mem)
 /* ---- Matching ---- */
 
 /* The progress of one call of pattern_set_matches(). */
-struct attempt {
+struct match_progress {
     uint64_t steps;
     bool has_all_results; /* pattern_globs.all has been matched against the text. */
 };
 
 /* Returns whether `text`, which begins with the pattern's prefix, matches a pattern with
  * REST_GLOB. A glob never matches a text that is longer than any key, which limits the time. */
-static bool glob_matches(struct pattern_globs *globs, const struct pattern *p, struct bytes text,
-                         struct attempt *a)
+static bool glob_matches(struct pattern_globs *globs, const struct acl_pattern *p,
+                         struct bytes text, struct match_progress *a)
 {
     const size_t n = p->prefix_len;
 
     if (text.len == n || text.len > KEY_MAX) return false;
     if (!a->has_all_results && globs->all != NULL &&
-        a->steps > glob_set_steps(globs->all, text.len) / 8) {
+        a->steps > glob_set_estimate_steps(globs->all, text.len) / 8) {
         glob_set_match(globs->all, text);
-        globs->steps += glob_set_steps(globs->all, text.len);
+        globs->steps += glob_set_estimate_steps(globs->all, text.len);
         a->has_all_results = true;
     }
     if (a->has_all_results) {
@@ -211,7 +211,7 @@ static bool glob_matches(struct pattern_globs *globs, const struct pattern *p, s
         return glob_set_has_matched(globs->all, p->glob_number);
     }
     struct glob rest = {.pattern = {p->text.at + n, p->text.len - n}};
-    const bool matches = glob_test(&rest, (struct bytes){text.at + n, text.len - n});
+    const bool matches = glob_matches_text(&rest, (struct bytes){text.at + n, text.len - n});
     a->steps += rest.steps;
     globs->steps += rest.steps;
     return matches;
@@ -219,10 +219,10 @@ static bool glob_matches(struct pattern_globs *globs, const struct pattern *p, s
 
 bool pattern_set_matches(const struct pattern_set *set, struct bytes text, uint32_t access)
 {
-    const struct pattern *p = pattern_set_candidates(set, text);
-    struct attempt a = {0};
+    const struct acl_pattern *p = pattern_set_first_candidate(set, text);
+    struct match_progress a = {0};
 
-    for (; p != NULL; p = p->shorter) {
+    for (; p != NULL; p = p->next_candidate) {
         if ((access & ~(uint32_t)p->access) != 0 || !pattern_prefix_matches(p, text)) continue;
         if (p->rest == REST_GLOB ? glob_matches(set->globs, p, text, &a)
                                  : p->rest == REST_ANYTHING || text.len == p->prefix_len)
@@ -234,7 +234,7 @@ bool pattern_set_matches(const struct pattern_set *set, struct bytes text, uint3
 bool pattern_set_matches_all(const struct pattern_set *set, uint32_t access)
 {
     /* The patterns without a prefix are all candidates of the root. */
-    for (const struct pattern *p = set->nodes->longest; p != NULL; p = p->shorter)
+    for (const struct acl_pattern *p = set->nodes->longest; p != NULL; p = p->next_candidate)
         if ((access & ~(uint32_t)p->access) == 0 && p->prefix_len == 0 && p->rest == REST_ANYTHING)
             return true;
     return false;

@@ -25,13 +25,13 @@ enum { PATTERN_OPEN_ENDED = 4 };
 /* What follows the prefix of a pattern. */
 enum pattern_rest { REST_NOTHING, REST_ANYTHING, REST_GLOB };
 
-struct pattern {
+struct acl_pattern {
     struct bytes text; /* Owned by the set. */
     uint32_t prefix_len;
     uint8_t access;
-    uint8_t rest;                  /* An enum pattern_rest. */
-    uint16_t glob_number;          /* For REST_GLOB, the pattern's number in pattern_globs.all. */
-    const struct pattern *shorter; /* The next candidate, or NULL. */
+    uint8_t rest;         /* An enum pattern_rest. */
+    uint16_t glob_number; /* For REST_GLOB, the pattern's number in pattern_globs.all. */
+    const struct acl_pattern *next_candidate; /* The next candidate, or NULL. */
 };
 
 struct pattern_node {
@@ -41,7 +41,7 @@ struct pattern_node {
      * is the root, means that there is no child. */
     uint16_t low, span;
     uint16_t *children;
-    const struct pattern *longest; /* The first candidate, or NULL. */
+    const struct acl_pattern *longest; /* The first candidate, or NULL. */
 };
 
 /* The part of the index that a match changes. */
@@ -51,30 +51,30 @@ struct pattern_globs {
 };
 
 struct pattern_set {
-    struct pattern *patterns; /* In the order in which they were added. */
+    struct acl_pattern *patterns; /* In the order in which they were added. */
     uint32_t n, cap;
     /* The rule "~*" or "&*" was given. The set then holds only the pattern "*". */
-    bool all;
-    /* The index, with the root first. NULL until pattern_set_index() is called. */
+    bool matches_all;
+    /* The index, with the root first. NULL until pattern_set_build_index() is called. */
     struct pattern_node *nodes;
     uint32_t n_nodes, nodes_cap;
     struct pattern_globs *globs; /* NULL if no pattern has REST_GLOB. */
 };
 
 /* Returns the pattern with exactly this text, or NULL. */
-struct pattern *pattern_set_find(const struct pattern_set *set, struct bytes text);
-/* Adds a copy of a pattern. Call pattern_set_index() before the next match. */
+struct acl_pattern *pattern_set_find(const struct pattern_set *set, struct bytes text);
+/* Adds a copy of a pattern. Call pattern_set_build_index() before the next match. */
 void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text, uint32_t access);
 /* Removes all patterns and frees the set's memory. */
 void pattern_set_clear(struct pattern_set *set, struct mem *mem);
 /* Builds the index. The set must have fewer than 32768 patterns. */
-void pattern_set_index(struct pattern_set *set, struct mem *mem);
+void pattern_set_build_index(struct pattern_set *set, struct mem *mem);
 /* Returns whether a pattern with all bits of `access` matches every text. */
 bool pattern_set_matches_all(const struct pattern_set *set, uint32_t access);
 
 /* Returns the first of the patterns that may match `text`, or NULL. */
-static inline const struct pattern *pattern_set_candidates(const struct pattern_set *set,
-                                                           struct bytes text)
+static inline const struct acl_pattern *pattern_set_first_candidate(const struct pattern_set *set,
+                                                                    struct bytes text)
 {
     const struct pattern_node *node = set->nodes;
 
@@ -88,7 +88,7 @@ static inline const struct pattern *pattern_set_candidates(const struct pattern_
 
 /* Returns whether `text` begins with the pattern's prefix. Short prefixes are compared as
  * two overlapping words, which is faster than a call of memcmp(). */
-static inline bool pattern_prefix_matches(const struct pattern *p, struct bytes text)
+static inline bool pattern_prefix_matches(const struct acl_pattern *p, struct bytes text)
 {
     const uint8_t *a = p->text.at, *b = text.at;
     size_t n = p->prefix_len;

@@ -42,39 +42,39 @@ enum {
 
 struct acl_selector {
     struct pattern_set keys, channels;
-    bool from_all; /* The command rules start from +@all and not from -@all. */
+    bool starts_from_all; /* The command rules start from +@all and not from -@all. */
     struct command_rule *rules;
     uint32_t n_rules;
     uint8_t grants[COMMAND_END];
 };
 
 /* Converts an ASCII letter to lower case. */
-static inline uint8_t lower_case(uint8_t c)
+static inline uint8_t acl_lowercase_char(uint8_t c)
 {
     return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
 }
 
 /* Returns whether the text contains white space or a zero byte. */
-bool has_separator(struct bytes text);
+bool acl_has_space_or_nul(struct bytes text);
 
 /* Applies one rule about commands, keys or channels. A zeroed selector permits nothing.
  *
- * A `stored` rule comes from acl_user_encode(). It repeats no earlier rule, and it may
+ * A `is_stored` rule comes from acl_user_encode(). It repeats no earlier rule, and it may
  * name a command that only a later version has. */
-enum rule_error selector_apply(struct acl_selector *s, struct mem *mem, struct bytes rule,
-                               bool stored);
+enum rule_error selector_apply_rule(struct acl_selector *s, struct mem *mem, struct bytes rule,
+                                    bool is_stored);
 /* Prepares the selector for checks after its rules have changed. Returns whether the
  * selector permits everything. */
 bool selector_compile(struct acl_selector *s, struct mem *mem);
 /* Removes all permissions and frees the selector's memory. */
 void selector_clear(struct acl_selector *s, struct mem *mem);
 /* Returns the number of patterns and command rules. */
-uint32_t selector_size(const struct acl_selector *s);
+uint32_t selector_count_rules(const struct acl_selector *s);
 /* Returns the text before key pattern `p` in its rule: "~", "%R~", "%W~" or "%RW~". */
-const char *selector_key_sign(const struct acl_selector *s, const struct pattern *p);
+const char *selector_key_rule_prefix(const struct acl_selector *s, const struct acl_pattern *p);
 
 /* Returns the entry of `grants` for a command that the selector permits (check.c). */
-uint8_t selector_grant(const struct command *c);
+uint8_t selector_grant_flags(const struct command *c);
 /* Returns whether `c` is NULL or the selector permits `c` with some first argument. */
 bool selector_may_run(const struct acl_selector *s, const struct command *c);
 
@@ -84,7 +84,7 @@ bool selector_may_run(const struct acl_selector *s, const struct command *c);
 void user_add_password(struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES]);
 /* Appends a selector that permits nothing, and returns the selector. */
 struct acl_selector *user_add_selector(struct acl_user *user);
-/* Returns the sum of selector_size() over the user's selectors. */
-uint32_t user_size(const struct acl_user *user);
+/* Returns the sum of selector_count_rules() over the user's selectors. */
+uint32_t user_count_rules(const struct acl_user *user);
 /* Compiles all selectors and sets user->unrestricted. */
 void user_compile(struct acl_user *user);

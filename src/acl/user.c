@@ -18,10 +18,10 @@ const char *acl_name_error(struct bytes name)
 {
     static_assert(ACL_NAME_MAX == 256, "the text below states the limit");
     if (name.len > ACL_NAME_MAX) return "the user name is too long: at most 256 bytes";
-    return has_separator(name) ? "Usernames can't contain spaces or null characters" : NULL;
+    return acl_has_space_or_nul(name) ? "Usernames can't contain spaces or null characters" : NULL;
 }
 
-static void passwords_resize(struct acl_user *user, uint32_t n)
+static void resize_passwords(struct acl_user *user, uint32_t n)
 {
     if (n == user->n_passwords) return;
     user->passwords = mem_resize(user->mem, user->passwords,
@@ -32,7 +32,7 @@ static void passwords_resize(struct acl_user *user, uint32_t n)
 
 void user_add_password(struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES])
 {
-    passwords_resize(user, user->n_passwords + 1);
+    resize_passwords(user, user->n_passwords + 1);
     memcpy(user->passwords[user->n_passwords - 1], hash, ACL_HASH_BYTES);
 }
 
@@ -42,12 +42,12 @@ struct acl_selector *user_add_selector(struct acl_user *user)
 
     user->selectors = mem_resize(user->mem, user->selectors, bytes,
                                  bytes + sizeof *user->selectors);
-    user->selectors[user->n_selectors] = (struct acl_selector){.from_all = false};
+    user->selectors[user->n_selectors] = (struct acl_selector){.starts_from_all = false};
     return &user->selectors[user->n_selectors++];
 }
 
 /* Removes all selectors except the first `n`. */
-static void keep_selectors(struct acl_user *user, uint32_t n)
+static void truncate_selectors(struct acl_user *user, uint32_t n)
 {
     for (uint32_t i = n; i < user->n_selectors; i++)
         selector_clear(&user->selectors[i], user->mem);
@@ -57,12 +57,12 @@ static void keep_selectors(struct acl_user *user, uint32_t n)
     user->n_selectors = n;
 }
 
-uint32_t user_size(const struct acl_user *user)
+uint32_t user_count_rules(const struct acl_user *user)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < user->n_selectors; i++)
-        n += selector_size(&user->selectors[i]);
+        n += selector_count_rules(&user->selectors[i]);
     return n;
 }
 
@@ -75,7 +75,7 @@ void user_compile(struct acl_user *user)
 
 struct acl_user *acl_user_new(struct mem *mem, struct bytes name)
 {
-    struct acl_user *user = mem_zero(mem, sizeof *user + name.len + 1);
+    struct acl_user *user = mem_alloc_zeroed(mem, sizeof *user + name.len + 1);
 
     if (name.len > 0) memcpy(user + 1, name.at, name.len);
     user->name = (struct bytes){(const uint8_t *)(user + 1), name.len};
@@ -88,8 +88,8 @@ struct acl_user *acl_user_new(struct mem *mem, struct bytes name)
 void acl_user_free(struct acl_user *user)
 {
     if (user == NULL) return;
-    passwords_resize(user, 0);
-    keep_selectors(user, 0);
+    resize_passwords(user, 0);
+    truncate_selectors(user, 0);
     mem_free(user->mem, user, sizeof *user + user->name.len + 1);
 }
 
@@ -117,23 +117,23 @@ int acl_user_find_password(const struct acl_user *user, const uint8_t hash[ACL_H
     return (int)found - 1;
 }
 
-static bool hash_parse(struct mem *mem, struct bytes text, uint8_t hash[ACL_HASH_BYTES])
+static bool parse_password_hash(struct mem *mem, struct bytes text, uint8_t hash[ACL_HASH_BYTES])
 {
     struct buf bytes = buf_new(mem);
-    const bool valid = hex_get(text, &bytes) && bytes.len == ACL_HASH_BYTES;
+    const bool valid = hex_decode(text, &bytes) && bytes.len == ACL_HASH_BYTES;
 
     if (valid) memcpy(hash, bytes.at, ACL_HASH_BYTES);
     buf_free(&bytes);
     return valid;
 }
 
-static bool is_password_sign(uint8_t c)
+static bool is_password_rule_prefix(uint8_t c)
 {
     return c == '>' || c == '<' || c == '#' || c == '!';
 }
 
 /* Applies ">password", "<password", "#hash" or "!hash". */
-static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
+static enum rule_error apply_password_rule(struct acl_user *user, struct bytes rule)
 {
     const uint8_t sign = rule.at[0];
     const struct bytes text = {rule.at + 1, rule.len - 1};
@@ -142,7 +142,7 @@ static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
     if (rule.len > ACL_RULE_BYTES_MAX) return RULE_TOO_LONG;
     if (sign == '>' || sign == '<')
         acl_password_hash(text, hash);
-    else if (!hash_parse(user->mem, text, hash))
+    else if (!parse_password_hash(user->mem, text, hash))
         return RULE_BAD_HASH;
 
     const int at = acl_user_find_password(user, hash);
@@ -150,7 +150,7 @@ static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
         if (at < 0) return RULE_NO_SUCH_PASSWORD;
         memmove(user->passwords + at, user->passwords + at + 1,
                 (size_t)(user->n_passwords - (uint32_t)at - 1) * ACL_HASH_BYTES);
-        passwords_resize(user, user->n_passwords - 1);
+        resize_passwords(user, user->n_passwords - 1);
         return RULE_OK;
     }
     user->nopass = false;
@@ -164,7 +164,8 @@ static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
 
 /* Applies "(rule ...)". The rules are separated and quoted like the arguments of an
  * inline command. They count against *rules_left. */
-static enum rule_error selector_rule(struct acl_user *user, struct bytes rule, uint32_t *rules_left)
+static enum rule_error apply_selector_rule(struct acl_user *user, struct bytes rule,
+                                           uint32_t *rules_left)
 {
     const struct resp_limits limits = {.args_max = ACL_USER_BYTES_MAX,
                                        .inline_max = ACL_USER_BYTES_MAX};
@@ -184,10 +185,10 @@ static enum rule_error selector_rule(struct acl_user *user, struct bytes rule, u
     resp_parser_init(&parser, user->mem);
     const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&line), &parsed);
     const uint32_t n = result == RESP_COMMAND ? parsed.n_args : 0;
-    if (result != RESP_COMMAND && result != RESP_NOTHING) error = RULE_SYNTAX;
+    if (result != RESP_COMMAND && result != RESP_EMPTY) error = RULE_SYNTAX;
     if (n > *rules_left) error = RULE_TOO_MANY;
     for (uint32_t i = 0; i < n && error == RULE_OK; i++, (*rules_left)--)
-        error = selector_apply(s, user->mem, parsed.args[i], false);
+        error = selector_apply_rule(s, user->mem, parsed.args[i], false);
     resp_parser_free(&parser);
     buf_free(&line);
     return error;
@@ -198,11 +199,12 @@ static bool ends_selector(struct bytes rule)
     return rule.len > 0 && rule.at[rule.len - 1] == ')';
 }
 
-static enum rule_error rule_apply(struct acl_user *user, struct bytes rule, uint32_t *rules_left)
+static enum rule_error apply_user_rule(struct acl_user *user, struct bytes rule,
+                                       uint32_t *rules_left)
 {
     if (rule.len == 0) return RULE_OK;
-    if (is_password_sign(rule.at[0])) return password_rule(user, rule);
-    if (rule.at[0] == '(') return selector_rule(user, rule, rules_left);
+    if (is_password_rule_prefix(rule.at[0])) return apply_password_rule(user, rule);
+    if (rule.at[0] == '(') return apply_selector_rule(user, rule, rules_left);
 
     if (bytes_equal_nocase(rule, "on") || bytes_equal_nocase(rule, "off")) {
         user->enabled = bytes_equal_nocase(rule, "on");
@@ -212,16 +214,16 @@ static enum rule_error rule_apply(struct acl_user *user, struct bytes rule, uint
         user->skip_sanitize = true;
     } else if (bytes_equal_nocase(rule, "nopass") || bytes_equal_nocase(rule, "resetpass")) {
         user->nopass = bytes_equal_nocase(rule, "nopass");
-        passwords_resize(user, 0);
+        resize_passwords(user, 0);
     } else if (bytes_equal_nocase(rule, "clearselectors")) {
-        keep_selectors(user, 1);
+        truncate_selectors(user, 1);
     } else if (bytes_equal_nocase(rule, "reset")) {
         user->enabled = user->nopass = user->skip_sanitize = false;
-        passwords_resize(user, 0);
-        keep_selectors(user, 1);
+        resize_passwords(user, 0);
+        truncate_selectors(user, 1);
         selector_clear(&user->selectors[0], user->mem);
     } else {
-        return selector_apply(&user->selectors[0], user->mem, rule, false);
+        return selector_apply_rule(&user->selectors[0], user->mem, rule, false);
     }
     return RULE_OK;
 }
@@ -230,14 +232,14 @@ static enum rule_error rule_apply(struct acl_user *user, struct bytes rule, uint
 
 /* Appends a rule for an error text. The text ends where a word begins that may be a
  * password, also if that word is in the wrong place. */
-static void quote_rule(struct buf *out, struct bytes rule)
+static void append_redacted_rule(struct buf *out, struct bytes rule)
 {
     bool word_begins = true;
 
     for (size_t i = 0; i < rule.len && i < QUOTED_MAX; i++) {
         const uint8_t c = rule.at[i];
         buf_put_u8(out, c == 0 || c == '\r' || c == '\n' ? ' ' : c);
-        if (word_begins && is_password_sign(c)) {
+        if (word_begins && is_password_rule_prefix(c)) {
             buf_putf(out, "(redacted)");
             return;
         }
@@ -246,7 +248,7 @@ static void quote_rule(struct buf *out, struct bytes rule)
     if (rule.len > QUOTED_MAX) buf_putf(out, "...");
 }
 
-static void put_after_all(struct buf *out, const char *what, const char *list)
+static void append_pattern_after_all_error(struct buf *out, const char *what, const char *list)
 {
     buf_putf(out,
              "Adding a pattern after the * pattern (or the 'all%s' flag) is not valid "
@@ -255,14 +257,16 @@ static void put_after_all(struct buf *out, const char *what, const char *list)
              what, what, list);
 }
 
-static void put_reason(struct buf *out, enum rule_error error)
+static void append_error_reason(struct buf *out, enum rule_error error)
 {
     switch (error) {
     case RULE_OK: check(false); break;
     case RULE_SYNTAX: buf_putf(out, "Syntax error"); break;
     case RULE_UNKNOWN_NAME: buf_putf(out, "Unknown command or category name in ACL"); break;
-    case RULE_AFTER_ALL_KEYS: put_after_all(out, "keys", "patterns"); break;
-    case RULE_AFTER_ALL_CHANNELS: put_after_all(out, "channels", "channels"); break;
+    case RULE_AFTER_ALL_KEYS: append_pattern_after_all_error(out, "keys", "patterns"); break;
+    case RULE_AFTER_ALL_CHANNELS:
+        append_pattern_after_all_error(out, "channels", "channels");
+        break;
     case RULE_SUBCOMMAND_ARGUMENT:
         buf_putf(out, "Allowing first-arg of a subcommand is not supported");
         break;
@@ -294,7 +298,7 @@ static void put_reason(struct buf *out, enum rule_error error)
 
 /* Returns whether a rule has digits or mixed case. Keywords and command names do not, so
  * the rule may be a password that lacks its ">". */
-static bool looks_generated(struct bytes rule)
+static bool looks_like_password(struct bytes rule)
 {
     bool has_lower = false, has_upper = false;
 
@@ -308,27 +312,27 @@ static bool looks_generated(struct bytes rule)
 
 /* Appends the error text for `rule`. If `previous` set a password, then a rule that is
  * not understood may be the rest of that password, which lacked quotes around a space. */
-static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
-                      struct bytes previous)
+static void append_rule_error(struct buf *out, enum rule_error error, struct bytes rule,
+                              struct bytes previous)
 {
-    const bool after_password = previous.len > 0 && is_password_sign(previous.at[0]);
+    const bool after_password = previous.len > 0 && is_password_rule_prefix(previous.at[0]);
     const bool has_sign = rule.at[0] != 0 && strchr("~%&(+-", rule.at[0]) != NULL;
 
     buf_putf(out, "Error in ACL SETUSER modifier '");
-    if ((error == RULE_SYNTAX && !has_sign && (after_password || looks_generated(rule))) ||
-        (error == RULE_UNKNOWN_NAME && looks_generated(rule)))
+    if ((error == RULE_SYNTAX && !has_sign && (after_password || looks_like_password(rule))) ||
+        (error == RULE_UNKNOWN_NAME && looks_like_password(rule)))
         buf_putf(out, "(redacted)");
     else
-        quote_rule(out, rule);
+        append_redacted_rule(out, rule);
     buf_putf(out, "': ");
-    put_reason(out, error);
+    append_error_reason(out, error);
 }
 
 /* ---- A list of rules ---- */
 
 /* Returns the number of arguments that form the rule at rules[0]. A selector continues
  * until an argument ends in ")". Returns 0 if no argument does. */
-static uint32_t rule_arguments(const struct bytes *rules, uint32_t n)
+static uint32_t count_args_of_rule(const struct bytes *rules, uint32_t n)
 {
     if (rules[0].len == 0 || rules[0].at[0] != '(') return 1;
     for (uint32_t i = 0; i < n; i++)
@@ -336,13 +340,13 @@ static uint32_t rule_arguments(const struct bytes *rules, uint32_t n)
     return 0;
 }
 
-static bool parentheses_match(const struct bytes *rules, uint32_t n, struct buf *why)
+static bool check_parentheses(const struct bytes *rules, uint32_t n, struct buf *why)
 {
-    for (uint32_t i = 0, taken; i < n; i += taken) {
-        taken = rule_arguments(rules + i, n - i);
-        if (taken > 0) continue;
+    for (uint32_t i = 0, n_used; i < n; i += n_used) {
+        n_used = count_args_of_rule(rules + i, n - i);
+        if (n_used > 0) continue;
         buf_putf(why, "Unmatched parenthesis in acl selector starting at '");
-        quote_rule(why, rules[i]);
+        append_redacted_rule(why, rules[i]);
         buf_putf(why, "'.");
         return false;
     }
@@ -350,7 +354,7 @@ static bool parentheses_match(const struct bytes *rules, uint32_t n, struct buf 
 }
 
 /* Joins arguments with spaces. Stops soon after the result is too long for any rule. */
-static struct bytes join(struct buf *out, const struct bytes *rules, uint32_t n)
+static struct bytes join_with_spaces(struct buf *out, const struct bytes *rules, uint32_t n)
 {
     out->len = 0;
     for (uint32_t i = 0; i < n && out->len <= ACL_USER_BYTES_MAX; i++) {
@@ -361,15 +365,15 @@ static struct bytes join(struct buf *out, const struct bytes *rules, uint32_t n)
     return buf_bytes(out);
 }
 
-static bool size_fits(const struct acl_user *user, struct buf *why)
+static bool check_user_size(const struct acl_user *user, struct buf *why)
 {
     struct buf encoded = buf_new(user->mem);
 
     acl_user_encode(user, &encoded);
     const size_t bytes = encoded.len;
     buf_free(&encoded);
-    if (user_size(user) > ACL_RULES_MAX) {
-        put_reason(why, RULE_TOO_MANY);
+    if (user_count_rules(user) > ACL_RULES_MAX) {
+        append_error_reason(why, RULE_TOO_MANY);
         return false;
     }
     if (bytes <= ACL_USER_BYTES_MAX) return true;
@@ -378,25 +382,28 @@ static bool size_fits(const struct acl_user *user, struct buf *why)
     return false;
 }
 
-bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n, struct buf *why)
+bool acl_user_apply_rules(struct acl_user *user, const struct bytes *rules, uint32_t n,
+                          struct buf *why)
 {
     enum rule_error error = RULE_OK;
     struct buf joined = buf_new(user->mem);
     uint32_t rules_left = ACL_RULES_MAX; /* For the rules inside selectors. */
 
     if (n > ACL_RULES_MAX) {
-        put_reason(why, RULE_TOO_MANY);
+        append_error_reason(why, RULE_TOO_MANY);
         return false;
     }
-    if (!parentheses_match(rules, n, why)) return false;
-    for (uint32_t i = 0, taken; i < n && error == RULE_OK; i += taken) {
-        taken = rule_arguments(rules + i, n - i);
-        const struct bytes rule = taken == 1 ? rules[i] : join(&joined, rules + i, taken);
-        error = rule_apply(user, rule, &rules_left);
-        if (error != RULE_OK) put_error(why, error, rule, i > 0 ? rules[i - 1] : BYTES_OF(""));
+    if (!check_parentheses(rules, n, why)) return false;
+    for (uint32_t i = 0, n_used; i < n && error == RULE_OK; i += n_used) {
+        n_used = count_args_of_rule(rules + i, n - i);
+        const struct bytes rule = n_used == 1 ? rules[i]
+                                              : join_with_spaces(&joined, rules + i, n_used);
+        error = apply_user_rule(user, rule, &rules_left);
+        if (error != RULE_OK)
+            append_rule_error(why, error, rule, i > 0 ? rules[i - 1] : BYTES_OF(""));
     }
     buf_free(&joined);
-    if (error != RULE_OK || !size_fits(user, why)) return false;
+    if (error != RULE_OK || !check_user_size(user, why)) return false;
     user_compile(user);
     return true;
 }

@@ -2,7 +2,7 @@
 /* A user: a name, passwords and permissions, as defined by the rules of ACL SETUSER.
  *
  *     struct acl_user *next = acl_user_copy(user);
- *     if (acl_user_apply(next, rules, n, &why)) acl_user_encode(next, &record);
+ *     if (acl_user_apply_rules(next, rules, n, &why)) acl_user_encode(next, &record);
  *     acl_user_free(next);
  *
  * The permissions are a list of selectors (selector.h). The first is the root selector,
@@ -19,7 +19,7 @@ enum {
     ACL_SELECTORS_MAX = 32, /* Not counting the root selector. */
     /* Maximum bytes of one rule. A selector as a whole may have ACL_USER_BYTES_MAX. */
     ACL_RULE_BYTES_MAX = 4096,
-    /* Maximum number of rules in one call of acl_user_apply(), and of patterns and command
+    /* Maximum number of rules in one call of acl_user_apply_rules(), and of patterns and command
      * rules in one user. */
     ACL_RULES_MAX = 2048,
     ACL_USER_BYTES_MAX = 64 * 1024, /* Maximum size of acl_user_encode()'s result. */
@@ -55,13 +55,13 @@ void acl_user_free(struct acl_user *user);
 /* Applies the rules of ACL SETUSER from left to right. On failure, appends the error text
  * without "ERR " to `why`, and the caller must free the partly changed user. The text
  * never contains a password, a line break or a zero byte. */
-MUST_USE bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n,
-                             struct buf *why);
+MUST_USE bool acl_user_apply_rules(struct acl_user *user, const struct bytes *rules, uint32_t n,
+                                   struct buf *why);
 
 /* Appends the rules that define the user, as ACL LIST shows them after "user NAME ". */
 void acl_user_describe(const struct acl_user *user, struct buf *out);
 /* Writes the reply of ACL GETUSER. */
-void acl_user_reply(const struct acl_user *user, struct reply *r);
+void acl_user_reply_getuser(const struct acl_user *user, struct reply *r);
 
 /* Appends everything about the user except the name, in the stored format
  * (docs/internals/disk-format.md). Passwords are stored only as hashes. */

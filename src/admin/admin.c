@@ -112,7 +112,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
     /* Allocate one element per server, plus a scratch element. The scratch element
      * receives the lag of Raft peers that are no longer cluster members, and is never
      * reported. */
-    struct admin_replica *all = mem_zero(s->mem, (m->n_servers + 1) * sizeof *all);
+    struct admin_replica *all = mem_alloc_zeroed(s->mem, (m->n_servers + 1) * sizeof *all);
     uint32_t n = 0;
 
     *position = 0;
@@ -130,7 +130,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
         const struct server_id id = m->servers[i]->id;
         if (id.v == s->identity.server.v || !admin_is_up(s, id)) continue;
         all[n] = all[i];
-        all[n].silent_s = (s->now.ns - peer_heard(s, id).ns) / SEC_NS;
+        all[n].silent_s = (s->now.ns - peer_heard(s, id).ns) / NS_PER_SEC;
         admin_address_of(s, id, &all[n++].at);
     }
     *out = all;
@@ -197,7 +197,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
     }
     s->admin->asking = c;
     if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS) {
-        command_reply(r, command, args, n_args);
+        command_table_reply(r, command, args, n_args);
         return;
     }
     switch ((int)command->id) {
@@ -229,7 +229,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
 
 void admin_begin(struct server *s, clients_figures_fn *clients)
 {
-    s->admin = mem_zero(s->mem, sizeof *s->admin);
+    s->admin = mem_alloc_zeroed(s->mem, sizeof *s->admin);
     s->admin->clients = clients;
 }
 

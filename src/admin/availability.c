@@ -271,7 +271,8 @@ static bool examine_replica(struct assessment *a, const struct shard *replica,
     if (replica == NULL) return false;
     raft_health(shard_raft(replica), s->now, out);
     const uint64_t lag_ns = a->multi ? multi_lag_ns(a, replica) : a->paxos ? 0 : out->lag_ns;
-    if (lag_ns / MS_NS > a->result.replica_lag_ms) a->result.replica_lag_ms = lag_ns / MS_NS;
+    if (lag_ns / NS_PER_MS > a->result.replica_lag_ms)
+        a->result.replica_lag_ms = lag_ns / NS_PER_MS;
     /* A new replica has no configuration until it has received a snapshot. */
     return out->config->n_voters > 0;
 }
@@ -296,7 +297,7 @@ static uint64_t voter_set(const struct meta_shard *shard)
 static bool assess_idle_shard(struct assessment *a, const struct meta_shard *shard,
                               const struct group_state *gs)
 {
-    if (group_state_replica(gs) == NULL || gs->timer.place != 0 || gs->dirty || gs->syncing ||
+    if (group_state_replica(gs) == NULL || gs->timer.position != 0 || gs->dirty || gs->syncing ||
         !shard->settled)
         return false;
     const uint64_t voters = voter_set(shard);

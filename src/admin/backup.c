@@ -86,7 +86,7 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
         client_ctx_error(s, c, text);
         return NULL;
     }
-    struct backup *b = mem_zero(s->mem, sizeof *b);
+    struct backup *b = mem_alloc_zeroed(s->mem, sizeof *b);
     b->client_ctx = c;
     b->next = s->admin->backups;
     s->admin->backups = c->backup = b;
@@ -106,15 +106,15 @@ static void reply_head(const struct server *s, const struct backup_part *p, stru
     snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)s->identity.cluster.v);
     snprintf(slots, sizeof slots, "%u-%u", p->slot_first, p->slot_last);
     reply_map(r, 9);
-    reply_pair_str(r, "cluster", cluster);
-    reply_pair_str(r, "version", s->config.version);
-    reply_pair_uint(r, "shard", p->group.v);
-    reply_pair_str(r, "keyspace", p->keyspace.at);
-    reply_pair_str(r, "slots", slots);
-    reply_pair_uint(r, "term", base.term.v);
-    reply_pair_uint(r, "index", base.index.v);
-    reply_pair_uint(r, "keys", store_export_keys(p->copy));
-    reply_pair_uint(r, "time", s->wall.ms > 0 ? (uint64_t)s->wall.ms : 0);
+    reply_map_field_str(r, "cluster", cluster);
+    reply_map_field_str(r, "version", s->config.version);
+    reply_map_field_uint(r, "shard", p->group.v);
+    reply_map_field_str(r, "keyspace", p->keyspace.at);
+    reply_map_field_str(r, "slots", slots);
+    reply_map_field_uint(r, "term", base.term.v);
+    reply_map_field_uint(r, "index", base.index.v);
+    reply_map_field_uint(r, "keys", store_export_key_count(p->copy));
+    reply_map_field_uint(r, "time", s->wall.ms > 0 ? (uint64_t)s->wall.ms : 0);
 }
 
 static bool is_known(const struct server *s, struct group_id group)
@@ -189,12 +189,13 @@ static bool is_written(struct server *s, struct begin *w)
     if (group_state_replica(gs) == NULL || !backup_part_of(s, w->group, &part))
         return task_fail(&w->task, ERROR_NOLEADER);
     struct store *store = shard_store(gs->shard);
-    if (store_base(store).index.v >= w->wanted.v && store_mixed(store, &term).v == 0) {
+    if (store_checkpoint_base(store).index.v >= w->wanted.v &&
+        store_partial_checkpoint_index(store, &term).v == 0) {
         open_part(s, w, &part);
         return true;
     }
     if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns) return false;
-    w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * MS_NS;
+    w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * NS_PER_MS;
     if (shard_busy(gs->shard)) return false;
     shard_want_checkpoint(gs->shard);
     group_state_touch(s, gs);
@@ -228,7 +229,7 @@ static bool begin_step(struct server *s, struct task *t)
         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
         if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
             return task_fail(t, ERROR_NOLEADER);
-        t->deadline.ns = s->now.ns + WAIT_MS * MS_NS;
+        t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
         w->catches_up_to = s->now;
         /* Let the replica start to catch up in this event loop iteration. */
         if (shard_is_acceptor(gs->shard)) group_state_touch(s, gs);
@@ -292,7 +293,7 @@ bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id grou
 struct request *backup_round(struct server *s, struct group_id group)
 {
     /* The read is a WATCH request without keys, which reads no data. */
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
+    const struct forward f = {.kind = FORWARD_WATCH, .resp_version = 2};
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
 
     forward_encode(&r->body, &f);
@@ -384,7 +385,7 @@ static void next(struct server *s, struct client_ctx *c)
         reply_timed_out(s, c);
         return;
     }
-    if (!mem_room(s->mem, 2 * GIVEN_BYTES)) {
+    if (!mem_has_space(s->mem, 2 * GIVEN_BYTES)) {
         client_ctx_error_code(s, c, ERROR_FULL_MEMORY);
         return;
     }
@@ -412,11 +413,12 @@ static void next(struct server *s, struct client_ctx *c)
 
 static bool is_too_old(const struct server *s, const struct backup *b)
 {
-    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
+    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * NS_PER_SEC +
+                            BACKUP_GRACE_MS * NS_PER_MS;
 
     if (b->used.ns == 0 || b->ended) return false;
     return (b->source != NULL && s->now.ns - b->opened.ns > due_ns) ||
-           s->now.ns - b->used.ns > BACKUP_IDLE_MS * MS_NS;
+           s->now.ns - b->used.ns > BACKUP_IDLE_MS * NS_PER_MS;
 }
 
 void backups_on_iteration(struct server *s)

@@ -117,7 +117,7 @@ static struct checked_shard *shard_begin_check(struct server *s, const struct me
     meta_target_of(&s->meta, record, &target);
     const uint32_t members = target.n_voters + target.n_learners;
     const uint32_t n = members + record->n_withdrawn;
-    struct checked_shard *c = mem_zero(s->mem, sizeof *c + n * sizeof *c->replicas);
+    struct checked_shard *c = mem_alloc_zeroed(s->mem, sizeof *c + n * sizeof *c->replicas);
     c->group = record->group;
     c->compares = !meta_has_sites(&s->meta, record);
     for (uint32_t i = 0; i < n; i++)
@@ -141,15 +141,15 @@ static void poll_replicas(struct server *s, struct checked_shard *c)
 {
     struct group_state *gs = server_group_state(s, c->group);
 
-    c->poll_at.ns = s->now.ns + POLL_MS * MS_NS;
+    c->poll_at.ns = s->now.ns + POLL_MS * NS_PER_MS;
     for (uint32_t i = 0; i < c->n; i++) {
         struct checked_replica *r = &c->replicas[i];
-        struct integrity_message m = {.kind = INTEGRITY_ASK, .id = c->id};
-        if (!r->probe.has_ended) m.ask.scrubs = r->probe.scrubs;
-        if (c->leader == r) m.ask.comparisons = c->comparison;
+        struct integrity_message m = {.kind = INTEGRITY_QUERY, .id = c->id};
+        if (!r->probe.has_ended) m.query.scrubs = r->probe.scrubs;
+        if (c->leader == r) m.query.comparisons = c->comparison;
         integrity_send(s, r->server, c->group, &m);
         if (r->server.v != s->identity.server.v) continue;
-        const struct integrity_status own = integrity_serve(s, gs, &m.ask);
+        const struct integrity_status own = integrity_serve(s, gs, &m.query);
         take_status(s, c, r, &own);
     }
 }
@@ -172,7 +172,7 @@ static bool is_being_repaired(const struct server *s, const struct checked_repli
 static bool waits_for_replica(const struct server *s, const struct checked_shard *c)
 {
     const bool repairs = (c->phase == CHECK_REPAIR || c->phase == CHECK_CONVERGE) &&
-                         s->now.ns < c->since.ns + REPAIR_MAX_MS * MS_NS;
+                         s->now.ns < c->since.ns + REPAIR_MAX_MS * NS_PER_MS;
 
     for (uint32_t i = 0; i < c->n; i++) {
         const struct checked_replica *r = &c->replicas[i];
@@ -188,7 +188,7 @@ static bool has_compared(struct server *s, struct checked_shard *c)
 {
     const struct checked_replica *leader = c->leader;
 
-    if (leader != NULL && is_reachable(s, leader) && leader->status.leads &&
+    if (leader != NULL && is_reachable(s, leader) && leader->status.is_leader &&
         leader->status.comparisons_ended < c->comparison)
         return false;
     c->outcome = OUTCOME_INCOMPLETE;
@@ -201,7 +201,7 @@ static bool has_compared(struct server *s, struct checked_shard *c)
     }
     for (uint32_t i = 0; i < c->n; i++) {
         struct checked_replica *r = &c->replicas[i];
-        if (!is_reachable(s, r) || !r->status.leads) continue;
+        if (!is_reachable(s, r) || !r->status.is_leader) continue;
         c->leader = r;
         c->comparison = r->status.comparisons_started + 1;
         c->poll_at = s->now;
@@ -254,16 +254,16 @@ static void put_rows(const struct server *s, struct check *k, const struct check
         const struct checked_replica *r = &c->replicas[i];
         const char *problem, *result = result_of(s, c, r, &problem);
         reply_map(&out, 7);
-        reply_pair_int(&out, "shard", c->group.v);
-        reply_pair_int(&out, "server", r->server.v);
-        reply_pair_str(&out, "name", meta_server_name(&s->meta, r->server));
-        reply_pair_str(&out, "found",
-                       r->was_corrupt    ? "corruption"
-                       : r->had_diverged ? "divergence"
-                                         : "nothing");
-        reply_pair_int(&out, "corrupt_records", (int64_t)r->corrupt_records);
-        reply_pair_str(&out, "result", result);
-        reply_pair_str(&out, "problem", problem);
+        reply_map_field_int(&out, "shard", c->group.v);
+        reply_map_field_int(&out, "server", r->server.v);
+        reply_map_field_str(&out, "name", meta_server_name(&s->meta, r->server));
+        reply_map_field_str(&out, "found",
+                            r->was_corrupt    ? "corruption"
+                            : r->had_diverged ? "divergence"
+                                              : "nothing");
+        reply_map_field_int(&out, "corrupt_records", (int64_t)r->corrupt_records);
+        reply_map_field_str(&out, "result", result);
+        reply_map_field_str(&out, "problem", problem);
     }
 }
 

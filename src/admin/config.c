@@ -41,7 +41,7 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
     else
         setting_limit_set(at, &s->config.limits, v);
     s->transfer_rate.bytes_per_s = s->config.limits.transfer_bytes_per_s;
-    if (s->wal != NULL) wal_set_keep(s->wal, s->config.limits.wal_keep_bytes);
+    if (s->wal != NULL) wal_set_keep_bytes(s->wal, s->config.limits.wal_keep_bytes);
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL)
             shard_set_log_keep(s->all_groups[i]->shard, s->config.limits.wal_keep_bytes);
@@ -110,8 +110,8 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
     }
     /* The password of the user `default` is not a setting of this server. */
     if (is_asked("requirepass", patterns, n_patterns)) {
-        reply_pair_str(&found, "requirepass",
-                       users_default(s)->nopass ? "" : USERS_HIDDEN_PASSWORD);
+        reply_map_field_str(&found, "requirepass",
+                            users_default(s)->nopass ? "" : USERS_HIDDEN_PASSWORD);
         n++;
     }
     reply_map(r, n);
@@ -194,7 +194,7 @@ static bool are_fit(const struct server *s, const struct bytes *args, uint32_t n
                     struct reply *r)
 {
     if (n_args % 2 != 0) {
-        reply_errorf(r, error_row(ERROR_ARITY)->text, "config|set");
+        reply_errorf(r, error_by_code(ERROR_ARITY)->text, "config|set");
         return false;
     }
     for (uint32_t i = 2; i < n_args; i += 2) {
@@ -223,7 +223,7 @@ static void set(struct server *s, const struct bytes *args, uint32_t n_args, str
 /* Returns whether the host has replied. If not, schedules the task's next step. */
 static bool has_replied(struct server *s, const char *text)
 {
-    if (text == NULL) task_pause(s, (struct instant){s->now.ns + HOST_POLL_MS * MS_NS});
+    if (text == NULL) task_pause(s, (struct instant){s->now.ns + HOST_POLL_MS * NS_PER_MS});
     return text != NULL;
 }
 

@@ -123,8 +123,8 @@ static void ask_history(struct server *s, struct event_exchange *x)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[x->history_asks++ % s->meta.n_servers]->id;
-        if (!can_exchange(s, id) || !send(s, id, REPORT_ASK_HISTORY, BYTES_OF(""))) continue;
-        x->history_due.ns = s->now.ns + HISTORY_RETRY_MS * MS_NS;
+        if (!can_exchange(s, id) || !send(s, id, REPORT_GET_HISTORY, BYTES_OF(""))) continue;
+        x->history_due.ns = s->now.ns + HISTORY_RETRY_MS * NS_PER_MS;
         return;
     }
 }
@@ -224,7 +224,7 @@ void event_exchange_message(struct server *s, struct server_id from, const struc
     struct cursor in = cursor_of(r->records);
     struct status_record record;
 
-    if (r->kind == REPORT_ASK_HISTORY) send_history(s, from);
+    if (r->kind == REPORT_GET_HISTORY) send_history(s, from);
     if (is_history && x->has_history) return;
     x->has_history = x->has_history || is_history;
     while (status_record_next(&in, &record)) {

@@ -70,10 +70,10 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
                         (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
     if (has_mirror) mirror_summary_reply(&mirror, r);
     if (!has_usage) return;
-    reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
-    reply_pair_int(r, "data_limit",
-                   u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes : -1);
-    reply_pair_uint(r, "evicted_keys", u.evicted);
+    reply_map_field_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
+    reply_map_field_int(r, "data_limit",
+                        u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes : -1);
+    reply_map_field_uint(r, "evicted_keys", u.evicted);
 }
 
 bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
@@ -81,7 +81,7 @@ bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct byt
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
 
     if (k == NULL || (!policy_limits_data(&k->policy) && !k->policy.mirror)) return false;
-    gather_ask(s, c, REPORT_ASK_REPLICAS, k->id, reply_info);
+    gather_ask(s, c, REPORT_GET_REPLICAS, k->id, reply_info);
     return true;
 }
 

@@ -714,7 +714,7 @@ static void put_failure(const struct health *h, const char *since, struct buf *o
     if (h->keyspace != NULL && row->readable) buf_putf(out, ", but reads work");
 }
 
-void health_sentence(const struct health *h, struct wall now, struct buf *out)
+void health_sentence(const struct health *h, struct wall_time now, struct buf *out)
 {
     const struct health_row *row = &h->row;
     const char *name = h->keyspace == NULL ? "Cluster metadata" : row->name;
@@ -748,21 +748,21 @@ static void health_reply(struct server *s, const struct gather *g, struct reply 
         text.len = 0;
         health_sentence(h, s->wall, &text);
         reply_map(r, 13);
-        reply_pair_str(r, "name", h->row.name);
-        reply_pair_int(r, "level", h->row.level);
-        reply_pair_int(r, "readable", h->row.readable);
-        reply_pair_int(r, "writable", h->row.writable);
-        reply_pair_int(r, "failures_left", h->row.left);
-        reply_pair_int(r, "failures_most", h->row.most);
+        reply_map_field_str(r, "name", h->row.name);
+        reply_map_field_int(r, "level", h->row.level);
+        reply_map_field_int(r, "readable", h->row.readable);
+        reply_map_field_int(r, "writable", h->row.writable);
+        reply_map_field_int(r, "failures_left", h->row.left);
+        reply_map_field_int(r, "failures_most", h->row.most);
         reply_bulk_str(r, "summary");
         reply_bulk(r, buf_bytes(&text));
-        reply_pair_str(r, "why", h->why);
-        reply_pair_str(r, "help", h->help);
+        reply_map_field_str(r, "why", h->why);
+        reply_map_field_str(r, "help", h->help);
         text.len = 0;
         remedy_command(s, g, h->keyspace, &h->remedy, &text);
         reply_bulk_str(r, "command");
         reply_bulk(r, buf_bytes(&text));
-        reply_pair_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
+        reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
         regions_reply(&s->meta, h->keyspace, r);
     }
     buf_free(&text);

@@ -54,4 +54,4 @@ struct health_list health_all(struct server *s, const struct gather *g);
 void health_free(struct server *s, struct health_list *l);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
  * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
-void health_sentence(const struct health *h, struct wall now, struct buf *out);
+void health_sentence(const struct health *h, struct wall_time now, struct buf *out);

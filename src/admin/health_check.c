@@ -58,7 +58,7 @@ static struct health_row *history_find(const struct health_history *h, uint32_t 
     return lo < n && rows[lo].keyspace == keyspace ? &rows[lo] : NULL;
 }
 
-void health_history_date(struct server *s, struct health_row *row, struct wall at)
+void health_history_date(struct server *s, struct health_row *row, struct wall_time at)
 {
     struct status *status = s->admin->status;
     struct health_row *old = history_find(&status->history, row->keyspace);
@@ -80,7 +80,7 @@ static bool is_past_startup(const struct server *s, const struct gather *g)
 
     for (uint32_t i = 0; i < g->n_parts; i++)
         all = all && g->parts[i].state == PART_ANSWERED;
-    return all || s->now.ns >= s->admin->status->awake.ns + STATUS_STARTUP_MS * MS_NS;
+    return all || s->now.ns >= s->admin->status->awake.ns + STATUS_STARTUP_MS * NS_PER_MS;
 }
 
 static bool is_same_state(struct health_state a, struct health_state b)
@@ -235,7 +235,7 @@ static void finish(struct server *s, struct health_check *c)
     for (uint32_t i = 0; i < n; i++)
         c->problem |= rows[i].level != HEALTH_WELL && !health_is_by_choice(&rows[i]);
     log_health(s, &rows[0], health.summary);
-    if (c->gather->ask == REPORT_ASK_STATUS) {
+    if (c->gather->ask == REPORT_GET_STATUS) {
         status->document.len = 0;
         status_document_put(s, c, &health, &status->document);
         status->document_at = s->now;
@@ -248,7 +248,7 @@ static void finish(struct server *s, struct health_check *c)
 static bool is_due(const struct server *s, const struct health_check *c)
 {
     const uint64_t pause_ns = (PAUSE_MS + (uint64_t)s->meta.n_servers * PAUSE_MS_PER_SERVER) *
-                                  MS_NS +
+                                  NS_PER_MS +
                               (uint64_t)s->meta.n_shards * PAUSE_US_PER_SHARD * 1000;
 
     if (!c->changed && !c->problem) return false;
@@ -275,8 +275,8 @@ static void check_unrequested(struct server *s, const struct health_check *c)
     struct health_history *h = &s->admin->status->history;
 
     if (is_watcher(s)) {
-        check_begin(s, REPORT_ASK_REPLICAS);
-    } else if (s->now.ns >= c->began.ns + HISTORY_KEPT_MS * MS_NS) {
+        check_begin(s, REPORT_GET_REPLICAS);
+    } else if (s->now.ns >= c->began.ns + HISTORY_KEPT_MS * NS_PER_MS) {
         h->rows.len = 0;
         *h = (struct health_history){.rows = h->rows};
     }
@@ -286,9 +286,9 @@ bool health_check_step(struct server *s)
 {
     const struct status *status = s->admin->status;
     struct health_check *c = &s->admin->status->check;
-    const bool has_figures = c->step != CHECK_IDLE && c->gather->ask == REPORT_ASK_STATUS;
+    const bool has_figures = c->step != CHECK_IDLE && c->gather->ask == REPORT_GET_STATUS;
 
-    if (status->is_requested && !has_figures) check_begin(s, REPORT_ASK_STATUS);
+    if (status->is_requested && !has_figures) check_begin(s, REPORT_GET_STATUS);
     if (c->step == CHECK_IDLE && is_due(s, c)) check_unrequested(s, c);
     switch (c->step) {
     case CHECK_IDLE: return false;

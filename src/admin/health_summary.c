@@ -83,7 +83,7 @@ static int days_in_month(int year, int month)
     return days[month] + (month == 1 && leap);
 }
 
-const char *utc_text(struct wall time, struct wall now, char out[UTC_TEXT_MAX])
+const char *utc_text(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX])
 {
     enum { DAYS_IN_400_YEARS = 146097 };
     const int64_t minutes = time.ms > 0 ? time.ms / MINUTE_MS : 0;

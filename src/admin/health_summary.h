@@ -32,9 +32,9 @@ struct health_row {
     /* Number of server failures that writes would tolerate if all servers were up. -1 if
      * unknown. */
     int32_t most;
-    uint64_t cause;        /* A hash of the explanation, or 0 if nothing is wrong. */
-    struct group_id shard; /* The least healthy shard, which the row describes. */
-    struct wall since;     /* When the keyspace entered this state, or 0 if unknown. */
+    uint64_t cause;         /* A hash of the explanation, or 0 if nothing is wrong. */
+    struct group_id shard;  /* The least healthy shard, which the row describes. */
+    struct wall_time since; /* When the keyspace entered this state, or 0 if unknown. */
 };
 
 /* Orders rows for qsort(), with the least healthy first. */
@@ -59,4 +59,4 @@ uint32_t health_advice_row(const struct health_row *rows, uint32_t n);
 /* Formats `time` as "03:02 UTC", with the date if `time` is more than 12 hours before
  * `now`. The reader may be in any time zone, and the server log also uses UTC. Returns
  * `out`. */
-const char *utc_text(struct wall time, struct wall now, char out[UTC_TEXT_MAX]);
+const char *utc_text(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX]);

@@ -104,7 +104,7 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
     struct backup *b = backup_new(s, c);
     if (b == NULL) return;
     b->parts_cap = n_args;
-    b->parts = mem_zero(s->mem, n_args * sizeof *b->parts);
+    b->parts = mem_alloc_zeroed(s->mem, n_args * sizeof *b->parts);
     b->held_until.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
     hold_all(s, b, args, n_args);
     task_start(s, task_new(s, c, &kind));
@@ -137,7 +137,7 @@ static bool fix_step(struct server *s, struct task *t)
         task_call(s, t, backup_round(s, b->parts[f->n_asked++].group));
         return false;
     }
-    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * MS_NS;
+    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
     for (uint32_t i = 0; i < b->n_parts; i++) {
         const enum hold_state state = held(s, b, i);
         if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);

@@ -57,8 +57,8 @@ struct info {
      * local shards. */
     bool counted;
     struct shard_totals totals;
-    uint64_t keys[DATABASES], changes, power_losses;
-    struct store_ttls ttls[DATABASES];
+    uint64_t keys[N_DATABASES], changes, power_losses;
+    struct store_ttl_totals ttls[N_DATABASES];
     uint32_t silent;
 
     /* Address of the master, if this server appears as a replica. */
@@ -89,9 +89,9 @@ static void count_keys(struct info *i, const struct group_state *gs)
     if (gs->group.v == META_GROUP || (i->as.deals && !shard_leads(gs->shard))) return;
     const uint8_t database = meta_group_database(&i->s->meta, gs->group);
     const struct store *store = shard_store(gs->shard);
-    const struct store_ttls ttls = store_ttls(store);
+    const struct store_ttl_totals ttls = store_ttl_totals(store);
 
-    i->keys[database] += store_count(store);
+    i->keys[database] += store_key_count(store);
     i->ttls[database].keys += ttls.keys;
     i->ttls[database].expiry_sum_ms += ttls.expiry_sum_ms;
 }
@@ -132,7 +132,7 @@ static void count_shards(struct info *i)
         info_add_shard(i->s, gs, &i->totals);
         const struct store *store = shard_store(gs->shard);
         const struct raft_info raft = shard_status(gs->shard);
-        i->changes += shard_applied(gs->shard).v - store_base(store).index.v;
+        i->changes += shard_applied(gs->shard).v - store_checkpoint_base(store).index.v;
         i->power_losses += raft.power_losses;
         i->silent += raft.quiet;
         if (i->format == FORMAT_INFO) count_keys(i, gs);
@@ -170,7 +170,7 @@ static void add_site(struct info *i, const struct causal_site *other)
     /* Skip a replica whose server has just been removed from the cluster. */
     if (at == i->s->meta.n_servers) return;
     struct info_site *site = &i->sites[at];
-    const uint64_t behind_ms = other->behind_ns / MS_NS;
+    const uint64_t behind_ms = other->behind_ns / NS_PER_MS;
 
     site->is_one = true;
     site->is_up = other->up;
@@ -187,7 +187,7 @@ static void look_at_sites(struct info *i)
 {
     struct server *s = i->s;
 
-    i->sites = mem_zero(s->mem, s->meta.n_servers * sizeof *i->sites);
+    i->sites = mem_alloc_zeroed(s->mem, s->meta.n_servers * sizeof *i->sites);
     for (uint32_t at = 0; at < s->n_slots; at++) {
         struct shard *shard = s->all_groups[at]->shard;
         struct causal_site other;
@@ -210,9 +210,9 @@ static void look_at_acceptors(struct info *i)
         if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
         const struct report_acceptor one = report_agreement(i->s, gs);
         i->n_acceptors++;
-        i->buckets += one.owned;
+        i->buckets += one.slots_owned;
         i->ballot_conflicts_recent += one.ballot_conflicts_recent;
-        i->agree_waits += one.waits;
+        i->agree_waits += one.n_waiting;
     }
 }
 
@@ -299,7 +299,7 @@ static bool has_clock_offset(const struct info *i)
 
 static uint64_t since_s(const struct server *s, struct instant then)
 {
-    return (s->now.ns - then.ns) / SEC_NS;
+    return (s->now.ns - then.ns) / NS_PER_SEC;
 }
 
 static void put_slaves(const struct info *i, struct buf *out)
@@ -369,7 +369,7 @@ static const char *waits_for(const struct info *i)
 }
 
 /* Returns the average remaining time of some keys, or 0 if there are none. */
-static uint64_t average_ttl_ms(const struct store_ttls *ttls, struct wall now)
+static uint64_t average_ttl_ms(const struct store_ttl_totals *ttls, struct wall_time now)
 {
     const double longest_ms = 0x1p62;
 
@@ -389,7 +389,7 @@ static uint64_t wal_retention_s(const struct server *s)
  * totals of the TTLs do not, so `expires` could briefly exceed `keys`. */
 static void put_keys(const struct info *i, struct buf *out)
 {
-    for (uint32_t n = 0; n < DATABASES; n++) {
+    for (uint32_t n = 0; n < N_DATABASES; n++) {
         const uint64_t keys = i->keys[n], expires = i->ttls[n].keys;
         if (keys == 0) continue;
         buf_putf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=%llu\r\n", n, (unsigned long long)keys,

@@ -101,7 +101,7 @@ static void histogram(const struct calls *calls, const struct bytes *words, uint
     for (uint32_t pass = 0; pass < 2; pass++) {
         if (pass == 1) reply_map(r, called);
         for (uint32_t i = 1; i < COMMAND_END; i++) {
-            const char *name = command_row((enum command_id)i)->name;
+            const char *name = command_by_id((enum command_id)i)->name;
             if (calls->of[i].calls == 0 || !is_named(name, words, n)) continue;
             called += pass == 0;
             if (pass == 0) continue;
@@ -114,7 +114,7 @@ static void histogram(const struct calls *calls, const struct bytes *words, uint
 static void doctor(const struct server *s, struct reply *r)
 {
     struct buf text = buf_new(s->mem);
-    const unsigned long long most_ms = s->config.limits.latency_ns / MS_NS;
+    const unsigned long long most_ms = s->config.limits.latency_ns / NS_PER_MS;
 
     if (most_ms == 0)
         buf_putf(&text, "Latency monitoring is disabled. To enable it, use CONFIG SET "

@@ -133,7 +133,7 @@ static void collect_multi_lag(const struct scrape *m, struct series *series,
 static void collect_data(struct series *series, const struct meta_keyspace *k,
                          struct shard *replica)
 {
-    series->keys += store_count(shard_store(replica));
+    series->keys += store_key_count(shard_store(replica));
     if (!policy_limits_data(&k->policy)) return;
     series->data_bytes += shard_data_size(replica).bytes;
     series->data_limit_bytes += shard_reported_limit(replica);
@@ -193,8 +193,8 @@ static void collect_health(struct server *s, struct series *series, const struct
         (series->failures_tolerated < 0 || a.failures_tolerated < series->failures_tolerated))
         series->failures_tolerated = a.failures_tolerated;
     series->shards_leaderless += a.shards_leaderless;
-    if (a.replica_lag_ms * MS_NS > series->replica_lag_ns)
-        series->replica_lag_ns = a.replica_lag_ms * MS_NS;
+    if (a.replica_lag_ms * NS_PER_MS > series->replica_lag_ns)
+        series->replica_lag_ns = a.replica_lag_ms * NS_PER_MS;
     collect_regions(&s->meta, series, k);
 }
 
@@ -291,7 +291,7 @@ static void put_errors(struct prometheus *p, const struct keyspace_stats *stats)
 static void put_mirror_ms(struct prometheus *p, const struct series *k, int64_t ms)
 {
     if (k->mirror.worst.state != MIRROR_NONE && ms >= 0)
-        prometheus_seconds(p, (uint64_t)ms * MS_NS);
+        prometheus_seconds(p, (uint64_t)ms * NS_PER_MS);
 }
 
 static void put_multi_lag(const struct scrape *m, const struct series *k)
@@ -328,7 +328,7 @@ static void put_commands(const struct scrape *m)
 {
     for (uint32_t id = 1; id < COMMAND_END; id++) {
         const uint64_t n = calls_since_start(m->s, (enum command_id)id);
-        if (n > 0) labelled_integer(m->p, "command", command_row((enum command_id)id)->name, n);
+        if (n > 0) labelled_integer(m->p, "command", command_by_id((enum command_id)id)->name, n);
     }
 }
 
@@ -484,7 +484,7 @@ static void put_next(struct scrape *m)
 struct scrape *metrics_open(struct server *s, struct buf *out)
 {
     enum { SPECIAL_LABELS = 3 };
-    struct scrape *m = mem_zero(s->mem, sizeof *m);
+    struct scrape *m = mem_alloc_zeroed(s->mem, sizeof *m);
 
     s->admin->n_scrapes++;
     m->s = s;

@@ -48,11 +48,11 @@ struct mirror_summary mirror_summary_of(const struct server *s, const struct gat
 
 void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
 {
-    reply_pair_str(r, "mirror_state", mirror_state_name(sum->worst.state));
-    reply_pair_uint(r, "mirror_snapshot_shards", sum->shards_in_snapshot);
-    reply_pair_int(r, "mirror_lag_ms", sum->worst.lag_ms);
-    reply_pair_int(r, "mirror_contact_ms", sum->worst.contact_ms);
-    reply_pair_uint(r, "mirror_stalest_shard", sum->stalest.v);
+    reply_map_field_str(r, "mirror_state", mirror_state_name(sum->worst.state));
+    reply_map_field_uint(r, "mirror_snapshot_shards", sum->shards_in_snapshot);
+    reply_map_field_int(r, "mirror_lag_ms", sum->worst.lag_ms);
+    reply_map_field_int(r, "mirror_contact_ms", sum->worst.contact_ms);
+    reply_map_field_uint(r, "mirror_stalest_shard", sum->stalest.v);
 }
 
 void mirror_status_put(const struct server *s, const struct gather *g,
@@ -63,14 +63,14 @@ void mirror_status_put(const struct server *s, const struct gather *g,
     const struct mirror_progress *worst = &sum.worst;
 
     if (worst->state == MIRROR_NONE) {
-        json_pair_null(out, "mirror");
+        json_add_null(out, "mirror");
         return;
     }
     json_open(out, "mirror", '{');
-    json_pair_str(out, "state", mirror_state_name(worst->state));
-    json_pair_uint(out, "snapshot_shards", sum.shards_in_snapshot);
-    json_pair_int_or_null(out, "lag_ms", worst->lag_ms >= 0, worst->lag_ms);
-    json_pair_int_or_null(out, "contact_ms", worst->contact_ms >= 0, worst->contact_ms);
-    json_pair_uint(out, "stalest_shard", sum.stalest.v);
+    json_add_str(out, "state", mirror_state_name(worst->state));
+    json_add_uint(out, "snapshot_shards", sum.shards_in_snapshot);
+    json_add_int_or_null(out, "lag_ms", worst->lag_ms >= 0, worst->lag_ms);
+    json_add_int_or_null(out, "contact_ms", worst->contact_ms >= 0, worst->contact_ms);
+    json_add_uint(out, "stalest_shard", sum.stalest.v);
     json_close(out, '}');
 }

@@ -86,12 +86,12 @@ static struct bytes integer_text(char text[I64_TEXT_MAX], uint64_t value)
 /* Formats a duration as an exact decimal number of seconds. */
 static struct bytes seconds_text(char text[SECONDS_TEXT_MAX], uint64_t ns)
 {
-    size_t len = format_i64(text, (int64_t)(ns / SEC_NS));
+    size_t len = format_i64(text, (int64_t)(ns / NS_PER_SEC));
 
-    if (ns % SEC_NS != 0) {
+    if (ns % NS_PER_SEC != 0) {
         /* The added second keeps the leading zeros. The point replaces its digit. */
         const size_t point = len;
-        len += format_i64(text + point, (int64_t)(SEC_NS + ns % SEC_NS));
+        len += format_i64(text + point, (int64_t)(NS_PER_SEC + ns % NS_PER_SEC));
         text[point] = '.';
         while (text[len - 1] == '0')
             len--;

@@ -60,11 +60,11 @@ void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct r
         reply_map(r, 4);
         reply_bulk_str(r, "name");
         reply_bulk(r, rows[i].name);
-        reply_pair_int(r, "replicas_wanted", rows[i].wanted);
-        reply_pair_int(r, "replicas_missing", rows[i].missing);
-        reply_pair_str(r, "if_lost", loss_names[rows[i].loss]);
+        reply_map_field_int(r, "replicas_wanted", rows[i].wanted);
+        reply_map_field_int(r, "replicas_missing", rows[i].missing);
+        reply_map_field_str(r, "if_lost", loss_names[rows[i].loss]);
     }
-    reply_pair_int(r, "misplaced_shards", misplaced_shards(m, k));
+    reply_map_field_int(r, "misplaced_shards", misplaced_shards(m, k));
 }
 
 void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out)
@@ -75,12 +75,12 @@ void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struc
     json_open(out, "regions", '[');
     for (uint32_t i = 0; i < n; i++) {
         json_open(out, NULL, '{');
-        json_pair_text(out, "name", rows[i].name);
-        json_pair_uint(out, "replicas_wanted", rows[i].wanted);
-        json_pair_uint(out, "replicas_missing", rows[i].missing);
-        json_pair_str(out, "if_lost", loss_names[rows[i].loss]);
+        json_add_text(out, "name", rows[i].name);
+        json_add_uint(out, "replicas_wanted", rows[i].wanted);
+        json_add_uint(out, "replicas_missing", rows[i].missing);
+        json_add_str(out, "if_lost", loss_names[rows[i].loss]);
         json_close(out, '}');
     }
     json_close(out, ']');
-    json_pair_uint(out, "misplaced_shards", misplaced_shards(m, k));
+    json_add_uint(out, "misplaced_shards", misplaced_shards(m, k));
 }

@@ -120,12 +120,12 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         char hex[20] = "";
         if (row != NULL) snprintf(hex, sizeof hex, "%016llx", (unsigned long long)row->digest);
         reply_map(r, 8);
-        reply_pair_int(r, "shard", shard->group.v);
-        reply_pair_int(r, "server", h.all[i].v);
-        reply_pair_str(r, "name", name_of(s, h.all[i]));
-        reply_pair_int(r, "position", row == NULL ? -1 : (int64_t)row->applied.v);
-        reply_pair_str(r, "digest", hex);
-        reply_pair_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
+        reply_map_field_int(r, "shard", shard->group.v);
+        reply_map_field_int(r, "server", h.all[i].v);
+        reply_map_field_str(r, "name", name_of(s, h.all[i]));
+        reply_map_field_int(r, "position", row == NULL ? -1 : (int64_t)row->applied.v);
+        reply_map_field_str(r, "digest", hex);
+        reply_map_field_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
         const char *missing = missing_row_reason(
             part, "replica not created yet, or its digest was not ready in time; try again");
         reply_problem(r, bytes_of_str(row != NULL ? "" : missing));
@@ -145,7 +145,7 @@ void admin_digest(struct server *s, struct client_ctx *c, struct bytes name)
     if (keyspace == NULL)
         client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
     else
-        gather_ask(s, c, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
+        gather_ask(s, c, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
 }
 
 /* ---- SHARD LIST: replication rules in effect ---- */
@@ -330,11 +330,11 @@ static void reply_shard(const struct server *s, const struct meta_shard *shard, 
     char slots_text[24];
 
     snprintf(slots_text, sizeof slots_text, "%u-%u", shard->slot_first, shard->slot_last);
-    reply_pair_int(r, "shard", shard->group.v);
-    reply_pair_str(r, "keyspace", keyspace == NULL ? "(meta)" : keyspace->name.at);
-    reply_pair_str(r, "slots", keyspace == NULL ? "" : slots_text);
-    reply_pair_int(r, "server", id.v);
-    reply_pair_str(r, "name", name_of(s, id));
+    reply_map_field_int(r, "shard", shard->group.v);
+    reply_map_field_str(r, "keyspace", keyspace == NULL ? "(meta)" : keyspace->name.at);
+    reply_map_field_str(r, "slots", keyspace == NULL ? "" : slots_text);
+    reply_map_field_int(r, "server", id.v);
+    reply_map_field_str(r, "name", name_of(s, id));
 }
 
 static void reply_replica(const struct server *s, const struct shard_view *a,
@@ -342,18 +342,18 @@ static void reply_replica(const struct server *s, const struct shard_view *a,
 {
     reply_map(r, 19);
     reply_shard(s, a->shard, p->server, r);
-    reply_pair_str(r, "role", p->role);
-    reply_pair_int(r, "leader", p->leader.v);
-    reply_pair_int(r, "epoch", term_epoch(p->term));
-    reply_pair_int(r, "term", (int64_t)term_number(p->term));
-    reply_pair_int(r, "applied", p->applied);
-    reply_pair_int(r, "commit", p->commit);
-    reply_pair_int(r, "lag", p->lag);
-    reply_pair_int(r, "keys", p->keys);
-    reply_pair_str(r, "ack", a->rules.ack);
-    reply_pair_str(r, "durability", a->rules.durability);
-    reply_pair_int(r, "copies", a->rules.copies);
-    reply_pair_int(r, "settled", a->shard->settled);
+    reply_map_field_str(r, "role", p->role);
+    reply_map_field_int(r, "leader", p->leader.v);
+    reply_map_field_int(r, "epoch", term_epoch(p->term));
+    reply_map_field_int(r, "term", (int64_t)term_number(p->term));
+    reply_map_field_int(r, "applied", p->applied);
+    reply_map_field_int(r, "commit", p->commit);
+    reply_map_field_int(r, "lag", p->lag);
+    reply_map_field_int(r, "keys", p->keys);
+    reply_map_field_str(r, "ack", a->rules.ack);
+    reply_map_field_str(r, "durability", a->rules.durability);
+    reply_map_field_int(r, "copies", a->rules.copies);
+    reply_map_field_int(r, "settled", a->shard->settled);
     reply_problem(r, p->problem);
 }
 
@@ -364,14 +364,15 @@ static void reply_replica(const struct server *s, const struct shard_view *a,
 static int64_t lag_of(const struct gather *g, struct group_id group, struct server_id id)
 {
     struct report_site site;
-    struct report_send send;
+    struct report_peer_progress send;
     int64_t most = -1;
 
     for (uint32_t i = 0; i < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], group);
-        if (row == NULL || !report_site(row->more, &site)) continue;
-        while (report_next_send(&site, &send))
-            if (send.to.v == id.v && (int64_t)send.writes > most) most = (int64_t)send.writes;
+        if (row == NULL || !report_decode_site(row->mode_stats, &site)) continue;
+        while (report_next_peer_progress(&site, &send))
+            if (send.to.v == id.v && (int64_t)send.missing_writes > most)
+                most = (int64_t)send.missing_writes;
     }
     return most;
 }
@@ -379,19 +380,19 @@ static int64_t lag_of(const struct gather *g, struct group_id group, struct serv
 static void reply_sends(const struct server *s, struct report_site site, struct reply *r)
 {
     struct report_site all = site;
-    struct report_send send;
+    struct report_peer_progress send;
     uint32_t n = 0;
 
-    while (report_next_send(&all, &send))
+    while (report_next_peer_progress(&all, &send))
         n++;
     reply_bulk_str(r, "sends");
     reply_array(r, n);
-    while (report_next_send(&site, &send)) {
+    while (report_next_peer_progress(&site, &send)) {
         reply_map(r, 4);
-        reply_pair_str(r, "to", name_of(s, send.to));
-        reply_pair_int(r, "writes", (int64_t)send.writes);
-        reply_pair_int(r, "behind-ms", (int64_t)send.behind_ms);
-        reply_pair_int(r, "bytes", (int64_t)send.sent_bytes);
+        reply_map_field_str(r, "to", name_of(s, send.to));
+        reply_map_field_int(r, "writes", (int64_t)send.missing_writes);
+        reply_map_field_int(r, "behind-ms", (int64_t)send.lag_ms);
+        reply_map_field_int(r, "bytes", (int64_t)send.sent_bytes);
     }
 }
 
@@ -401,30 +402,30 @@ static void reply_site(const struct server *s, const struct gather *g,
     const struct meta_keyspace *keyspace = meta_keyspace(&s->meta, shard->keyspace);
     const struct gather_part *part = gather_part(g, id);
     const struct report_row *row = gather_row(part, shard->group);
-    struct report_site site = {.sends = cursor_of(BYTES_OF(""))};
-    const bool told = row != NULL && report_site(row->more, &site);
+    struct report_site site = {.peers = cursor_of(BYTES_OF(""))};
+    const bool told = row != NULL && report_decode_site(row->mode_stats, &site);
     const int64_t lag = lag_of(g, shard->group, id);
 
     reply_map(r, 21);
     reply_shard(s, shard, id, r);
-    reply_pair_str(r, "role", "site");
-    reply_pair_int(r, "applied", told ? (int64_t)row->applied.v : -1);
-    reply_pair_int(r, "lag", lag > 0 ? lag : told ? 0 : -1);
-    reply_pair_int(r, "keys", told ? (int64_t)row->keys : -1);
-    reply_pair_str(r, "durability", policy_durability_name(keyspace->policy.durability));
-    reply_pair_int(r, "settled", shard->settled);
+    reply_map_field_str(r, "role", "site");
+    reply_map_field_int(r, "applied", told ? (int64_t)row->applied.v : -1);
+    reply_map_field_int(r, "lag", lag > 0 ? lag : told ? 0 : -1);
+    reply_map_field_int(r, "keys", told ? (int64_t)row->keys : -1);
+    reply_map_field_str(r, "durability", policy_durability_name(keyspace->policy.durability));
+    reply_map_field_int(r, "settled", shard->settled);
     reply_sends(s, site, r);
-    reply_pair_int(r, "to-forget", told ? (int64_t)site.to_forget : -1);
-    reply_pair_int(r, "to-forget-ms", told ? (int64_t)site.to_forget_ms : -1);
-    reply_pair_str(r, "waits-for", name_of(s, site.waits_for));
-    reply_pair_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
-    reply_pair_int(r, "conflicts-minute", told ? (int64_t)site.conflicts_lately : -1);
+    reply_map_field_int(r, "to-forget", told ? (int64_t)site.n_tombstones : -1);
+    reply_map_field_int(r, "to-forget-ms", told ? (int64_t)site.oldest_tombstone_ms : -1);
+    reply_map_field_str(r, "waits-for", name_of(s, site.waits_for));
+    reply_map_field_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
+    reply_map_field_int(r, "conflicts-minute", told ? (int64_t)site.recent_conflicts : -1);
     reply_problem(r, told ? row->problem
                           : bytes_of_str(missing_row_reason(part, "replica not created yet")));
     /* These fields repeat "to-forget" and "to-forget-ms" under their documented names.
      * The old names remain for existing programs. */
-    reply_pair_int(r, "tombstones", told ? (int64_t)site.to_forget : -1);
-    reply_pair_int(r, "tombstone-age-ms", told ? (int64_t)site.to_forget_ms : -1);
+    reply_map_field_int(r, "tombstones", told ? (int64_t)site.n_tombstones : -1);
+    reply_map_field_int(r, "tombstone-age-ms", told ? (int64_t)site.oldest_tombstone_ms : -1);
 }
 
 /* ---- SHARD LIST: MODE paxos ---- */
@@ -435,11 +436,11 @@ static void reply_reaches(const struct server *s, struct report_acceptor a, stru
     struct server_id id;
     uint32_t n = 0;
 
-    while (report_next_reached(&all, &id))
+    while (report_next_reachable(&all, &id))
         n++;
     reply_bulk_str(r, "reaches");
     reply_array(r, n);
-    while (report_next_reached(&a, &id))
+    while (report_next_reachable(&a, &id))
         reply_bulk_str(r, name_of(s, id));
 }
 
@@ -448,31 +449,31 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
 {
     const struct gather_part *part = gather_part(g, id);
     const struct report_row *row = gather_row(part, shard->group);
-    struct report_acceptor a = {.reaches = cursor_of(BYTES_OF(""))};
-    const bool told = row != NULL && report_acceptor(row->more, &a);
+    struct report_acceptor a = {.reachable = cursor_of(BYTES_OF(""))};
+    const bool told = row != NULL && report_decode_acceptor(row->mode_stats, &a);
     const struct figure {
         const char *name;
         uint64_t v;
     } figures[] = {
         {"applied", told ? row->applied.v : 0},
         {"keys", told ? row->keys : 0},
-        {"buckets", a.owned},
-        {"ballots", a.taken},
+        {"buckets", a.slots_owned},
+        {"ballots", a.slots_acquired},
         {"duels", a.ballot_conflicts},
         {"duels-minute", a.ballot_conflicts_recent},
         {"writes", a.writes},
-        {"round-trips", a.trips},
+        {"round-trips", a.round_trips},
         {"reads", a.reads},
-        {"reads-again", a.again},
-        {"waiting", a.waits},
+        {"reads-again", a.read_retries},
+        {"waiting", a.n_waiting},
     };
     const struct figure standard_names[] = {
         /* These fields repeat "buckets", "duels", "duels-minute" and "reads-again" under
          * their documented names. The old names remain for existing programs. */
-        {"owned-slots", a.owned},
+        {"owned-slots", a.slots_owned},
         {"ballot-conflicts", a.ballot_conflicts},
         {"ballot-conflicts-minute", a.ballot_conflicts_recent},
-        {"read-retries", a.again},
+        {"read-retries", a.read_retries},
     };
     enum {
         FIGURES = sizeof figures / sizeof *figures,
@@ -481,15 +482,15 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
 
     reply_map(r, 10 + FIGURES + STANDARD_NAMES);
     reply_shard(s, shard, id, r);
-    reply_pair_str(r, "role", role_text(REPORT_ACCEPTOR));
-    reply_pair_int(r, "settled", shard->settled);
+    reply_map_field_str(r, "role", role_text(REPORT_ACCEPTOR));
+    reply_map_field_int(r, "settled", shard->settled);
     for (size_t i = 0; i < FIGURES; i++)
-        reply_pair_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
+        reply_map_field_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
     reply_reaches(s, a, r);
     reply_problem(r, told ? row->problem
                           : bytes_of_str(missing_row_reason(part, "replica not created yet")));
     for (size_t i = 0; i < STANDARD_NAMES; i++)
-        reply_pair_int(r, standard_names[i].name, told ? (int64_t)standard_names[i].v : -1);
+        reply_map_field_int(r, standard_names[i].name, told ? (int64_t)standard_names[i].v : -1);
 }
 
 /* ---- SHARD LIST: the command ---- */
@@ -536,7 +537,7 @@ void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct byt
     else if (n_args == 3 && only == NULL)
         client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
     else
-        gather_ask(s, c, REPORT_ASK_REPLICAS, only == NULL ? REPORT_ALL : only->id, reply);
+        gather_ask(s, c, REPORT_GET_REPLICAS, only == NULL ? REPORT_ALL : only->id, reply);
 }
 
 void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,

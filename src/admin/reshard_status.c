@@ -12,21 +12,21 @@ void reshard_status_put(const struct server *s, struct buf *out)
     const struct meta_keyspace *source = meta_keyspace(&s->meta, r->source);
 
     if (r->phase == RESHARD_IDLE || source == NULL) {
-        json_pair_str(out, "resharding", NULL);
+        json_add_str(out, "resharding", NULL);
         return;
     }
     const struct reshard_progress progress = reshard_progress(s);
     json_open(out, "resharding", '{');
-    json_pair_str(out, "keyspace", s->meta.planned.name.at);
-    json_pair_str(out, "source", source->name.at);
-    json_pair_uint(out, "shards", r->destinations.n);
-    json_pair_str(out, "phase", reshard_phase_name(r->phase));
-    json_pair_uint(out, "progress", progress.percent);
-    json_pair_uint(out, "sent_bytes", progress.bytes_sent);
-    json_pair_uint(out, "lag_bytes", progress.lag_bytes);
-    json_pair_uint(out, "attempt", r->attempt);
-    json_pair_str(out, "last_failure",
-                  r->failure == RESHARD_FAILURE_NONE ? NULL : reshard_failure_text(r->failure));
+    json_add_str(out, "keyspace", s->meta.planned.name.at);
+    json_add_str(out, "source", source->name.at);
+    json_add_uint(out, "shards", r->destinations.n);
+    json_add_str(out, "phase", reshard_phase_name(r->phase));
+    json_add_uint(out, "progress", progress.percent);
+    json_add_uint(out, "sent_bytes", progress.bytes_sent);
+    json_add_uint(out, "lag_bytes", progress.lag_bytes);
+    json_add_uint(out, "attempt", r->attempt);
+    json_add_str(out, "last_failure",
+                 r->failure == RESHARD_FAILURE_NONE ? NULL : reshard_failure_text(r->failure));
     json_close(out, '}');
 }
 

@@ -46,7 +46,7 @@ struct scrub {
 
 void scrub_begin(struct server *s)
 {
-    s->scrub = mem_zero(s->mem, sizeof *s->scrub);
+    s->scrub = mem_alloc_zeroed(s->mem, sizeof *s->scrub);
     s->scrub->saved = buf_new(s->mem);
     scrub_step_init(&s->scrub->step, s->mem);
 }
@@ -81,14 +81,14 @@ void scrub_report(struct server *s, struct bytes ekey)
                    ekey.at[0]);
 }
 
-static void log_finding(struct server *s, unsigned shard, struct store_finding f)
+static void log_finding(struct server *s, unsigned shard, struct corruption_event f)
 {
     char key[LOGGED_KEY_BYTES];
 
     /* Clients cannot write the keys of the meta shard. */
-    if (shard == META_GROUP && f.kind == FOUND_KEY) f.kind = FOUND_SYSTEM;
+    if (shard == META_GROUP && f.kind == CORRUPTION_KEY) f.kind = CORRUPTION_SYSTEM_ITEM;
     switch (f.kind) {
-    case FOUND_KEY: {
+    case CORRUPTION_KEY: {
         const int len = (int)utf8_escape(&f.key, key, sizeof key);
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: the stored data of key '%.*s%s' failed its "
@@ -97,32 +97,32 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
                    shard, len, key, f.key.len > 0 ? "..." : "");
         break;
     }
-    case FOUND_COLLECTION:
+    case CORRUPTION_COLLECTION:
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: a page of a collection failed its checksum; "
                    "check the disk; the key is logged when a command or SCAN meets it",
                    shard);
         break;
-    case FOUND_SYSTEM:
+    case CORRUPTION_SYSTEM_ITEM:
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: an internal record, such as a lock or a "
                    "request id, failed its checksum; check the disk",
                    shard);
         break;
-    case FOUND_MISSING:
+    case CORRUPTION_MISSING_RECORDS:
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: some stored records were not found; check "
                    "the disk; if no other replica repairs the shard, restore a backup",
                    shard);
         break;
-    case FOUND_LOSS:
+    case CORRUPTION_LOST_RANGES:
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: a corrupt file has destroyed a range of "
                    "records; check the disk; if no other replica repairs the shard, see "
                    "docs/operations/integrity.md",
                    shard);
         break;
-    case FOUND_HALT:
+    case CORRUPTION_HALTED:
         server_log(s, LOG_ERROR,
                    "halted the replica of shard %u: it cannot continue without a corrupt "
                    "record; if no other replica repairs it, restore a backup",
@@ -133,9 +133,9 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
 
 void scrub_log_findings(struct server *s, const struct group_state *gs)
 {
-    struct store_finding f;
+    struct corruption_event f;
 
-    while (store_next_finding(shard_store(gs->shard), &f))
+    while (store_next_corruption_event(shard_store(gs->shard), &f))
         log_finding(s, gs->group.v, f);
 }
 
@@ -145,8 +145,9 @@ uint64_t scrub_corrupt_records(const struct server *s)
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
         if (s->all_groups[i]->shard == NULL) continue;
-        const struct store_corruption c = store_corruption(shard_store(s->all_groups[i]->shard));
-        n += c.count > 0 ? c.count : c.halted;
+        const struct store_corruption c = store_corruption_status(
+            shard_store(s->all_groups[i]->shard));
+        n += c.count > 0 ? c.count : c.is_halted;
     }
     return n;
 }
@@ -182,11 +183,11 @@ static void load(struct server *s)
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &p.flags) || !get_u64(&in, &p.started_ms) || !get_u64(&in, &p.completed_ms) ||
         !get_u64(&in, &p.last_unchecked) || !get_u64(&in, &p.steps) || !get_u64(&in, &p.records) ||
-        !get_u64(&in, &p.unchecked) || cursor_left(&in) == 0)
+        !get_u64(&in, &p.unchecked) || cursor_remaining(&in) == 0)
         return;
     scrub->progress = p;
     scrub->step.adds_checksums = (p.flags & FLAG_ADDS_CHECKSUMS) != 0;
-    ekey_set(&scrub->step.next, (struct bytes){in.at, cursor_left(&in)});
+    engine_key_set(&scrub->step.next, (struct bytes){in.at, cursor_remaining(&in)});
 }
 
 static void encode(struct scrub *scrub)
@@ -229,7 +230,7 @@ static bool is_due(const struct server *s, uint64_t interval_ms)
     const uint64_t now_ms = (uint64_t)s->wall.ms;
     const uint64_t delay_ms = interval_ms < START_DELAY_MS ? interval_ms : START_DELAY_MS;
 
-    if (s->now.ns - s->started.ns < delay_ms * MS_NS) return false;
+    if (s->now.ns - s->started.ns < delay_ms * NS_PER_MS) return false;
     if (s->scrub->has_checksums && (p->flags & FLAG_ADDS_CHECKSUMS) == 0) return true;
     /* A start time in the future means that the clock has been corrected. */
     return now_ms >= p->started_ms + interval_ms || p->started_ms > now_ms + interval_ms;
@@ -243,7 +244,7 @@ static void begin_pass(struct server *s)
     p->flags = FLAG_RUNNING | (scrub->has_checksums ? FLAG_ADDS_CHECKSUMS : 0);
     p->started_ms = (uint64_t)s->wall.ms;
     p->steps = p->records = p->unchecked = 0;
-    scrub->step.next = (struct ekey){.len = 1};
+    scrub->step.next = (struct engine_key){.len = 1};
     scrub->step.adds_checksums = scrub->has_checksums;
 }
 
@@ -256,7 +257,7 @@ void scrub_on_sweep(struct server *s)
     if (!scrub->is_loaded) load(s);
     if (interval_ns == 0) return;
     if ((scrub->progress.flags & FLAG_RUNNING) == 0) {
-        if (!is_due(s, interval_ns / MS_NS)) return;
+        if (!is_due(s, interval_ns / NS_PER_MS)) return;
         begin_pass(s);
     }
     scrub->step.records_max = STEP_RECORDS;
@@ -278,16 +279,16 @@ static bool end_step(struct server *s)
     if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file) step->corrupt.len = 0;
     for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
         scrub_report(s, key);
-    if (step->recovered > 0)
+    if (step->n_recovered > 0)
         server_log(s, LOG_WARNING,
                    "recovered %u records in the store whose bytes had changed; no data "
                    "is lost; check the disk",
-                   step->recovered);
-    scrub->records += step->records;
-    scrub->recovered += step->recovered;
+                   step->n_recovered);
+    scrub->records += step->n_records;
+    scrub->recovered += step->n_recovered;
     p->steps++;
-    p->records += step->records;
-    if (!step->adds_checksums) p->unchecked += step->unchecked;
+    p->records += step->n_records;
+    if (!step->adds_checksums) p->unchecked += step->n_unchecked;
     if (step->is_last) {
         p->flags &= (uint8_t)~FLAG_RUNNING;
         p->completed_ms = (uint64_t)s->wall.ms;
@@ -302,7 +303,7 @@ static void write_failed(struct scrub *scrub)
 {
     struct progress *p = &scrub->progress;
 
-    if (scrub->step.adds_checksums) p->unchecked += scrub->step.unchecked;
+    if (scrub->step.adds_checksums) p->unchecked += scrub->step.n_unchecked;
     if (scrub->step.is_last) p->last_unchecked = p->unchecked;
     scrub->step.adds_checksums = false;
 }
@@ -323,7 +324,8 @@ bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
     if (scrub->step.is_last) {
         scrub->passes++;
         integrity_compare_all(s);
-    } else if (scrub->progress.steps * STEP_MS * MS_NS > s->config.limits.scrub_interval_ns / 2) {
+    } else if (scrub->progress.steps * STEP_MS * NS_PER_MS >
+               s->config.limits.scrub_interval_ns / 2) {
         scrub_on_sweep(s);
     }
     return true;

@@ -53,17 +53,17 @@ static void instance(const struct server *s, struct server_id id, struct bytes n
     reply_bulk(r, name.len > 0 || server == NULL
                       ? name
                       : (struct bytes){(const uint8_t *)server->name.at, server->name.len});
-    reply_pair_str(r, "ip", at.host);
+    reply_map_field_str(r, "ip", at.host);
     field_int(r, "port", at.port);
-    reply_pair_str(r, "runid", run_id);
-    reply_pair_str(r, "flags", flags);
-    reply_pair_str(r, "link-pending-commands", "0");
-    reply_pair_str(r, "link-refcount", "1");
-    reply_pair_str(r, "last-ping-sent", "0");
-    reply_pair_str(r, "last-ok-ping-reply", "0");
-    reply_pair_str(r, "last-ping-reply", "0");
-    field_int(r, "down-after-milliseconds", (int64_t)(s->config.limits.election_ns / MS_NS));
-    reply_pair_str(r, "role-reported", role);
+    reply_map_field_str(r, "runid", run_id);
+    reply_map_field_str(r, "flags", flags);
+    reply_map_field_str(r, "link-pending-commands", "0");
+    reply_map_field_str(r, "link-refcount", "1");
+    reply_map_field_str(r, "last-ping-sent", "0");
+    reply_map_field_str(r, "last-ok-ping-reply", "0");
+    reply_map_field_str(r, "last-ping-reply", "0");
+    field_int(r, "down-after-milliseconds", (int64_t)(s->config.limits.election_ns / NS_PER_MS));
+    reply_map_field_str(r, "role-reported", role);
 }
 
 static uint32_t replicas_of(const struct meta_shard *shard, struct server_id master,
@@ -124,10 +124,10 @@ static void replicas(const struct server *s, const struct meta_keyspace *k, stru
     for (uint32_t i = 0; i < n; i++) {
         const bool up = admin_is_up(s, all[i]);
         instance(s, all[i], (struct bytes){NULL, 0}, "slave", up && (!away || reads_stale), 4, r);
-        reply_pair_str(r, "master-link-status", up && !away ? "ok" : "err");
-        reply_pair_str(r, "master-host", at.host);
+        reply_map_field_str(r, "master-link-status", up && !away ? "ok" : "err");
+        reply_map_field_str(r, "master-host", at.host);
         field_int(r, "master-port", at.port);
-        reply_pair_str(r, "slave-priority", "100");
+        reply_map_field_str(r, "slave-priority", "100");
     }
 }
 

@@ -57,7 +57,7 @@ static void pair_broken_links(const struct server *s, struct server_id id, struc
         if (relay.v == 0) continue;
         reply_map(r, 2);
         pair_text(r, "to", &m->servers[i]->name);
-        reply_pair_str(r, "relay", meta_server_name(m, relay));
+        reply_map_field_str(r, "relay", meta_server_name(m, relay));
     }
 }
 
@@ -72,25 +72,25 @@ void admin_servers(struct server *s, struct reply *r)
         char problem[CLOCKS_PROBLEM_MAX];
 
         reply_map(r, 18);
-        reply_pair_int(r, "id", server->id.v);
+        reply_map_field_int(r, "id", server->id.v);
         pair_text(r, "name", &server->name);
         reply_bulk_str(r, "state");
         reply_bulk_str(r, admin_server_state(server, held));
-        reply_pair_int(r, "reachable", admin_is_up(s, server->id));
+        reply_map_field_int(r, "reachable", admin_is_up(s, server->id));
         pair_text(r, "zone", &server->zone);
         pair_text(r, "client", &server->client);
         pair_text(r, "peer", &server->peer);
-        reply_pair_int(r, "replicas", h.replicas);
-        reply_pair_int(r, "leads", h.leads);
+        reply_map_field_int(r, "replicas", h.replicas);
+        reply_map_field_int(r, "leads", h.leads);
         /* Number of shards that must still move off the server. 0 for an active
          * server. */
-        reply_pair_int(r, "to-go", remaining);
+        reply_map_field_int(r, "to-go", remaining);
         /* The highest feature level that the server supports, or 0 if the server is
          * unreachable. */
-        reply_pair_int(r, "level", peer_feature(s, server->id));
+        reply_map_field_int(r, "level", peer_feature(s, server->id));
         /* The id of the server that replaces this one. The server's own id means the next
          * server that joins with the same name, and 0 means any suitable server. */
-        reply_pair_int(r, "successor", server->successor.v);
+        reply_map_field_int(r, "successor", server->successor.v);
         clocks_problem(s, server->id, problem);
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
@@ -99,8 +99,8 @@ void admin_servers(struct server *s, struct reply *r)
         reply_bulk(r, status_http_address(s, server->id));
         /* These fields repeat "trouble" and "to-go" under their documented names. The old
          * names remain for existing programs. */
-        reply_pair_str(r, "problem", problem);
-        reply_pair_int(r, "shards-remaining", remaining);
+        reply_map_field_str(r, "problem", problem);
+        reply_map_field_int(r, "shards-remaining", remaining);
         pair_text(r, "region", &server->region);
     }
 }

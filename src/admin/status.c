@@ -39,7 +39,7 @@ struct member *status_member(struct server *s, struct server_id id)
     struct member *m = hmap_find(members, id.v);
 
     if (m != NULL) return m;
-    m = mem_zero(s->mem, sizeof *m);
+    m = mem_alloc_zeroed(s->mem, sizeof *m);
     m->profile = buf_new(s->mem);
     hmap_put(members, id.v, m);
     return m;
@@ -72,7 +72,7 @@ void status_check_soon(struct server *s)
 static bool document_is_fresh(const struct server *s)
 {
     const struct status *status = s->admin->status;
-    const uint64_t reuse_ns = REUSE_MS * MS_NS +
+    const uint64_t reuse_ns = REUSE_MS * NS_PER_MS +
                               (uint64_t)s->meta.n_shards * REUSE_US_PER_SHARD * 1000;
 
     return status->document.len > 0 && s->now.ns < status->document_at.ns + reuse_ns;
@@ -118,16 +118,16 @@ static bool on_report(struct server *s, const struct heard *heard)
     struct report r;
 
     if (!report_decode(heard->body, &r)) return false;
-    if (r.kind == REPORT_EVENTS || r.kind == REPORT_ASK_HISTORY || r.kind == REPORT_HISTORY) {
+    if (r.kind == REPORT_EVENTS || r.kind == REPORT_GET_HISTORY || r.kind == REPORT_HISTORY) {
         event_exchange_message(s, heard->from, &r);
         return true;
     }
-    if (r.kind == REPORT_ASK_SPACE || r.kind == REPORT_SPACE) {
+    if (r.kind == REPORT_GET_SPACE || r.kind == REPORT_SPACE) {
         space_check_message(s, heard->from, &r);
         return true;
     }
-    if (r.kind == REPORT_ASK_STATUS) status_figures_put(s, &figures);
-    if (r.kind == REPORT_ASK_ACTIVITY) warnings_put_activity(s, &r, &figures);
+    if (r.kind == REPORT_GET_STATUS) status_figures_put(s, &figures);
+    if (r.kind == REPORT_GET_ACTIVITY) warnings_put_activity(s, &r, &figures);
     report_handle(s, heard->from, &r, buf_bytes(&figures));
     buf_free(&figures);
     return true;
@@ -137,7 +137,7 @@ static bool on_report(struct server *s, const struct heard *heard)
 
 void status_begin(struct server *s)
 {
-    struct status *status = mem_zero(s->mem, sizeof *status);
+    struct status *status = mem_alloc_zeroed(s->mem, sizeof *status);
     struct buf *const buffers[] = {&status->timeline.elections,    &status->check.rows,
                                    &status->check.lists.keyspaces, &status->check.lists.shards,
                                    &status->history.rows,          &status->document};
@@ -154,7 +154,7 @@ static void tick(struct server *s)
 {
     struct status *status = s->admin->status;
 
-    if (status->ticked.ns == 0 || s->now.ns > status->ticked.ns + SUSPENDED_MS * MS_NS) {
+    if (status->ticked.ns == 0 || s->now.ns > status->ticked.ns + SUSPENDED_MS * NS_PER_MS) {
         status->awake = s->now;
         status->history.is_watching = false;
         status->check.changed = true;
@@ -171,7 +171,7 @@ bool status_on_iteration(struct server *s)
 
     if (s->config.without_timeline || !status_is_member(s)) return false;
     if (s->meta.version_others != status->timeline.meta_version) timeline_follow_metadata(s);
-    const bool is_tick = s->now.ns >= status->ticked.ns + scan_pause_ms(s, TICK_MS) * MS_NS;
+    const bool is_tick = s->now.ns >= status->ticked.ns + scan_pause_ms(s, TICK_MS) * NS_PER_MS;
     if (is_tick) tick(s);
     if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE)) return false;
     return health_check_step(s);

@@ -30,7 +30,7 @@ void status_buckets_put(struct buf *out, const char *name, const uint64_t bucket
 {
     json_open(out, name, '[');
     for (uint32_t i = 0; i < STATUS_BUCKETS; i++)
-        json_pair_uint(out, NULL, buckets[i]);
+        json_add_uint(out, NULL, buckets[i]);
     json_close(out, ']');
 }
 
@@ -40,14 +40,14 @@ void status_health_put(struct server *s, const struct gather *g,
     struct buf command = buf_new(s->mem);
 
     remedy_command(s, g, health->advice.keyspace, &health->advice.remedy, &command);
-    json_pair_str(out, "level",
-                  health->level == HEALTH_WELL   ? "healthy"
-                  : health->level == HEALTH_WEAK ? "at-risk"
-                                                 : "unavailable");
-    json_pair_str(out, "summary", health->summary);
-    json_pair_str(out, "help", health->advice.help);
-    json_pair_text_or_null(out, "command", buf_bytes(&command));
-    json_pair_int_or_null(out, "since_ms", health->since.ms != 0, health->since.ms);
+    json_add_str(out, "level",
+                 health->level == HEALTH_WELL   ? "healthy"
+                 : health->level == HEALTH_WEAK ? "at-risk"
+                                                : "unavailable");
+    json_add_str(out, "summary", health->summary);
+    json_add_str(out, "help", health->advice.help);
+    json_add_text_or_null(out, "command", buf_bytes(&command));
+    json_add_int_or_null(out, "since_ms", health->since.ms != 0, health->since.ms);
     buf_free(&command);
 }
 
@@ -62,13 +62,13 @@ static void put_figures(struct bytes records, struct buf *out)
         buf_putf(out, ",\"version\":null,\"wal_sync\":null,\"info\":null");
         return;
     }
-    json_pair_text(out, "version", shortened(r.as.server.version));
+    json_add_text(out, "version", shortened(r.as.server.version));
     status_buckets_put(out, "wal_sync", r.as.server.wal_sync);
     json_put_name(out, "info");
     if (json_is_flat_object(r.as.server.info))
         buf_put(out, r.as.server.info.at, r.as.server.info.len);
     else
-        json_pair_null(out, NULL);
+        json_add_null(out, NULL);
 }
 
 static void put_server(struct server *s, const struct meta_server *server,
@@ -79,24 +79,23 @@ static void put_server(struct server *s, const struct meta_server *server,
     const uint32_t held = server->state == SERVER_DRAINING ? meta_held(&s->meta, server->id) : 0;
 
     json_open(out, NULL, '{');
-    json_pair_text(out, "name", meta_text_bytes(&server->name));
-    json_pair_text(out, "region", meta_text_bytes(&server->region));
-    json_pair_text(out, "zone", meta_text_bytes(&server->zone));
-    json_pair_str(out, "state", admin_server_state(server, held));
-    json_pair_bool(out, "reachable", reachable);
-    json_pair_int_or_null(out, "last_seen_ms", seen.ns != 0,
-                          s->wall.ms - (int64_t)((s->now.ns - seen.ns) / MS_NS));
-    json_pair_text(out, "client", meta_text_bytes(&server->client));
-    json_pair_text_or_null(out, "http", status_http_address(s, server->id));
+    json_add_text(out, "name", meta_text_bytes(&server->name));
+    json_add_text(out, "region", meta_text_bytes(&server->region));
+    json_add_text(out, "zone", meta_text_bytes(&server->zone));
+    json_add_str(out, "state", admin_server_state(server, held));
+    json_add_bool(out, "reachable", reachable);
+    json_add_int_or_null(out, "last_seen_ms", seen.ns != 0,
+                         s->wall.ms - (int64_t)((s->now.ns - seen.ns) / NS_PER_MS));
+    json_add_text(out, "client", meta_text_bytes(&server->client));
+    json_add_text_or_null(out, "http", status_http_address(s, server->id));
     json_open(out, "broken_links", '[');
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         if (links_relay(s, server->id, s->meta.servers[i]->id).v != 0)
-            json_pair_str(out, NULL, s->meta.servers[i]->name.at);
+            json_add_str(out, NULL, s->meta.servers[i]->name.at);
     json_close(out, ']');
     const struct peer *p = peer_find(s, server->id);
     const uint64_t round_trip_ns = reachable && p != NULL ? p->round_trip_ns : 0;
-    json_pair_int_or_null(out, "round_trip_us", round_trip_ns != 0,
-                          (int64_t)(round_trip_ns / 1000));
+    json_add_int_or_null(out, "round_trip_us", round_trip_ns != 0, (int64_t)(round_trip_ns / 1000));
     put_figures(part == NULL ? BYTES_OF("") : buf_bytes(&part->records), out);
     json_close(out, '}');
 }
@@ -150,13 +149,13 @@ static uint32_t newest(const struct gather *g, enum status_record_kind kind,
 
 static void put_slow_command(const struct status_slow_command *slow, struct buf *out)
 {
-    struct cursor in = cursor_of(slow->words);
+    struct cursor in = cursor_of(slow->args);
     struct bytes word;
 
-    json_pair_uint(out, "duration_us", slow->duration_us);
+    json_add_uint(out, "duration_us", slow->duration_us);
     json_open(out, "command", '[');
     for (uint32_t n = 0; n < WORDS_SHOWN_MAX && get_blob(&in, &word); n++)
-        json_pair_text(out, NULL, shortened(word));
+        json_add_text(out, NULL, shortened(word));
     json_close(out, ']');
 }
 
@@ -164,9 +163,9 @@ static void put_conflict(const struct server *s, const struct status_conflict *c
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, (uint32_t)c->keyspace);
 
-    json_pair_str(out, "keyspace", k == NULL ? NULL : k->name.at);
-    json_pair_text(out, "key", shortened(c->key));
-    json_pair_text(out, "resolution", shortened(c->resolution));
+    json_add_str(out, "keyspace", k == NULL ? NULL : k->name.at);
+    json_add_text(out, "key", shortened(c->key));
+    json_add_text(out, "resolution", shortened(c->resolution));
 }
 
 static void put_recent(const struct server *s, const struct gather *g, const char *name,
@@ -178,8 +177,8 @@ static void put_recent(const struct server *s, const struct gather *g, const cha
     json_open(out, name, '[');
     for (uint32_t i = 0; i < n; i++) {
         json_open(out, NULL, '{');
-        json_pair_uint(out, "time_ms", all[i].time_ms);
-        json_pair_str(out, "server", meta_server_name(&s->meta, all[i].server));
+        json_add_uint(out, "time_ms", all[i].time_ms);
+        json_add_str(out, "server", meta_server_name(&s->meta, all[i].server));
         if (kind == STATUS_RECORD_CONFLICT)
             put_conflict(s, &all[i].record.as.conflict, out);
         else
@@ -197,33 +196,32 @@ static void put_tls_options(struct server *s, struct buf *out)
 
     shell_put_tls_options(s, &options);
     /* Leave out the leading space. */
-    json_pair_text(out, "tls_options",
-                   options.len > 0 ? (struct bytes){options.at + 1, options.len - 1}
-                                   : BYTES_OF(""));
+    json_add_text(out, "tls_options",
+                  options.len > 0 ? (struct bytes){options.at + 1, options.len - 1} : BYTES_OF(""));
     buf_free(&options);
 }
 
 /* Appends the document up to the start of the "servers" array. */
-static void put_head(struct server *s, const struct gather *g, struct wall time,
+static void put_head(struct server *s, const struct gather *g, struct wall_time time,
                      const struct cluster_health *health, struct buf *out)
 {
     char cluster[17];
 
     snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)s->identity.cluster.v);
     buf_put_u8(out, '{');
-    json_pair_int(out, "time_ms", time.ms);
-    json_pair_text(out, "server",
-                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
-    json_pair_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
-    json_pair_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
-    json_pair_bool(out, "password", users_require_login(s));
+    json_add_int(out, "time_ms", time.ms);
+    json_add_text(out, "server",
+                  s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
+    json_add_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
+    json_add_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
+    json_add_bool(out, "password", users_require_login(s));
     put_tls_options(s, out);
     json_open(out, "health", '{');
     status_health_put(s, g, health, out);
     json_close(out, '}');
     json_open(out, "bucket_limits_us", '[');
     for (uint32_t i = 0; i + 1 < HISTOGRAM_BUCKETS; i++)
-        json_pair_uint(out, NULL, histogram_limit_ns(i) / 1000);
+        json_add_uint(out, NULL, histogram_limit_ns(i) / 1000);
     json_close(out, ']');
     json_open(out, "servers", '[');
 }

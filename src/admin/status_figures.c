@@ -78,7 +78,7 @@ static void put_slow_commands(struct server *s, struct buf *out)
                           &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
                                                   .as.slow = {.time_ms = (uint64_t)entry.time.ms,
                                                               .duration_us = entry.duration_us,
-                                                              .words = buf_bytes(&words)}});
+                                                              .args = buf_bytes(&words)}});
     }
     buf_free(&words);
 }

@@ -31,18 +31,18 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
     meta_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&resp, 2});
     struct cursor in = cursor_of(buf_bytes(&resp));
     json_open(out, "policy", '{');
-    const bool is_map = reply_read_head(&in, '*', &number);
+    const bool is_map = reply_read_header(&in, '*', &number);
     while (is_map && reply_read_bulk(&in, &name)) {
-        json_pair_text(out, NULL, name);
+        json_add_text(out, NULL, name);
         buf_put_u8(out, ':');
         if (reply_read_bulk(&in, &text))
             json_put_text(
                 out,
                 (struct bytes){text.at, text.len < POLICY_TEXT_MAX ? text.len : POLICY_TEXT_MAX});
-        else if (reply_read_head(&in, ':', &number))
-            json_pair_int(out, NULL, number);
+        else if (reply_read_header(&in, ':', &number))
+            json_add_int(out, NULL, number);
         else
-            json_pair_null(out, NULL);
+            json_add_null(out, NULL);
     }
     json_close(out, '}');
     buf_free(&resp);
@@ -97,19 +97,19 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
     snprintf(text, sizeof text,
              synced ? "on %u disk%s before OK" : "in the memory of %u server%s before OK", acks,
              acks == 1 ? "" : "s");
-    json_pair_str(out, "mode", policy_mode_name(p.mode));
+    json_add_str(out, "mode", policy_mode_name(p.mode));
     if (k != NULL) {
         put_policy(s, k, out);
     } else {
         json_open(out, "policy", '{');
         json_close(out, '}');
     }
-    json_pair_str(out, "guarantee", text);
-    json_pair_str(out, "crash_loses", crash_loses(&p, replicas, acks, synced));
-    json_pair_uint(out, "replicas", replicas);
-    json_pair_uint(out, "acks", acks);
-    json_pair_bool(out, "synced", synced);
-    json_pair_uint(out, "shards", k == NULL ? 1 : p.shards);
+    json_add_str(out, "guarantee", text);
+    json_add_str(out, "crash_loses", crash_loses(&p, replicas, acks, synced));
+    json_add_uint(out, "replicas", replicas);
+    json_add_uint(out, "acks", acks);
+    json_add_bool(out, "synced", synced);
+    json_add_uint(out, "shards", k == NULL ? 1 : p.shards);
 }
 
 /* ---- the replicas ---- */
@@ -165,14 +165,14 @@ static enum role role_of(const struct meta_shard *shard, const struct gather_par
 static uint64_t add_backlog(struct keyspace_view *v, const struct report_row *row)
 {
     struct report_site site;
-    struct report_send send;
+    struct report_peer_progress send;
 
-    if (row->role != REPORT_SITE || !report_site(row->more, &site)) return 0;
-    while (report_next_send(&site, &send)) {
+    if (row->role != REPORT_SITE || !report_decode_site(row->mode_stats, &site)) return 0;
+    while (report_next_peer_progress(&site, &send)) {
         const struct gather_part *to = gather_part(v->g, send.to);
-        if (to == NULL || send.writes == REPORT_UNKNOWN) continue;
+        if (to == NULL || send.missing_writes == REPORT_UNKNOWN) continue;
         struct holder *h = &v->holders[to - v->g->parts];
-        if (send.writes > h->lag) h->lag = send.writes;
+        if (send.missing_writes > h->lag) h->lag = send.missing_writes;
     }
     return site.conflicts;
 }
@@ -259,17 +259,17 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
 
     if (!healthy) put_problem(v, shard, &problem);
     json_open(out, NULL, '{');
-    json_pair_str(out, "keyspace", keyspace);
-    json_pair_uint(out, "shard", shard->group.v);
-    json_pair_bool(out, "healthy", healthy);
-    json_pair_text(out, "problem", buf_bytes(&problem));
+    json_add_str(out, "keyspace", keyspace);
+    json_add_uint(out, "shard", shard->group.v);
+    json_add_bool(out, "healthy", healthy);
+    json_add_text(out, "problem", buf_bytes(&problem));
     json_open(out, "replicas", '{');
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const struct holder *h = &v->holders[i];
         if (h->role == ROLE_NONE || name_at(v->s, v->g, i) == NULL) continue;
         json_open(out, name_at(v->s, v->g, i), '{');
-        json_pair_str(out, "role", role_names[h->role]);
-        json_pair_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0, (int64_t)h->lag);
+        json_add_str(out, "role", role_names[h->role]);
+        json_add_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0, (int64_t)h->lag);
         json_close(out, '}');
     }
     buf_putf(out, "}}");
@@ -287,7 +287,7 @@ static void put_placement(const struct keyspace_view *v, struct buf *out)
             continue;
         json_open(out, name_at(v->s, v->g, i), '{');
         for (uint32_t role = 0; role < ROLES; role++)
-            json_pair_uint(out, role_names[role], roles[role]);
+            json_add_uint(out, role_names[role], roles[role]);
         json_close(out, '}');
     }
     json_close(out, '}');
@@ -323,12 +323,12 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
         json_open(out, name, '{');
         status_buckets_put(out, "reads", figures.reads);
         status_buckets_put(out, "writes", figures.writes);
-        json_pair_uint(out, "errors", figures.errors);
-        json_pair_uint(out, "conflicts", figures.conflicts);
+        json_add_uint(out, "errors", figures.errors);
+        json_add_uint(out, "conflicts", figures.conflicts);
         json_close(out, '}');
     }
     json_close(out, '}');
-    json_pair_uint(out, "lag_ms", lag_ms);
+    json_add_uint(out, "lag_ms", lag_ms);
 }
 
 /* ---- the keyspace ---- */
@@ -340,10 +340,10 @@ static void put_usage(const struct server *s, const struct gather *g, const stru
     const struct keyspace_usage u = has_usage ? keyspace_usage_of(s, g, k->id)
                                               : (struct keyspace_usage){0};
 
-    json_pair_int_or_null(out, "data_bytes", u.is_known, (int64_t)u.data_bytes);
-    json_pair_int_or_null(out, "data_limit_bytes", u.is_known && u.limit_bytes > 0,
-                          (int64_t)u.limit_bytes);
-    json_pair_uint(out, "evicted_keys", u.evicted);
+    json_add_int_or_null(out, "data_bytes", u.is_known, (int64_t)u.data_bytes);
+    json_add_int_or_null(out, "data_limit_bytes", u.is_known && u.limit_bytes > 0,
+                         (int64_t)u.limit_bytes);
+    json_add_uint(out, "evicted_keys", u.evicted);
 }
 
 static void put_health(struct server *s, const struct gather *g, const struct health *h,
@@ -356,9 +356,9 @@ static void put_health(struct server *s, const struct gather *g, const struct he
     health_describe(&h->row, 1, buf_bytes(&sentence), health.summary);
     json_open(out, "health", '{');
     status_health_put(s, g, &health, out);
-    json_pair_bool(out, "readable", h->row.readable);
-    json_pair_bool(out, "writable", h->row.writable);
-    json_pair_int_or_null(out, "failures_tolerated", h->row.left >= 0, h->row.left);
+    json_add_bool(out, "readable", h->row.readable);
+    json_add_bool(out, "writable", h->row.writable);
+    json_add_int_or_null(out, "failures_tolerated", h->row.left >= 0, h->row.left);
     json_close(out, '}');
     buf_free(&sentence);
 }
@@ -371,7 +371,7 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
     struct buf *out = &lists->keyspaces;
     const struct meta_shard *shard;
 
-    v.holders = mem_zero(s->mem, g->n_parts * sizeof *v.holders);
+    v.holders = mem_alloc_zeroed(s->mem, g->n_parts * sizeof *v.holders);
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, row->keyspace, i)) != NULL; i++) {
         const bool healthy = add_shard(&v, shard);
         if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) || lists->n_shards == SHARDS_LISTED_MAX)
@@ -380,14 +380,14 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
         lists->n_shards++;
     }
     json_open(out, NULL, '{');
-    json_pair_str(out, "name", row->name);
+    json_add_str(out, "name", row->name);
     put_guarantee(s, health->keyspace, out);
-    json_pair_int_or_null(out, "keys", !v.lacks_keys, (int64_t)v.keys);
+    json_add_int_or_null(out, "keys", !v.lacks_keys, (int64_t)v.keys);
     put_usage(s, g, health->keyspace, out);
     mirror_status_put(s, g, health->keyspace, out);
     put_health(s, g, health, out);
-    json_pair_uint(out, "lag_entries", v.lag);
-    json_pair_uint(out, "conflicts", v.conflicts);
+    json_add_uint(out, "lag_entries", v.lag);
+    json_add_uint(out, "conflicts", v.conflicts);
     put_placement(&v, out);
     regions_put_json(&s->meta, health->keyspace, out);
     put_traffic(&v, row->keyspace, out);

@@ -49,11 +49,11 @@ struct member {
 struct timeline {
     /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier
      * changes of the copy are old news, and are not logged. */
-    struct wall began;
-    uint64_t meta_version;  /* meta.version_others at the last comparison. */
-    struct hmap keyspaces;  /* Maps a keyspace id to its last known name and policy. */
-    struct buf elections;   /* The recent elections, which are logged together. */
-    struct wall elected_at; /* The time of the first of those elections. */
+    struct wall_time began;
+    uint64_t meta_version;       /* meta.version_others at the last comparison. */
+    struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
+    struct buf elections;        /* The recent elections, which are logged together. */
+    struct wall_time elected_at; /* The time of the first of those elections. */
     struct instant elections_due;
     bool memory_full;
     uint64_t conditions; /* A hash of the conditions that affect the health. */
@@ -75,7 +75,7 @@ struct health_check {
     enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_FIGURES, CHECK_ASSESS, CHECK_WRITE } step;
     struct gather *gather;
     struct instant began;
-    struct wall began_wall;
+    struct wall_time began_wall;
     /* The keyspaces assessed so far. From CHECK_WRITE on, the worst comes first. */
     struct buf rows;
     uint32_t next; /* The next keyspace id to assess, or the next row to write. */
@@ -97,7 +97,7 @@ struct health_history {
      * so right after this process has started or was suspended. */
     bool is_watching;
     struct health_state seen, logged;
-    struct wall seen_since, well_since;
+    struct wall_time seen_since, well_since;
     bool has_logged;
 };
 
@@ -139,7 +139,7 @@ void timeline_free(struct server *s);
 /* ---- event_exchange.c ---- */
 /* Sends this server's profile and shared events to the members that lack them. */
 void event_exchange_tick(struct server *s);
-/* Handles REPORT_EVENTS, REPORT_ASK_HISTORY and REPORT_HISTORY. */
+/* Handles REPORT_EVENTS, REPORT_GET_HISTORY and REPORT_HISTORY. */
 void event_exchange_message(struct server *s, struct server_id from, const struct report *r);
 
 /* ---- health_check.c ---- */
@@ -149,7 +149,7 @@ bool health_check_step(struct server *s);
 /* Stops a running check. */
 void health_check_stop(struct server *s);
 /* Sets row->since from the earlier checks. `at` is the time that the row describes. */
-void health_history_date(struct server *s, struct health_row *row, struct wall at);
+void health_history_date(struct server *s, struct health_row *row, struct wall_time at);
 
 /* ---- status_figures.c ---- */
 /* Appends the status records with this server's statistics. */
@@ -164,7 +164,7 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
 /* The health of the whole cluster. */
 struct cluster_health {
     enum health_level level;
-    struct wall since;
+    struct wall_time since;
     char summary[HEALTH_SUMMARY_MAX];
     struct health advice; /* The keyspace whose advice and command are shown. */
 };

@@ -58,5 +58,5 @@ struct server_id steer_guess_master(const struct server *s, const struct meta_sh
     for (uint32_t i = 0; i < shard->n_voters; i++)
         if (!admin_is_up(s, shard->voters[i])) unreachable[n++] = shard->voters[i];
     if (n == 0) return (struct server_id){0};
-    return unreachable[s->now.ns / (GUESS_MS * MS_NS) % n];
+    return unreachable[s->now.ns / (GUESS_MS * NS_PER_MS) % n];
 }

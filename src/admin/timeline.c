@@ -101,7 +101,7 @@ static void follow_keyspace(struct server *s, const struct meta_keyspace *k, str
     regions_encode(scratch, &k->policy);
     const uint64_t hash = hash64(buf_bytes(scratch));
     if (is_new) {
-        known = mem_zero(s->mem, sizeof *known);
+        known = mem_alloc_zeroed(s->mem, sizeof *known);
         snprintf(known->name, sizeof known->name, "%.*s", META_NAME_MAX, k->name.at);
         hmap_put(keyspaces, k->id, known);
     } else if (known->policy_hash == hash) {
@@ -154,7 +154,7 @@ static void begin_logging(struct server *s)
     const bool is_current = info.leader.v != 0 && info.applied.v >= info.leader_last.v &&
                             info.applied.v == info.last.v;
 
-    if (!is_current && s->now.ns < status->awake.ns + STATUS_STARTUP_MS * MS_NS) return;
+    if (!is_current && s->now.ns < status->awake.ns + STATUS_STARTUP_MS * NS_PER_MS) return;
     status->timeline.began = s->wall;
     event_log_add(s, CLUSTER_EVENT_RESTARTED, bytes_of_str(s->identity.name), none,
                   "%s started with version %s", s->identity.name, s->config.version);
@@ -162,9 +162,9 @@ static void begin_logging(struct server *s)
 
 /* ---- reachability ---- */
 
-static struct wall wall_at(const struct server *s, struct instant then)
+static struct wall_time wall_at(const struct server *s, struct instant then)
 {
-    return (struct wall){s->wall.ms - (int64_t)((s->now.ns - then.ns) / MS_NS)};
+    return (struct wall_time){s->wall.ms - (int64_t)((s->now.ns - then.ns) / NS_PER_MS)};
 }
 
 static void see_up(struct server *s, const struct peer *p, struct member *m)
@@ -188,10 +188,10 @@ static void see_down(struct server *s, const struct peer *p, struct member *m)
     char text[3 * META_NAME_MAX];
 
     if (m->missing_since.ns < awake.ns) m->missing_since = s->now;
-    if (m->logged == MEMBER_DOWN || s->now.ns < m->missing_since.ns + wait_ms * MS_NS) return;
+    if (m->logged == MEMBER_DOWN || s->now.ns < m->missing_since.ns + wait_ms * NS_PER_MS) return;
     /* A hung server is noticed seconds after its last message. */
     const bool knows_start = p != NULL && p->responded.ns > awake.ns &&
-                             p->responded.ns + DOWN_AFTER_MS * MS_NS < m->missing_since.ns;
+                             p->responded.ns + DOWN_AFTER_MS * NS_PER_MS < m->missing_since.ns;
     snprintf(text, sizeof text, "%s is unreachable from %s", m->name, s->identity.name);
     event_log_put(s, &(struct cluster_event){
                          .kind = CLUSTER_EVENT_SERVER_DOWN,
@@ -284,7 +284,7 @@ void status_leader_elected(struct server *s, struct group_id group, struct serve
         return;
     if (t->elections.len == 0) {
         t->elected_at = s->wall;
-        t->elections_due.ns = s->now.ns + elections_pause_ms(s) * MS_NS;
+        t->elections_due.ns = s->now.ns + elections_pause_ms(s) * NS_PER_MS;
     }
     struct elections *e = elections_of(t, leader);
     if (group.v == META_GROUP) {
@@ -392,14 +392,14 @@ static void put_event(struct server *s, const struct cluster_event *e, struct bu
         buf_putf(&text, " (and %llu similar event%s until %s)", (unsigned long long)e->merged,
                  e->merged == 1 ? "" : "s", utc_text(e->until, s->wall, until));
     json_open(out, NULL, '{');
-    json_pair_uint(out, "id", e->id);
-    json_pair_int(out, "time_ms", e->time.ms);
-    json_pair_str(out, "kind", type->name);
-    json_pair_str(out, "severity", type->severity);
-    json_pair_text_or_null(out, "server", e->server);
-    json_pair_text_or_null(out, "keyspace", e->keyspace);
-    json_pair_text(out, "text", buf_bytes(&text));
-    json_pair_uint(out, "merged", e->merged);
+    json_add_uint(out, "id", e->id);
+    json_add_int(out, "time_ms", e->time.ms);
+    json_add_str(out, "kind", type->name);
+    json_add_str(out, "severity", type->severity);
+    json_add_text_or_null(out, "server", e->server);
+    json_add_text_or_null(out, "keyspace", e->keyspace);
+    json_add_text(out, "text", buf_bytes(&text));
+    json_add_uint(out, "merged", e->merged);
     json_close(out, '}');
     buf_free(&text);
 }

@@ -15,13 +15,13 @@
 
 struct backpressure {
     /* NULL if there is no limit. */
-    uint64_t (*space)(const void *ctx, struct group_id group, struct server_id to);
+    uint64_t (*allowed_bytes)(const void *ctx, struct group_id group, struct server_id to);
     const void *ctx;
     struct group_id group;
 };
 
 /* Returns how many bytes of bulk data the replica may send to server `to` now. */
-static inline uint64_t backpressure_space(const struct backpressure *b, struct server_id to)
+static inline uint64_t backpressure_allowed_bytes(const struct backpressure *b, struct server_id to)
 {
-    return b->space == NULL ? UINT64_MAX : b->space(b->ctx, b->group, to);
+    return b->allowed_bytes == NULL ? UINT64_MAX : b->allowed_bytes(b->ctx, b->group, to);
 }

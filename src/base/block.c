@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 
-struct block *block_take(struct buf *bytes)
+struct block *block_from_buf(struct buf *bytes)
 {
     struct block *b = mem_alloc(bytes->mem, sizeof *b);
 
@@ -32,7 +32,7 @@ void block_unref(struct block *b)
     mem_free(mem, b, sizeof *b);
 }
 
-bool block_untake(struct block *b, struct buf *bytes)
+bool block_try_into_buf(struct block *b, struct buf *bytes)
 {
     if (b->refs > 1) return false;
 
@@ -41,7 +41,7 @@ bool block_untake(struct block *b, struct buf *bytes)
     return true;
 }
 
-void block_trim(struct block *b)
+void block_shrink_to_fit(struct block *b)
 {
     struct buf *bytes = &b->bytes;
 

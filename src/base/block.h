@@ -6,7 +6,7 @@
  * The creator of a block may append to `bytes` until the block is shared. Appending may
  * move the bytes, so references into a block are offsets. A shared block never changes.
  *
- *      struct block *b = block_take(&bytes);        leaves the buf empty
+ *      struct block *b = block_from_buf(&bytes);        leaves the buf empty
  *      entry->block = block_ref(b);                 one reference for each holder
  *      block_unref(b);                              the last call frees the block
  *
@@ -24,12 +24,12 @@ struct block {
     struct buf bytes;
     uint32_t refs;
     /* The block will never be filled completely, because its source is corrupt. */
-    bool is_broken;
+    bool is_source_corrupt;
 };
 
 /* Moves the contents of `*bytes` into a new block with one reference, and returns the
  * block. Leaves `*bytes` empty. */
-struct block *block_take(struct buf *bytes);
+struct block *block_from_buf(struct buf *bytes);
 /* Adds a reference to `b` and returns `b`. Accepts NULL. */
 struct block *block_ref(struct block *b);
 /* Releases a reference, and frees the block if that was the last reference. Accepts
@@ -37,35 +37,36 @@ struct block *block_ref(struct block *b);
 void block_unref(struct block *b);
 /* Moves the block's buffer to `*bytes`, frees the block and returns true. Returns false
  * and changes nothing if the block has other references. */
-bool block_untake(struct block *b, struct buf *bytes);
+bool block_try_into_buf(struct block *b, struct buf *bytes);
 /* Frees the unused capacity of the block's buffer. The bytes may move. */
-void block_trim(struct block *b);
+void block_shrink_to_fit(struct block *b);
 
-/* struct far describes a large section of a message that stays in a reference-counted
+/* struct external_section describes a large section of a message that stays in a reference-counted
  * buffer (struct block) instead of being copied into the message's own buffer. The block
- * may still be filling up; far_there() returns how much of the section is present. */
-struct far {
+ * may still be filling up; external_section_present_bytes() returns how much of the section is
+ * present. */
+struct external_section {
     /* The shared buffer that holds this large section of a message, or NULL if the
      * message has no such section. */
     struct block *block;
     /* Offset and length of the message's large section within `block`. */
-    uint64_t from, len;
+    uint64_t block_offset, len;
     /* Offset in the message's own buffer at which the large section is to be inserted. */
-    size_t at;
+    size_t insert_offset;
 };
 
 /* Returns how many bytes of the message section `f` are already in its block, which may
  * still be filling up. */
-static inline uint64_t far_there(const struct far *f)
+static inline uint64_t external_section_present_bytes(const struct external_section *f)
 {
-    const uint64_t there = f->block->bytes.len - f->from;
-    return there < f->len ? there : f->len;
+    const uint64_t present_bytes = f->block->bytes.len - f->block_offset;
+    return present_bytes < f->len ? present_bytes : f->len;
 }
 
 /* Releases the reference to the shared buffer of the message section `f`, and zeroes
  * `*f`. */
-static inline void far_drop(struct far *f)
+static inline void external_section_release(struct external_section *f)
 {
     block_unref(f->block);
-    *f = (struct far){0};
+    *f = (struct external_section){0};
 }

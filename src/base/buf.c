@@ -13,7 +13,7 @@ enum {
     BUF_CAP_MIN = 64,
     /* The capacity doubles up to this size and then grows by a quarter, because unused
      * capacity counts against the memory limit. */
-    BUF_DOUBLES_TO = 16 << 20,
+    BUF_DOUBLING_BYTES_MAX = 16 << 20,
 };
 
 void buf_grow(struct buf *b, size_t more)
@@ -22,7 +22,7 @@ void buf_grow(struct buf *b, size_t more)
 
     const size_t need = b->len + more;
     size_t cap = b->cap > 0 ? b->cap : BUF_CAP_MIN;
-    while (cap < need && cap < BUF_DOUBLES_TO)
+    while (cap < need && cap < BUF_DOUBLING_BYTES_MAX)
         cap *= 2;
     if (cap < need) cap = need - cap > cap / 4 ? need : cap + cap / 4;
     b->at = mem_resize(b->mem, b->at, b->cap, cap);
@@ -50,7 +50,7 @@ void buf_put_u64(struct buf *b, uint64_t v)
     store_u64le(buf_extend(b, sizeof v), v);
 }
 
-void buf_put_varint_long(struct buf *b, uint64_t v)
+void buf_put_varint_slow(struct buf *b, uint64_t v)
 {
     if (LIKELY(b->cap - b->len >= VARINT_MAX)) {
         b->len += store_varint(b->at + b->len, v);
@@ -70,26 +70,26 @@ void buf_put_blob(struct buf *b, struct bytes v)
 
 void buf_putf(struct buf *b, const char *format, ...)
 {
-    va_list args, again;
+    va_list args, args_copy;
     va_start(args, format);
-    va_copy(again, args);
+    va_copy(args_copy, args);
 
     buf_reserve(b, BUF_CAP_MIN);
-    const size_t room = b->cap - b->len;
-    const int length = vsnprintf((char *)b->at + b->len, room, format, args);
+    const size_t free_bytes = b->cap - b->len;
+    const int length = vsnprintf((char *)b->at + b->len, free_bytes, format, args);
     check(length >= 0);
 
-    if ((size_t)length >= room) {
+    if ((size_t)length >= free_bytes) {
         buf_reserve(b, (size_t)length + 1);
-        vsnprintf((char *)b->at + b->len, (size_t)length + 1, format, again);
+        vsnprintf((char *)b->at + b->len, (size_t)length + 1, format, args_copy);
     }
     b->len += (size_t)length;
 
-    va_end(again);
+    va_end(args_copy);
     va_end(args);
 }
 
-void buf_cut_front(struct buf *b, size_t len)
+void buf_remove_prefix(struct buf *b, size_t len)
 {
     check(len <= b->len);
 

@@ -6,7 +6,7 @@
  *      send(buf_bytes(&b));
  *      buf_free(&b);
  *
- * The buf owns the bytes until buf_free() or block_take(). A pointer into the buffer is
+ * The buf owns the bytes until buf_free() or block_from_buf(). A pointer into the buffer is
  * valid until the next call that may grow the buffer. The capacity doubles (large buffers
  * grow by a quarter), so appending n bytes takes O(n) time in total. */
 #pragma once
@@ -67,13 +67,13 @@ void buf_put_u16(struct buf *b, uint16_t v);
 void buf_put_u32(struct buf *b, uint32_t v);
 void buf_put_u64(struct buf *b, uint64_t v);
 /* Appends a varint of any size. This is the slow path of buf_put_varint(). */
-void buf_put_varint_long(struct buf *b, uint64_t v);
+void buf_put_varint_slow(struct buf *b, uint64_t v);
 /* Appends a blob: the length of `v` as a varint, followed by the bytes of `v`. */
 void buf_put_blob(struct buf *b, struct bytes v);
 /* Appends text formatted as by printf(), without a terminating zero. */
 void buf_putf(struct buf *b, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Removes the first `len` bytes and moves the remaining bytes to the front. */
-void buf_cut_front(struct buf *b, size_t len);
+void buf_remove_prefix(struct buf *b, size_t len);
 
 /* Appends one byte. */
 static inline void buf_put_u8(struct buf *b, uint8_t v)
@@ -88,5 +88,5 @@ static inline void buf_put_varint(struct buf *b, uint64_t v)
     if (v < 0x80)
         buf_put_u8(b, (uint8_t)v);
     else
-        buf_put_varint_long(b, v);
+        buf_put_varint_slow(b, v);
 }

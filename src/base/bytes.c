@@ -11,7 +11,7 @@ int bytes_compare(struct bytes a, struct bytes b)
     return (a.len > b.len) - (a.len < b.len);
 }
 
-static bool is_letter(uint8_t c)
+static bool is_ascii_alpha(uint8_t c)
 {
     return (uint8_t)((c | 0x20) - 'a') <= 'z' - 'a';
 }
@@ -21,14 +21,14 @@ bool bytes_equal_nocase(struct bytes a, const char *name)
     for (size_t i = 0; i < a.len; i++) {
         const uint8_t c = (uint8_t)name[i];
         if (c == '\0') return false;
-        if (a.at[i] != c && ((a.at[i] ^ c) != 0x20 || !is_letter(c))) return false;
+        if (a.at[i] != c && ((a.at[i] ^ c) != 0x20 || !is_ascii_alpha(c))) return false;
     }
     return name[a.len] == '\0';
 }
 
-bool get_varint_long(struct cursor *c, uint64_t *out)
+bool get_varint_slow(struct cursor *c, uint64_t *out)
 {
-    const size_t left = cursor_left(c);
+    const size_t left = cursor_remaining(c);
     uint64_t v = 0;
 
     for (size_t i = 0; i < left && i < VARINT_MAX; i++) {
@@ -49,7 +49,7 @@ bool get_varint_long(struct cursor *c, uint64_t *out)
 
 bool get_bytes(struct cursor *c, size_t len, struct bytes *out)
 {
-    if (cursor_left(c) < len) return false;
+    if (cursor_remaining(c) < len) return false;
     *out = (struct bytes){c->at, len};
     if (len > 0) c->at += len;
     return true;
@@ -61,7 +61,7 @@ bool get_blob(struct cursor *c, struct bytes *out)
     uint64_t len;
 
     if (!get_varint(&ahead, &len)) return false;
-    if (len > cursor_left(&ahead)) return false;
+    if (len > cursor_remaining(&ahead)) return false;
     if (!get_bytes(&ahead, (size_t)len, out)) return false;
     *c = ahead;
     return true;

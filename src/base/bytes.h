@@ -2,7 +2,7 @@
 /* Byte slices, integer loads and stores, and a cursor for decoding untrusted input.
  *
  *      struct cursor in = cursor_of(body);
- *      return get_u32(&in, &id) && get_blob(&in, &name) && cursor_left(&in) == 0;
+ *      return get_u32(&in, &id) && get_blob(&in, &name) && cursor_remaining(&in) == 0;
  *
  * A struct bytes is a slice that never owns its memory. The memory is borrowed for the
  * duration of the call, or for as long as the function that returned the slice documents.
@@ -157,7 +157,7 @@ static inline struct cursor cursor_of(struct bytes b)
 }
 
 /* Returns the number of unread bytes. */
-static inline size_t cursor_left(const struct cursor *c)
+static inline size_t cursor_remaining(const struct cursor *c)
 {
     return (size_t)(c->end - c->at);
 }
@@ -166,14 +166,14 @@ static inline size_t cursor_left(const struct cursor *c)
  * too short. */
 static inline MUST_USE bool get_u8(struct cursor *c, uint8_t *out)
 {
-    if (cursor_left(c) < sizeof *out) return false;
+    if (cursor_remaining(c) < sizeof *out) return false;
     *out = *c->at++;
     return true;
 }
 
 static inline MUST_USE bool get_u16(struct cursor *c, uint16_t *out)
 {
-    if (cursor_left(c) < sizeof *out) return false;
+    if (cursor_remaining(c) < sizeof *out) return false;
     *out = load_u16le(c->at);
     c->at += sizeof *out;
     return true;
@@ -181,7 +181,7 @@ static inline MUST_USE bool get_u16(struct cursor *c, uint16_t *out)
 
 static inline MUST_USE bool get_u32(struct cursor *c, uint32_t *out)
 {
-    if (cursor_left(c) < sizeof *out) return false;
+    if (cursor_remaining(c) < sizeof *out) return false;
     *out = load_u32le(c->at);
     c->at += sizeof *out;
     return true;
@@ -189,19 +189,19 @@ static inline MUST_USE bool get_u32(struct cursor *c, uint32_t *out)
 
 static inline MUST_USE bool get_u64(struct cursor *c, uint64_t *out)
 {
-    if (cursor_left(c) < sizeof *out) return false;
+    if (cursor_remaining(c) < sizeof *out) return false;
     *out = load_u64le(c->at);
     c->at += sizeof *out;
     return true;
 }
 
 /* Reads a varint of any size. This is the slow path of get_varint(). */
-MUST_USE bool get_varint_long(struct cursor *c, uint64_t *out);
+MUST_USE bool get_varint_slow(struct cursor *c, uint64_t *out);
 /* Reads a varint of at most 10 bytes. Returns false unless the number is in its shortest
  * form. The common one-byte case is handled inline. */
 static inline MUST_USE bool get_varint(struct cursor *c, uint64_t *out)
 {
-    if (c->at == c->end || *c->at >= 0x80) return get_varint_long(c, out);
+    if (c->at == c->end || *c->at >= 0x80) return get_varint_slow(c, out);
     *out = *c->at++;
     return true;
 }

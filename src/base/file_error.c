@@ -5,16 +5,16 @@
 #include <errno.h>
 #include <stddef.h>
 
-#define LOOK "check the kernel log (dmesg), fix the disk and restart the server"
+#define REMEDY_CHECK_DISK "check the kernel log (dmesg), fix the disk and restart the server"
 
-struct row {
+struct file_error_info {
     int error;
-    bool passes;
+    bool is_transient;
     const char *text, *remedy;
 };
 
 /* clang-format off */
-static const struct row rows[] = {
+static const struct file_error_info file_errors[] = {
     {ENOSPC, true, "no space is left on the disk", "free some disk space"},
     {EDQUOT, true, "the disk quota is exceeded", "raise the quota or free some disk space"},
     {EFBIG, true, "a file would exceed the file size limit of this process",
@@ -28,13 +28,13 @@ static const struct row rows[] = {
     {EAGAIN, true, "the system is temporarily too busy", "wait"},
     {EINTR, true, "a signal interrupted the operation", "wait"},
 
-    {EIO, false, "the disk reported an input/output error", LOOK},
+    {EIO, false, "the disk reported an input/output error", REMEDY_CHECK_DISK},
     {EROFS, false, "the file system is read-only",
      "check the kernel log (dmesg), remount the disk read-write and restart the server"},
-    {ENXIO, false, "the disk is no longer attached", LOOK},
-    {ENODEV, false, "the disk is no longer attached", LOOK},
-    {EREMOTEIO, false, "the disk reported a remote input/output error", LOOK},
-    {ETIMEDOUT, false, "the disk timed out", LOOK},
+    {ENXIO, false, "the disk is no longer attached", REMEDY_CHECK_DISK},
+    {ENODEV, false, "the disk is no longer attached", REMEDY_CHECK_DISK},
+    {EREMOTEIO, false, "the disk reported a remote input/output error", REMEDY_CHECK_DISK},
+    {ETIMEDOUT, false, "the disk timed out", REMEDY_CHECK_DISK},
     {EUCLEAN, false, "the file system is corrupt", "repair the file system (fsck) and restart the server"},
     {EBADMSG, false, "the file system found a wrong checksum", "repair the file system (fsck) and restart the server"},
     {ESTALE, false, "the network file handle is stale",
@@ -56,26 +56,27 @@ static const struct row rows[] = {
 };
 /* clang-format on */
 
-static const struct row *row_of(int error)
+static const struct file_error_info *find_error_info(int error)
 {
-    static const struct row unknown = {0, false, "an unknown error occurred", LOOK};
+    static const struct file_error_info unknown = {0, false, "an unknown error occurred",
+                                                   REMEDY_CHECK_DISK};
 
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        if (rows[i].error == error) return &rows[i];
+    for (size_t i = 0; i < sizeof file_errors / sizeof file_errors[0]; i++)
+        if (file_errors[i].error == error) return &file_errors[i];
     return &unknown;
 }
 
 const char *file_error_text(int error)
 {
-    return row_of(error)->text;
+    return find_error_info(error)->text;
 }
 
 const char *file_error_remedy(int error)
 {
-    return row_of(error)->remedy;
+    return find_error_info(error)->remedy;
 }
 
 bool file_error_is_transient(int error)
 {
-    return row_of(error)->passes;
+    return find_error_info(error)->is_transient;
 }

@@ -37,11 +37,11 @@ enum {
 
 static bool class_matches(struct cursor *p, uint8_t byte)
 {
-    const bool is_negated = class_begin(p);
+    const bool is_negated = glob_class_begin(p);
     struct byte_range range;
     bool is_listed = false;
 
-    while (class_next(p, &range))
+    while (glob_class_next_range(p, &range))
         is_listed |= byte >= range.low && byte <= range.high;
     return is_listed != is_negated;
 }
@@ -50,7 +50,7 @@ static bool class_matches(struct cursor *p, uint8_t byte)
 static inline bool element_matches(struct cursor *p, uint8_t byte)
 {
     if (*p->at == '[') return class_matches(p, byte);
-    if (*p->at != '?') return literal_read(p) == byte;
+    if (*p->at != '?') return glob_literal_read(p) == byte;
     p->at++;
     return true;
 }
@@ -58,7 +58,7 @@ static inline bool element_matches(struct cursor *p, uint8_t byte)
 /* ---- segments ---- */
 
 /* Reads the elements up to the next star. Returns false if they are more than `n_max`. */
-static bool segment_read(struct cursor *p, size_t n_max, struct glob_segment *out)
+static bool read_segment(struct cursor *p, size_t n_max, struct glob_segment *out)
 {
     *out = (struct glob_segment){*p, 0};
     for (; p->at < p->end && *p->at != '*' && out->n <= n_max; out->n++)
@@ -74,16 +74,16 @@ struct mismatch {
 
 /* Returns whether the segment matches at the start of `text`, and fills *why if not. */
 static inline bool segment_matches(const struct glob_segment *s, const uint8_t *text,
-                                   struct mismatch *why, uint64_t *steps)
+                                   struct mismatch *mismatch, uint64_t *steps)
 {
     struct cursor p = s->elements;
 
-    for (why->index = 0; why->index < s->n; why->index++) {
-        if (why->index % BLOCK_ELEMENTS == 0) why->block = p.at;
-        if (!element_matches(&p, text[why->index])) break;
+    for (mismatch->index = 0; mismatch->index < s->n; mismatch->index++) {
+        if (mismatch->index % BLOCK_ELEMENTS == 0) mismatch->block = p.at;
+        if (!element_matches(&p, text[mismatch->index])) break;
     }
     *steps += (uint64_t)(p.at - s->elements.at);
-    return why->index == s->n;
+    return mismatch->index == s->n;
 }
 
 /* ---- searching for a segment ---- */
@@ -101,14 +101,14 @@ static void filter_by_byte(struct glob_search *s, size_t at)
 }
 
 /* Advances the row `matched` by one byte. A new attempt begins at every byte. */
-static ALWAYS_INLINE void row_advance(glob_word *matched, const glob_word *mask, size_t width)
+static ALWAYS_INLINE void advance_match_row(glob_word *matched, const glob_word *mask, size_t width)
 {
     const glob_word last = matched[width - 1];
 
 #pragma GCC unroll 8
     for (size_t i = width - 1; i > 0; i--)
         matched[i] = matched[i - 1] & mask[i];
-    matched[0] = word_shift(last, 1) & mask[0];
+    matched[0] = glob_word_shift(last, 1) & mask[0];
 }
 
 /* Rules out the positions at which the next `n` elements of `p` do not match `text`. The caller
@@ -122,21 +122,21 @@ static ALWAYS_INLINE void filter_by_row(struct glob_search *s, struct cursor *p,
 
     memset(masks, 0, MASK_ROWS * width * sizeof *masks);
     for (size_t i = 0; i < padding; i++)
-        row_flip(masks, width, i);
+        glob_row_flip_bit(masks, width, i);
 #pragma GCC unroll 8
     for (size_t i = 0; i < width; i++)
         matched[i] = masks[i];
     for (size_t i = 0; i < n; i++)
-        masks_add(masks, width, padding + i, p);
-    masks_finish(masks, width);
+        glob_masks_add_element(masks, width, padding + i, p);
+    glob_masks_finish(masks, width);
 
     for (size_t i = 1; i < n; i++)
-        row_advance(matched, masks + *text++ * width, width);
+        advance_match_row(matched, masks + *text++ * width, width);
     for (size_t first = 0; first < s->positions; first += 64) {
         const size_t count = s->positions - first < 64 ? s->positions - first : 64;
         uint64_t found = 0;
         for (size_t i = 0; i < count; i++) {
-            row_advance(matched, masks + *text++ * width, width);
+            advance_match_row(matched, masks + *text++ * width, width);
             found = found >> 1 | (matched[width - 1][1] & UINT64_C(1) << 63);
         }
         s->candidates[first / 64] &= found >> (64 - count);
@@ -144,7 +144,7 @@ static ALWAYS_INLINE void filter_by_row(struct glob_search *s, struct cursor *p,
 }
 
 /* Returns the cost of filter_by_block() for a block of `n` elements, apart from reading them. */
-static uint64_t block_steps(const struct glob_search *s, size_t n)
+static uint64_t block_filter_cost(const struct glob_search *s, size_t n)
 {
     return s->positions + (n <= WORD_BITS ? 1 : BLOCK_WORDS) * (uint64_t)WORD_SETUP_STEPS;
 }
@@ -161,33 +161,33 @@ static NOT_INLINED const uint8_t *filter_by_block(struct glob_search *s, const u
         filter_by_row(s, &p, n, s->text.at + first, 1);
     else
         filter_by_row(s, &p, n, s->text.at + first, BLOCK_WORDS);
-    s->steps += block_steps(s, n) + (uint64_t)(p.at - elements);
+    s->steps += block_filter_cost(s, n) + (uint64_t)(p.at - elements);
     return p.at;
 }
 
 /* Moves to the next window, or returns false if the segment no longer fits into the text. Each
  * filter runs only after the search has spent about as many steps as the filter costs. */
-static bool window_open(struct glob_search *s)
+static bool open_next_window(struct glob_search *s)
 {
     const size_t n = s->segment.n;
     size_t wanted = 2 * (s->positions > n ? s->positions : n);
 
     s->text.at += s->positions;
-    if (cursor_left(&s->text) < n) return false;
+    if (cursor_remaining(&s->text) < n) return false;
     if (wanted < WINDOW_POSITIONS_MIN) wanted = WINDOW_POSITIONS_MIN;
     if (wanted > GLOB_WINDOW_POSITIONS) wanted = GLOB_WINDOW_POSITIONS;
-    s->positions = cursor_left(&s->text) - n + 1;
+    s->positions = cursor_remaining(&s->text) - n + 1;
     if (s->positions > wanted) s->positions = wanted;
     s->position = 0;
     s->is_filtered = false;
     s->next_element = n;
-    s->filter_at = s->steps + block_steps(s, n);
-    s->filter_all_at = s->steps + (n / BLOCK_ELEMENTS + 1) * block_steps(s, n) / 2;
+    s->filter_at = s->steps + block_filter_cost(s, n);
+    s->filter_all_at = s->steps + (n / BLOCK_ELEMENTS + 1) * block_filter_cost(s, n) / 2;
     return true;
 }
 
 /* Applies steps 1 and 2, or begins step 3. */
-static void window_filter(struct glob_search *s, const struct mismatch *why)
+static void filter_window(struct glob_search *s, const struct mismatch *mismatch)
 {
     if (!s->is_filtered)
         memset(s->candidates, 0xff, (s->positions + 63) / 64 * sizeof *s->candidates);
@@ -198,16 +198,16 @@ static void window_filter(struct glob_search *s, const struct mismatch *why)
         s->filter_at = UINT64_MAX;
         return;
     }
-    filter_by_byte(s, s->position + why->index);
-    (void)filter_by_block(s, why->block, why->index - why->index % BLOCK_ELEMENTS);
-    s->filter_at = s->steps + block_steps(s, s->segment.n);
+    filter_by_byte(s, s->position + mismatch->index);
+    (void)filter_by_block(s, mismatch->block, mismatch->index - mismatch->index % BLOCK_ELEMENTS);
+    s->filter_at = s->steps + block_filter_cost(s, s->segment.n);
 }
 
 /* Advances s->position and returns true at a match. Returns false at the end of the window, after
  * a filter, or when s->steps reaches `steps_max`. */
-static bool window_search(struct glob_search *s, uint64_t steps_max)
+static bool search_window(struct glob_search *s, uint64_t steps_max)
 {
-    struct mismatch why = {0};
+    struct mismatch mismatch = {0};
     const uint64_t stop_at = steps_max < s->filter_at ? steps_max : s->filter_at;
     uint64_t steps = s->steps;
     size_t at = s->position;
@@ -219,13 +219,14 @@ static bool window_search(struct glob_search *s, uint64_t steps_max)
     }
     for (; at < s->positions; at++) {
         if (s->is_filtered && (s->candidates[at / 64] >> at % 64 & 1) == 0) continue;
-        if (segment_matches(&s->segment, s->text.at + at, &why, &steps) || steps >= stop_at) break;
+        if (segment_matches(&s->segment, s->text.at + at, &mismatch, &steps) || steps >= stop_at)
+            break;
     }
     s->steps = steps;
     s->position = at;
     if (at == s->positions) return false;
-    if (why.index == s->segment.n) return true;
-    if (steps >= s->filter_at) window_filter(s, &why);
+    if (mismatch.index == s->segment.n) return true;
+    if (steps >= s->filter_at) filter_window(s, &mismatch);
     s->position++;
     return false;
 }
@@ -233,7 +234,7 @@ static bool window_search(struct glob_search *s, uint64_t steps_max)
 /* ---- whole patterns ---- */
 
 /* Reads the next segment. Returns GLOB_UNDECIDED if that segment must be searched for. */
-static enum glob_result next_segment(struct glob_search *s)
+static enum glob_result read_next_segment(struct glob_search *s)
 {
     struct cursor *p = &s->pattern;
     struct mismatch unused;
@@ -245,7 +246,7 @@ static enum glob_result next_segment(struct glob_search *s)
     while (p->at < p->end && *p->at == '*')
         p->at++;
     if (p->at == p->end) return GLOB_MATCH;
-    if (!segment_read(p, cursor_left(&s->text), &s->segment)) return GLOB_MISMATCH;
+    if (!read_segment(p, cursor_remaining(&s->text), &s->segment)) return GLOB_MISMATCH;
     if (p->at == p->end)
         return segment_matches(&s->segment, s->text.end - s->segment.n, &unused, &s->steps)
                    ? GLOB_MATCH
@@ -263,16 +264,16 @@ void glob_search_begin(struct glob_search *s, const struct glob *g, struct bytes
 }
 
 /* Makes some progress, and returns the result if the result is known. */
-static enum glob_result search_step(struct glob_search *s, uint64_t steps_max)
+static enum glob_result advance_search(struct glob_search *s, uint64_t steps_max)
 {
     if (s->segment.n == 0) {
         const uint8_t *from = s->pattern.at;
-        const enum glob_result result = next_segment(s);
+        const enum glob_result result = read_next_segment(s);
         s->steps += SEGMENT_SETUP_STEPS + (uint64_t)(s->pattern.at - from);
         return result;
     }
-    if (s->position == s->positions && !window_open(s)) return GLOB_MISMATCH;
-    if (window_search(s, steps_max)) {
+    if (s->position == s->positions && !open_next_window(s)) return GLOB_MISMATCH;
+    if (search_window(s, steps_max)) {
         s->text.at += s->position + s->segment.n;
         s->segment.n = 0;
     }
@@ -286,12 +287,12 @@ enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent, ui
     enum glob_result result = GLOB_UNDECIDED;
 
     while (result == GLOB_UNDECIDED && s->steps < steps_max)
-        result = search_step(s, steps_max);
+        result = advance_search(s, steps_max);
     *spent += s->steps - before;
     return result;
 }
 
-bool glob_test(struct glob *g, struct bytes text)
+bool glob_matches_text(struct glob *g, struct bytes text)
 {
     struct glob_search s;
 
@@ -308,7 +309,7 @@ uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t
 /* Appends a class of at most CLASS_BYTES_MAX bytes that is equivalent to the class at `p`. */
 static void put_short_class(struct buf *out, struct cursor p)
 {
-    const struct byte_set set = class_read(&p);
+    const struct byte_set set = glob_class_read(&p);
 
     buf_put_u8(out, '[');
     for (uint32_t b = 0; b < 256; b++)
@@ -317,7 +318,7 @@ static void put_short_class(struct buf *out, struct cursor p)
 }
 
 /* Only a run of stars or a class can be much longer than the text that it matches. */
-struct glob glob_open(struct mem *mem, struct bytes pattern)
+struct glob glob_compile(struct mem *mem, struct bytes pattern)
 {
     struct glob g = {pattern, buf_new(mem), 0};
 
@@ -343,7 +344,7 @@ struct glob glob_open(struct mem *mem, struct bytes pattern)
     return g;
 }
 
-void glob_close(struct glob *g)
+void glob_free(struct glob *g)
 {
     buf_free(&g->shortened);
 }

@@ -2,10 +2,10 @@
 /* Matches a client's glob pattern against many texts, and counts the work. For a single
  * match, use glob_match() in text.h.
  *
- *      struct glob g = glob_open(mem, pattern);
+ *      struct glob g = glob_compile(mem, pattern);
  *      while (g.steps < GLOB_BATCH_STEPS && next_key(&key))
- *          if (glob_test(&g, key)) ...
- *      glob_close(&g); */
+ *          if (glob_matches_text(&g, key)) ...
+ *      glob_free(&g); */
 #pragma once
 
 #include "base/buf.h"
@@ -16,17 +16,17 @@ enum { GLOB_BATCH_STEPS = 1 << 21 };
 
 struct glob {
     struct bytes pattern;
-    struct buf shortened; /* Holds `pattern` if glob_open() has rewritten the pattern. */
-    uint64_t steps;       /* The work of all calls of glob_test(). */
+    struct buf shortened; /* Holds `pattern` if glob_compile() has rewritten the pattern. */
+    uint64_t steps;       /* The work of all calls of glob_matches_text(). */
 };
 
-/* Prepares `pattern`, which must stay valid until glob_close(). The time of a later test is
+/* Prepares `pattern`, which must stay valid until glob_free(). The time of a later test is
  * limited by the length of the text, however long the pattern is. */
-struct glob glob_open(struct mem *mem, struct bytes pattern);
+struct glob glob_compile(struct mem *mem, struct bytes pattern);
 /* Returns whether `text` matches the pattern. */
-bool glob_test(struct glob *g, struct bytes text);
-/* Frees the memory of glob_open(). */
-void glob_close(struct glob *g);
+bool glob_matches_text(struct glob *g, struct bytes text);
+/* Frees the memory of glob_compile(). */
+void glob_free(struct glob *g);
 /* Returns roughly the most steps that it takes to match one text against `n_patterns` patterns,
  * which have `pattern_bytes` in all. */
 uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len);

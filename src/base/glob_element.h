@@ -21,7 +21,7 @@ struct byte_range {
 /* Reads the next byte or range of a class, or returns false after the class. As in Redis, ']'
  * closes the class even as the first character, a range may be reversed, and the end of the
  * pattern also closes the class. */
-static inline bool class_next(struct cursor *p, struct byte_range *out)
+static inline bool glob_class_next_range(struct cursor *p, struct byte_range *out)
 {
     const uint8_t *at = p->at;
 
@@ -30,10 +30,10 @@ static inline bool class_next(struct cursor *p, struct byte_range *out)
         p->at++;
         return false;
     }
-    if (*at == '\\' && cursor_left(p) >= 2) {
+    if (*at == '\\' && cursor_remaining(p) >= 2) {
         *out = (struct byte_range){at[1], at[1]};
         p->at += 2;
-    } else if (cursor_left(p) >= 3 && at[1] == '-') {
+    } else if (cursor_remaining(p) >= 3 && at[1] == '-') {
         *out = at[0] < at[2] ? (struct byte_range){at[0], at[2]}
                              : (struct byte_range){at[2], at[0]};
         p->at += 3;
@@ -45,9 +45,9 @@ static inline bool class_next(struct cursor *p, struct byte_range *out)
 }
 
 /* Reads the "[" or "[^" of a class, and returns whether the class is negated. */
-static inline bool class_begin(struct cursor *p)
+static inline bool glob_class_begin(struct cursor *p)
 {
-    const bool is_negated = cursor_left(p) >= 2 && p->at[1] == '^';
+    const bool is_negated = cursor_remaining(p) >= 2 && p->at[1] == '^';
 
     p->at += 1 + is_negated;
     return is_negated;
@@ -58,13 +58,13 @@ struct byte_set {
 };
 
 /* Reads a class, and returns the bytes that the class matches. */
-static inline struct byte_set class_read(struct cursor *p)
+static inline struct byte_set glob_class_read(struct cursor *p)
 {
-    const bool is_negated = class_begin(p);
+    const bool is_negated = glob_class_begin(p);
     struct byte_set set = {{0}};
     struct byte_range r;
 
-    while (class_next(p, &r)) {
+    while (glob_class_next_range(p, &r)) {
         uint64_t from = UINT64_MAX << r.low % 64;
         for (int w = r.low / 64; w < r.high / 64; w++, from = UINT64_MAX)
             set.words[w] |= from;
@@ -75,9 +75,9 @@ static inline struct byte_set class_read(struct cursor *p)
     return set;
 }
 
-static inline uint8_t literal_read(struct cursor *p)
+static inline uint8_t glob_literal_read(struct cursor *p)
 {
-    if (*p->at == '\\' && cursor_left(p) >= 2) p->at++;
+    if (*p->at == '\\' && cursor_remaining(p) >= 2) p->at++;
     return *p->at++;
 }
 
@@ -91,40 +91,42 @@ enum {
 };
 
 /* Shifts `word` by one bit, and makes `lowest` the lowest bit. */
-static inline glob_word word_shift(glob_word word, uint64_t lowest)
+static inline glob_word glob_word_shift(glob_word word, uint64_t lowest)
 {
     return word << 1 | (glob_word){lowest, word[0] >> 63};
 }
 
-static inline void row_flip(glob_word *row, size_t width, size_t element)
+static inline void glob_row_flip_bit(glob_word *row, size_t width, size_t element)
 {
     const size_t bit = element / width;
 
     row[element % width][bit / 64] ^= UINT64_C(1) << bit % 64;
 }
 
-/* Reads one element into `masks`, as number `element`. Until masks_finish(), each row holds only
- * its difference from the previous row, so that a range costs two bits. */
-static inline void masks_add(glob_word *masks, size_t width, size_t element, struct cursor *p)
+/* Reads one element into `masks`, as number `element`. Until glob_masks_finish(), each row holds
+ * only its difference from the previous row, so that a range costs two bits. */
+static inline void glob_masks_add_element(glob_word *masks, size_t width, size_t element,
+                                          struct cursor *p)
 {
     if (*p->at == '?') {
-        row_flip(masks, width, element);
+        glob_row_flip_bit(masks, width, element);
         p->at++;
     } else if (*p->at == '[') {
-        const struct byte_set set = class_read(p);
+        const struct byte_set set = glob_class_read(p);
         for (size_t w = 0; w < 4; w++) {
             const uint64_t previous = set.words[w] << 1 | (w > 0 ? set.words[w - 1] >> 63 : 0);
             for (uint64_t edges = set.words[w] ^ previous; edges != 0; edges &= edges - 1)
-                row_flip(masks + (w * 64 + (size_t)__builtin_ctzll(edges)) * width, width, element);
+                glob_row_flip_bit(masks + (w * 64 + (size_t)__builtin_ctzll(edges)) * width, width,
+                                  element);
         }
     } else {
-        const size_t byte = literal_read(p);
-        row_flip(masks + byte * width, width, element);
-        row_flip(masks + (byte + 1) * width, width, element);
+        const size_t byte = glob_literal_read(p);
+        glob_row_flip_bit(masks + byte * width, width, element);
+        glob_row_flip_bit(masks + (byte + 1) * width, width, element);
     }
 }
 
-static inline void masks_finish(glob_word *masks, size_t width)
+static inline void glob_masks_finish(glob_word *masks, size_t width)
 {
     for (size_t i = width; i < 256 * width; i++)
         masks[i] ^= masks[i - width];

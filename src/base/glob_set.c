@@ -29,14 +29,14 @@ static glob_word *row_at(const struct glob_set *set, size_t row)
 /* Adds a pattern whose start bit is `bit`, and returns the pattern's last bit. */
 static size_t add_pattern(struct glob_set *set, size_t bit, struct bytes pattern)
 {
-    row_flip(row_at(set, ROW_STARTS), set->width, bit);
+    glob_row_flip_bit(row_at(set, ROW_STARTS), set->width, bit);
     if (pattern.len == 0) return bit;
     for (struct cursor p = cursor_of(pattern); p.at < p.end;) {
         if (*p.at != '*') {
-            masks_add(set->rows, set->width, ++bit, &p);
+            glob_masks_add_element(set->rows, set->width, ++bit, &p);
             continue;
         }
-        row_flip(row_at(set, ROW_STARS), set->width, bit);
+        glob_row_flip_bit(row_at(set, ROW_STARS), set->width, bit);
         while (p.at < p.end && *p.at == '*')
             p.at++;
     }
@@ -53,10 +53,10 @@ struct glob_set *glob_set_new(struct mem *mem, const struct bytes *patterns, uin
     set->width = bits / WORD_BITS + 1;
     set->n = n;
     set->last_bits = mem_alloc(mem, n * sizeof *set->last_bits);
-    set->rows = mem_zero(mem, ROWS * set->width * sizeof *set->rows);
+    set->rows = mem_alloc_zeroed(mem, ROWS * set->width * sizeof *set->rows);
     for (uint32_t i = 0; i < n; i++)
         set->last_bits[i] = add_pattern(set, i > 0 ? set->last_bits[i - 1] + 1 : 0, patterns[i]);
-    masks_finish(set->rows, set->width);
+    glob_masks_finish(set->rows, set->width);
     return set;
 }
 
@@ -68,7 +68,7 @@ void glob_set_free(struct glob_set *set, struct mem *mem)
     mem_free(mem, set, sizeof *set);
 }
 
-uint64_t glob_set_steps(const struct glob_set *set, size_t len)
+uint64_t glob_set_estimate_steps(const struct glob_set *set, size_t len)
 {
     return (len + UINT64_C(1)) * set->width;
 }
@@ -82,7 +82,7 @@ void glob_set_match(struct glob_set *set, struct bytes text)
     memcpy(matched, row_at(set, ROW_STARTS), width * sizeof *matched);
     for (size_t at = 0; at < text.len; at++) {
         const glob_word *mask = row_at(set, text.at[at]);
-        glob_word previous = word_shift(matched[width - 1], 0);
+        glob_word previous = glob_word_shift(matched[width - 1], 0);
         for (size_t i = 0; i < width; i++) {
             const glob_word word = matched[i];
             matched[i] = (previous & mask[i]) | (word & stars[i]);

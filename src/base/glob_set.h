@@ -12,7 +12,7 @@ struct glob_set *glob_set_new(struct mem *mem, const struct bytes *patterns, uin
 /* Frees a set. Accepts NULL. */
 void glob_set_free(struct glob_set *set, struct mem *mem);
 /* Returns the number of steps (glob.h) that glob_set_match() takes for a text of `len` bytes. */
-uint64_t glob_set_steps(const struct glob_set *set, size_t len);
+uint64_t glob_set_estimate_steps(const struct glob_set *set, size_t len);
 /* Matches all patterns against `text`, and stores the results in the set. */
 void glob_set_match(struct glob_set *set, struct bytes text);
 /* Returns whether a pattern matched in the last call of glob_set_match(). */

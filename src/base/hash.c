@@ -22,7 +22,7 @@ uint64_t hash64_seed(struct bytes b, uint64_t seed)
     return XXH3_64bits_withSeed(b.at, b.len, seed);
 }
 
-static uint64_t pair_copied(struct bytes a, struct bytes b, uint64_t seed)
+static uint64_t hash_pair_by_copying(struct bytes a, struct bytes b, uint64_t seed)
 {
     uint8_t both[PAIR_COPY_MAX];
 
@@ -33,7 +33,8 @@ static uint64_t pair_copied(struct bytes a, struct bytes b, uint64_t seed)
 
 uint64_t hash64_pair(struct bytes a, struct bytes b, uint64_t seed)
 {
-    if (a.len <= PAIR_COPY_MAX && b.len <= PAIR_COPY_MAX - a.len) return pair_copied(a, b, seed);
+    if (a.len <= PAIR_COPY_MAX && b.len <= PAIR_COPY_MAX - a.len)
+        return hash_pair_by_copying(a, b, seed);
 
     XXH3_state_t state;
     XXH3_INITSTATE(&state);
@@ -54,19 +55,19 @@ struct hash128 hash128(struct bytes b)
  * follow. The macros compute each entry as the XOR of the contributions of the bits set
  * in b. */
 /* clang-format off */
-#define OF(i, b0, b1, b2, b3, b4, b5, b6, b7) \
+#define CRC_ENTRY(i, b0, b1, b2, b3, b4, b5, b6, b7) \
     (((i) & 1 ? (b0) : 0) ^ ((i) & 2 ? (b1) : 0) ^ ((i) & 4 ? (b2) : 0) ^ ((i) & 8 ? (b3) : 0) ^ \
      ((i) & 16 ? (b4) : 0) ^ ((i) & 32 ? (b5) : 0) ^ ((i) & 64 ? (b6) : 0) ^ ((i) & 128 ? (b7) : 0))
-#define OF4(i, ...) OF(i, __VA_ARGS__), OF((i) + 1, __VA_ARGS__), OF((i) + 2, __VA_ARGS__), OF((i) + 3, __VA_ARGS__)
-#define OF16(i, ...) OF4(i, __VA_ARGS__), OF4((i) + 4, __VA_ARGS__), OF4((i) + 8, __VA_ARGS__), OF4((i) + 12, __VA_ARGS__)
-#define OF64(i, ...) OF16(i, __VA_ARGS__), OF16((i) + 16, __VA_ARGS__), OF16((i) + 32, __VA_ARGS__), OF16((i) + 48, __VA_ARGS__)
-#define OF256(...) {OF64(0, __VA_ARGS__), OF64(64, __VA_ARGS__), OF64(128, __VA_ARGS__), OF64(192, __VA_ARGS__)}
+#define CRC_ENTRIES_4(i, ...) CRC_ENTRY(i, __VA_ARGS__), CRC_ENTRY((i) + 1, __VA_ARGS__), CRC_ENTRY((i) + 2, __VA_ARGS__), CRC_ENTRY((i) + 3, __VA_ARGS__)
+#define CRC_ENTRIES_16(i, ...) CRC_ENTRIES_4(i, __VA_ARGS__), CRC_ENTRIES_4((i) + 4, __VA_ARGS__), CRC_ENTRIES_4((i) + 8, __VA_ARGS__), CRC_ENTRIES_4((i) + 12, __VA_ARGS__)
+#define CRC_ENTRIES_64(i, ...) CRC_ENTRIES_16(i, __VA_ARGS__), CRC_ENTRIES_16((i) + 16, __VA_ARGS__), CRC_ENTRIES_16((i) + 32, __VA_ARGS__), CRC_ENTRIES_16((i) + 48, __VA_ARGS__)
+#define CRC_ENTRIES_256(...) {CRC_ENTRIES_64(0, __VA_ARGS__), CRC_ENTRIES_64(64, __VA_ARGS__), CRC_ENTRIES_64(128, __VA_ARGS__), CRC_ENTRIES_64(192, __VA_ARGS__)}
 
 static const uint16_t crc16_table[4][256] = {
-    OF256(0x1021, 0x2042, 0x4084, 0x8108, 0x1231, 0x2462, 0x48c4, 0x9188),
-    OF256(0x3331, 0x6662, 0xccc4, 0x89a9, 0x0373, 0x06e6, 0x0dcc, 0x1b98),
-    OF256(0x3730, 0x6e60, 0xdcc0, 0xa9a1, 0x4363, 0x86c6, 0x1dad, 0x3b5a),
-    OF256(0x76b4, 0xed68, 0xcaf1, 0x85c3, 0x1ba7, 0x374e, 0x6e9c, 0xdd38),
+    CRC_ENTRIES_256(0x1021, 0x2042, 0x4084, 0x8108, 0x1231, 0x2462, 0x48c4, 0x9188),
+    CRC_ENTRIES_256(0x3331, 0x6662, 0xccc4, 0x89a9, 0x0373, 0x06e6, 0x0dcc, 0x1b98),
+    CRC_ENTRIES_256(0x3730, 0x6e60, 0xdcc0, 0xa9a1, 0x4363, 0x86c6, 0x1dad, 0x3b5a),
+    CRC_ENTRIES_256(0x76b4, 0xed68, 0xcaf1, 0x85c3, 0x1ba7, 0x374e, 0x6e9c, 0xdd38),
 };
 /* clang-format on */
 

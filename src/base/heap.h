@@ -13,7 +13,7 @@ struct heap_node {
      * first in, first out. */
     uint64_t seq;
     /* Position in the heap, counted from 1, or 0 if the node is not in the heap. */
-    uint32_t place;
+    uint32_t position;
 };
 
 struct heap {

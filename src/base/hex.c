@@ -2,7 +2,7 @@
 /* Converts bytes to and from lowercase hexadecimal text. */
 #include "base/hex.h"
 
-void hex_put(struct buf *out, struct bytes in)
+void hex_encode(struct buf *out, struct bytes in)
 {
     static const char digits[] = "0123456789abcdef";
 
@@ -12,17 +12,17 @@ void hex_put(struct buf *out, struct bytes in)
     }
 }
 
-static int digit_of(uint8_t c)
+static int hex_digit_value(uint8_t c)
 {
     if (c >= '0' && c <= '9') return c - '0';
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-bool hex_get(struct bytes text, struct buf *out)
+bool hex_decode(struct bytes text, struct buf *out)
 {
     if (text.len % 2 != 0) return false;
     for (size_t i = 0; i < text.len; i += 2) {
-        const int high = digit_of(text.at[i]), low = digit_of(text.at[i + 1]);
+        const int high = hex_digit_value(text.at[i]), low = hex_digit_value(text.at[i + 1]);
         if (high < 0 || low < 0) return false;
         buf_put_u8(out, (uint8_t)(high << 4 | low));
     }

@@ -6,7 +6,7 @@
 #include "base/buf.h"
 
 /* Appends `in` to `out` as lowercase hexadecimal digits. */
-void hex_put(struct buf *out, struct bytes in);
+void hex_encode(struct buf *out, struct bytes in);
 /* Decodes lowercase hexadecimal `text` and appends the bytes to `out`. Returns false if
  * the text is malformed; `out` may then hold a partial result. */
-MUST_USE bool hex_get(struct bytes text, struct buf *out);
+MUST_USE bool hex_decode(struct bytes text, struct buf *out);

@@ -20,7 +20,7 @@ void hmap_free(struct hmap *map)
 /* Returns the key's home cell, where probing starts. Ids are consecutive and hashes may
  * share their low bits, so the index comes from the high bits of a multiplicative
  * hash. */
-static uint64_t home(const struct hmap *map, uint64_t key)
+static uint64_t home_cell_index(const struct hmap *map, uint64_t key)
 {
     const uint64_t mixed = (key ^ key >> 32) * UINT64_C(0x9e3779b97f4a7c15);
 
@@ -29,10 +29,10 @@ static uint64_t home(const struct hmap *map, uint64_t key)
 
 /* Returns the cell that holds `key`, or the free cell where the key would be inserted.
  * The loop ends because the table is never full. */
-static struct hmap_cell *cell_of(const struct hmap *map, uint64_t key)
+static struct hmap_cell *find_cell(const struct hmap *map, uint64_t key)
 {
     const uint64_t mask = map->cap - 1;
-    uint64_t i = home(map, key);
+    uint64_t i = home_cell_index(map, key);
 
     while (map->cells[i].value != NULL && map->cells[i].key != key)
         i = (i + 1) & mask;
@@ -42,17 +42,17 @@ static struct hmap_cell *cell_of(const struct hmap *map, uint64_t key)
 void *hmap_find(const struct hmap *map, uint64_t key)
 {
     if (map->count == 0) return NULL;
-    return cell_of(map, key)->value;
+    return find_cell(map, key)->value;
 }
 
-static void grow(struct hmap *map)
+static void grow_table(struct hmap *map)
 {
     const struct hmap old = *map;
 
     map->cap = old.cap > 0 ? old.cap * 2 : HMAP_CAP_MIN;
-    map->cells = mem_zero(map->mem, (size_t)map->cap * sizeof *map->cells);
+    map->cells = mem_alloc_zeroed(map->mem, (size_t)map->cap * sizeof *map->cells);
     for (uint64_t i = 0; i < old.cap; i++)
-        if (old.cells[i].value != NULL) *cell_of(map, old.cells[i].key) = old.cells[i];
+        if (old.cells[i].value != NULL) *find_cell(map, old.cells[i].key) = old.cells[i];
     mem_free(map->mem, old.cells, (size_t)old.cap * sizeof *old.cells);
 }
 
@@ -60,9 +60,9 @@ void *hmap_put(struct hmap *map, uint64_t key, void *value)
 {
     check(value != NULL);
 
-    if (map->count >= map->cap / 4 * 3) grow(map);
+    if (map->count >= map->cap / 4 * 3) grow_table(map);
 
-    struct hmap_cell *cell = cell_of(map, key);
+    struct hmap_cell *cell = find_cell(map, key);
     void *old = cell->value;
     *cell = (struct hmap_cell){key, value};
     map->count += old == NULL;
@@ -73,7 +73,7 @@ void *hmap_remove(struct hmap *map, uint64_t key)
 {
     if (map->count == 0) return NULL;
 
-    struct hmap_cell *cell = cell_of(map, key);
+    struct hmap_cell *cell = find_cell(map, key);
     void *old = cell->value;
     if (old == NULL) return NULL;
 
@@ -83,7 +83,7 @@ void *hmap_remove(struct hmap *map, uint64_t key)
     const uint64_t mask = map->cap - 1;
     uint64_t hole = (uint64_t)(cell - map->cells);
     for (uint64_t i = (hole + 1) & mask; map->cells[i].value != NULL; i = (i + 1) & mask) {
-        const uint64_t from_home = (i - home(map, map->cells[i].key)) & mask;
+        const uint64_t from_home = (i - home_cell_index(map, map->cells[i].key)) & mask;
         if (from_home < ((i - hole) & mask)) continue;
         map->cells[hole] = map->cells[i];
         hole = i;

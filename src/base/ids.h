@@ -33,7 +33,7 @@ struct log_index { uint64_t v; };
 struct instant { uint64_t ns; };
 /* Unix time in milliseconds. This clock may jump, so use it for expiry times and not for
  * timeouts. */
-struct wall { int64_t ms; };
+struct wall_time { int64_t ms; };
 /* Identifies a connection to a client or another server. Never reused. */
 struct conn_id { uint64_t v; };
 /* clang-format on */
@@ -69,5 +69,5 @@ static inline struct term term_of_epoch(uint32_t epoch)
     return (struct term){(uint64_t)epoch << TERM_EPOCH_SHIFT};
 }
 
-#define MS_NS UINT64_C(1000000)
-#define SEC_NS UINT64_C(1000000000)
+#define NS_PER_MS UINT64_C(1000000)
+#define NS_PER_SEC UINT64_C(1000000000)

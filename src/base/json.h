@@ -2,9 +2,9 @@
 /* Writes JSON into a buffer.
  *
  *      json_open(out, NULL, '{');
- *      json_pair_str(out, "name", "s1");        {"name":"s1","ports":[6379]}
+ *      json_add_str(out, "name", "s1");        {"name":"s1","ports":[6379]}
  *      json_open(out, "ports", '[');
- *      json_pair_uint(out, NULL, 6379);
+ *      json_add_uint(out, NULL, 6379);
  *      json_close(out, ']');
  *      json_close(out, '}');
  *
@@ -29,17 +29,17 @@ void json_open(struct buf *out, const char *name, char bracket);
 void json_close(struct buf *out, char bracket);
 
 /* Each of these functions appends one member or element. */
-void json_pair_text(struct buf *out, const char *name, struct bytes text);
-void json_pair_int(struct buf *out, const char *name, int64_t v);
-void json_pair_uint(struct buf *out, const char *name, uint64_t v);
-void json_pair_bool(struct buf *out, const char *name, bool v);
-void json_pair_null(struct buf *out, const char *name);
+void json_add_text(struct buf *out, const char *name, struct bytes text);
+void json_add_int(struct buf *out, const char *name, int64_t v);
+void json_add_uint(struct buf *out, const char *name, uint64_t v);
+void json_add_bool(struct buf *out, const char *name, bool v);
+void json_add_null(struct buf *out, const char *name);
 /* Appends a string, or null if `text` is NULL. */
-void json_pair_str(struct buf *out, const char *name, const char *text);
+void json_add_str(struct buf *out, const char *name, const char *text);
 /* Appends a string, or null if `text` is empty. */
-void json_pair_text_or_null(struct buf *out, const char *name, struct bytes text);
+void json_add_text_or_null(struct buf *out, const char *name, struct bytes text);
 /* Appends a number, or null if the number is not `known`. */
-void json_pair_int_or_null(struct buf *out, const char *name, bool known, int64_t v);
+void json_add_int_or_null(struct buf *out, const char *name, bool known, int64_t v);
 
 /* Returns whether `text` is exactly one JSON object that may be copied into a document.
  * The values must be strings, numbers without an exponent, booleans or null. The object

@@ -13,29 +13,29 @@ void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new)
 
     if (size_old == 0) return mem_alloc(mem, size_new);
     check(mem->used >= size_old);
-    void *fresh = mem->resize(mem->ctx, old, size_old, size_new);
+    void *ptr = mem->resize(mem->ctx, old, size_old, size_new);
     mem->used += size_new - size_old;
     if (size_new == 0) return NULL;
-    check(fresh != NULL);
-    return fresh;
+    check(ptr != NULL);
+    return ptr;
 }
 
 void *mem_alloc(struct mem *mem, size_t size)
 {
     if (size == 0) return NULL;
 
-    void *fresh = mem->resize(mem->ctx, NULL, 0, size);
-    check(fresh != NULL);
+    void *ptr = mem->resize(mem->ctx, NULL, 0, size);
+    check(ptr != NULL);
     mem->used += size;
-    return fresh;
+    return ptr;
 }
 
-void *mem_zero(struct mem *mem, size_t size)
+void *mem_alloc_zeroed(struct mem *mem, size_t size)
 {
-    void *fresh = mem_alloc(mem, size);
+    void *ptr = mem_alloc(mem, size);
 
-    if (size > 0) memset(fresh, 0, size);
-    return fresh;
+    if (size > 0) memset(ptr, 0, size);
+    return ptr;
 }
 
 void mem_free(struct mem *mem, void *old, size_t size)
@@ -48,31 +48,31 @@ void mem_free(struct mem *mem, void *old, size_t size)
     mem->resize(mem->ctx, old, size, 0);
 }
 
-static const struct mem *limited(const struct mem *mem)
+static const struct mem *limit_owner(const struct mem *mem)
 {
     return mem->parent != NULL ? mem->parent : mem;
 }
 
-static size_t needed(const struct mem *mem)
+static size_t unreclaimable_bytes(const struct mem *mem)
 {
-    return mem->used > mem->spare ? mem->used - mem->spare : 0;
+    return mem->used > mem->reclaimable ? mem->used - mem->reclaimable : 0;
 }
 
 size_t mem_limit(const struct mem *mem)
 {
-    return limited(mem)->limit;
+    return limit_owner(mem)->limit;
 }
 
-bool mem_room(const struct mem *mem, size_t size)
+bool mem_has_space(const struct mem *mem, size_t size)
 {
-    mem = limited(mem);
+    mem = limit_owner(mem);
     if (mem->limit == 0) return true;
-    return needed(mem) <= mem->limit && size <= mem_left(mem);
+    return unreclaimable_bytes(mem) <= mem->limit && size <= mem_available_bytes(mem);
 }
 
-size_t mem_left(const struct mem *mem)
+size_t mem_available_bytes(const struct mem *mem)
 {
-    mem = limited(mem);
+    mem = limit_owner(mem);
     if (mem->limit == 0) return SIZE_MAX;
-    return needed(mem) < mem->limit ? mem->limit - needed(mem) : 0;
+    return unreclaimable_bytes(mem) < mem->limit ? mem->limit - unreclaimable_bytes(mem) : 0;
 }

@@ -2,7 +2,7 @@
 /* The allocator that every module receives. A struct mem counts the bytes in use, so that
  * a caller can check the memory limit before starting work.
  *
- * The limit is soft. A caller checks mem_room() before accepting work from a client or
+ * The limit is soft. A caller checks mem_has_space() before accepting work from a client or
  * another server. mem_alloc() never fails, so work that has started always completes. If
  * the machine runs out of memory, the process ends.
  *
@@ -14,12 +14,12 @@
 
 /* An allocation of exactly this size is one huge page, if the machine supports them.
  * Touching 512 normal pages for the first time costs up to 40 times as much. */
-enum { MEM_HUGE = 2 << 20 };
+enum { MEM_HUGE_PAGE_BYTES = 2 << 20 };
 /* The host's allocator serves an allocation of exactly this size from a huge page. Use
  * this size for the nodes of structures that grow and shrink by hundreds of MB. With
  * other sizes, malloc() would immediately return free memory at the end of its heap to
  * the kernel, which takes milliseconds. */
-enum { MEM_PART = (64 << 10) - 64 };
+enum { MEM_SLAB_BYTES = (64 << 10) - 64 };
 
 struct mem {
     /* Allocates, resizes or (if `size_new` is 0) frees memory. */
@@ -29,7 +29,7 @@ struct mem {
     size_t limit; /* Soft limit in bytes, or 0 for no limit. */
     /* The part of `used` that is released on demand, such as caches. These bytes do not
      * count against the limit. */
-    size_t spare;
+    size_t reclaimable;
     struct mem *temporary; /* See mem_temporary(). May be NULL. */
     struct mem *parent;    /* Set only in a temporary allocator, which has no own limit. */
 };
@@ -44,7 +44,7 @@ static inline struct mem *mem_temporary(struct mem *mem)
 /* Returns `size` uninitialized bytes, or NULL if `size` is 0. */
 void *mem_alloc(struct mem *mem, size_t size);
 /* Returns `size` zeroed bytes, or NULL if `size` is 0. */
-void *mem_zero(struct mem *mem, size_t size);
+void *mem_alloc_zeroed(struct mem *mem, size_t size);
 /* Resizes an allocation like realloc() and returns the new address, or NULL if `size_new`
  * is 0. */
 void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new);
@@ -53,9 +53,9 @@ void mem_free(struct mem *mem, void *old, size_t size);
 /* Returns the soft limit in bytes, or 0 if there is no limit. */
 size_t mem_limit(const struct mem *mem);
 /* Returns whether `size` more bytes fit under the limit. */
-bool mem_room(const struct mem *mem, size_t size);
+bool mem_has_space(const struct mem *mem, size_t size);
 /* Returns how many more bytes fit under the limit, or SIZE_MAX if there is no limit. */
-size_t mem_left(const struct mem *mem);
+size_t mem_available_bytes(const struct mem *mem);
 
 /* Prefetches the cache line at `at`, which need not be a valid address. The empty asm
  * statement is a side effect that stops GCC from removing calls to a function that only

@@ -42,7 +42,7 @@ static_assert(sizeof(struct leaf) == 512, "a leaf fills its 512 bytes");
 struct branch {
     uint32_t count; /* Number of keys. The branch has count + 1 children. */
     uint64_t keys[KEYS_MAX];
-    void *kids[KEYS_MAX + 1];
+    void *children[KEYS_MAX + 1];
 };
 static_assert(sizeof(struct branch) == 512, "a branch fills its 512 bytes");
 
@@ -58,7 +58,7 @@ struct omap {
  * that was followed. */
 struct path {
     struct branch *branch[HEIGHT_MAX];
-    uint32_t kid[HEIGHT_MAX];
+    uint32_t child[HEIGHT_MAX];
 };
 
 struct omap *omap_new(struct mem *mem)
@@ -79,7 +79,7 @@ uint64_t omap_count(const struct omap *map)
 /* Returns how many of the `n` keys are less than `key`. A full scan is a third faster
  * than binary search in a map of a million keys: the loads are independent, so the node's
  * cache lines arrive in parallel, and there are no branches to mispredict. */
-static uint32_t count_below(const uint64_t *keys, uint32_t n, uint64_t key)
+static uint32_t count_keys_below(const uint64_t *keys, uint32_t n, uint64_t key)
 {
     uint32_t below = 0;
 
@@ -90,95 +90,95 @@ static uint32_t count_below(const uint64_t *keys, uint32_t n, uint64_t key)
 
 /* Returns the index of the child whose subtree covers `key`. This equals the number of
  * the branch's keys that are at most `key`. */
-static uint32_t kid_for(const struct branch *branch, uint64_t key)
+static uint32_t find_child_index(const struct branch *branch, uint64_t key)
 {
     if (key == UINT64_MAX) return branch->count;
-    return count_below(branch->keys, branch->count, key + 1);
+    return count_keys_below(branch->keys, branch->count, key + 1);
 }
 
-static struct leaf *leaf_for(const struct omap *map, uint64_t key)
+static struct leaf *find_leaf(const struct omap *map, uint64_t key)
 {
     void *node = map->root;
 
     for (uint32_t level = 0; level < map->height; level++) {
         const struct branch *branch = node;
-        node = branch->kids[kid_for(branch, key)];
+        node = branch->children[find_child_index(branch, key)];
     }
     return node;
 }
 
-static struct leaf *leaf_on_path(const struct omap *map, uint64_t key, struct path *path)
+static struct leaf *find_leaf_with_path(const struct omap *map, uint64_t key, struct path *path)
 {
     void *node = map->root;
 
     for (uint32_t level = 0; level < map->height; level++) {
         struct branch *branch = node;
-        const uint32_t kid = kid_for(branch, key);
+        const uint32_t child = find_child_index(branch, key);
         path->branch[level] = branch;
-        path->kid[level] = kid;
-        node = branch->kids[kid];
+        path->child[level] = child;
+        node = branch->children[child];
     }
     return node;
 }
 
 void *omap_find(const struct omap *map, uint64_t key)
 {
-    const struct leaf *leaf = leaf_for(map, key);
+    const struct leaf *leaf = find_leaf(map, key);
     if (leaf == NULL) return NULL;
 
-    const uint32_t at = count_below(leaf->keys, leaf->count, key);
+    const uint32_t at = count_keys_below(leaf->keys, leaf->count, key);
     return at < leaf->count && leaf->keys[at] == key ? leaf->values[at] : NULL;
 }
 
-struct omap_walk omap_walk_from(const struct omap *map, uint64_t from)
+struct omap_iter omap_iter_from(const struct omap *map, uint64_t from)
 {
-    const struct leaf *leaf = leaf_for(map, from);
-    const uint32_t at = leaf != NULL ? count_below(leaf->keys, leaf->count, from) : 0;
+    const struct leaf *leaf = find_leaf(map, from);
+    const uint32_t at = leaf != NULL ? count_keys_below(leaf->keys, leaf->count, from) : 0;
 
-    return (struct omap_walk){leaf, at};
+    return (struct omap_iter){leaf, at};
 }
 
-bool omap_walk_next(struct omap_walk *walk, uint64_t *key, void **value)
+bool omap_iter_next(struct omap_iter *iter, uint64_t *key, void **value)
 {
-    const struct leaf *leaf = walk->leaf;
+    const struct leaf *leaf = iter->leaf;
 
-    if (leaf != NULL && walk->at == leaf->count) {
+    if (leaf != NULL && iter->at == leaf->count) {
         leaf = leaf->next;
-        *walk = (struct omap_walk){leaf, 0};
+        *iter = (struct omap_iter){leaf, 0};
     }
     if (leaf == NULL) return false;
-    *key = leaf->keys[walk->at];
-    *value = leaf->values[walk->at];
-    walk->at++;
+    *key = leaf->keys[iter->at];
+    *value = leaf->values[iter->at];
+    iter->at++;
     return true;
 }
 
 bool omap_seek(const struct omap *map, uint64_t from, uint64_t *key, void **value)
 {
-    struct omap_walk walk = omap_walk_from(map, from);
+    struct omap_iter iter = omap_iter_from(map, from);
 
-    return omap_walk_next(&walk, key, value);
+    return omap_iter_next(&iter, key, value);
 }
 
 /* ---- copying ranges of keys ---- */
 
-static void leaf_copy(struct leaf *to, uint32_t to_at, const struct leaf *from, uint32_t from_at,
-                      uint32_t n)
+static void copy_leaf_entries(struct leaf *to, uint32_t to_at, const struct leaf *from,
+                              uint32_t from_at, uint32_t n)
 {
     memmove(to->keys + to_at, from->keys + from_at, n * sizeof *to->keys);
     memmove(to->values + to_at, from->values + from_at, n * sizeof *to->values);
 }
 
-static void keys_copy(struct branch *to, uint32_t to_at, const struct branch *from,
-                      uint32_t from_at, uint32_t n)
+static void copy_branch_keys(struct branch *to, uint32_t to_at, const struct branch *from,
+                             uint32_t from_at, uint32_t n)
 {
     memmove(to->keys + to_at, from->keys + from_at, n * sizeof *to->keys);
 }
 
-static void kids_copy(struct branch *to, uint32_t to_at, const struct branch *from,
-                      uint32_t from_at, uint32_t n)
+static void copy_branch_children(struct branch *to, uint32_t to_at, const struct branch *from,
+                                 uint32_t from_at, uint32_t n)
 {
-    memmove(to->kids + to_at, from->kids + from_at, n * sizeof *to->kids);
+    memmove(to->children + to_at, from->children + from_at, n * sizeof *to->children);
 }
 
 /* ---- insertion ---- */
@@ -187,7 +187,7 @@ static void leaf_insert(struct leaf *leaf, uint32_t at, uint64_t key)
 {
     check(leaf->count < KEYS_MAX);
 
-    leaf_copy(leaf, at + 1, leaf, at, leaf->count - at);
+    copy_leaf_entries(leaf, at + 1, leaf, at, leaf->count - at);
     leaf->keys[at] = key;
     leaf->values[at] = NULL;
     leaf->count++;
@@ -198,24 +198,24 @@ static void branch_insert(struct branch *branch, uint32_t at, uint64_t key, void
 {
     check(branch->count < KEYS_MAX);
 
-    keys_copy(branch, at + 1, branch, at, branch->count - at);
-    kids_copy(branch, at + 2, branch, at + 1, branch->count - at);
+    copy_branch_keys(branch, at + 1, branch, at, branch->count - at);
+    copy_branch_children(branch, at + 2, branch, at + 1, branch->count - at);
     branch->keys[at] = key;
-    branch->kids[at + 1] = right;
+    branch->children[at + 1] = right;
     branch->count++;
 }
 
 /* Moves the upper half of the full branch `left` to a new branch, and returns the new
  * branch. Stores the separator key for the parent in `*between`. */
-static struct branch *branch_split(struct omap *map, struct branch *left, uint64_t *between)
+static struct branch *branch_split(struct omap *map, struct branch *left, uint64_t *separator)
 {
     enum { KEEP = KEYS_MAX / 2, MOVE = KEYS_MAX - KEEP - 1 };
     struct branch *right = mem_alloc(map->mem, sizeof *right);
 
-    *between = left->keys[KEEP];
+    *separator = left->keys[KEEP];
     right->count = MOVE;
-    keys_copy(right, 0, left, KEEP + 1, MOVE);
-    kids_copy(right, 0, left, KEEP + 1, MOVE + 1);
+    copy_branch_keys(right, 0, left, KEEP + 1, MOVE);
+    copy_branch_children(right, 0, left, KEEP + 1, MOVE + 1);
     left->count = KEEP;
     return right;
 }
@@ -228,27 +228,27 @@ static void insert_into_parents(struct omap *map, const struct path *path, uint6
 {
     for (uint32_t level = map->height; level-- > 0;) {
         struct branch *branch = path->branch[level];
-        const uint32_t at = path->kid[level];
+        const uint32_t at = path->child[level];
 
         if (branch->count < KEYS_MAX) {
             branch_insert(branch, at, key, right);
             return;
         }
-        uint64_t between;
-        struct branch *upper = branch_split(map, branch, &between);
+        uint64_t separator;
+        struct branch *upper = branch_split(map, branch, &separator);
         if (at <= branch->count)
             branch_insert(branch, at, key, right);
         else
             branch_insert(upper, at - branch->count - 1, key, right);
-        key = between;
+        key = separator;
         right = upper;
     }
 
     struct branch *root = mem_alloc(map->mem, sizeof *root);
     root->count = 1;
     root->keys[0] = key;
-    root->kids[0] = map->root;
-    root->kids[1] = right;
+    root->children[0] = map->root;
+    root->children[1] = right;
     map->root = root;
     map->height++;
     check(map->height < HEIGHT_MAX);
@@ -259,15 +259,15 @@ static struct leaf *leaf_split(struct omap *map, struct leaf *left, uint32_t kee
     struct leaf *right = mem_alloc(map->mem, sizeof *right);
 
     right->count = left->count - keep;
-    leaf_copy(right, 0, left, keep, right->count);
+    copy_leaf_entries(right, 0, left, keep, right->count);
     right->next = left->next;
     left->count = keep;
     left->next = right;
     return right;
 }
 
-static void **slot_by_split(struct omap *map, const struct path *path, struct leaf *leaf,
-                            uint32_t at, uint64_t key)
+static void **split_leaf_and_insert(struct omap *map, const struct path *path, struct leaf *leaf,
+                                    uint32_t at, uint64_t key)
 {
     const bool append = leaf->next == NULL && at == KEYS_MAX;
     const uint32_t keep = append ? KEYS_MAX : KEYS_MAX / 2;
@@ -282,7 +282,7 @@ static void **slot_by_split(struct omap *map, const struct path *path, struct le
     return &leaf->values[at];
 }
 
-static void **slot_in_empty(struct omap *map, uint64_t key)
+static void **insert_first_key(struct omap *map, uint64_t key)
 {
     struct leaf *leaf = mem_alloc(map->mem, sizeof *leaf);
 
@@ -294,20 +294,20 @@ static void **slot_in_empty(struct omap *map, uint64_t key)
     return &leaf->values[0];
 }
 
-void **omap_slot(struct omap *map, uint64_t key)
+void **omap_find_or_insert(struct omap *map, uint64_t key)
 {
     struct path path;
-    struct leaf *leaf = leaf_on_path(map, key, &path);
+    struct leaf *leaf = find_leaf_with_path(map, key, &path);
 
     if (leaf == NULL) {
         map->count = 1;
-        return slot_in_empty(map, key);
+        return insert_first_key(map, key);
     }
-    const uint32_t at = count_below(leaf->keys, leaf->count, key);
+    const uint32_t at = count_keys_below(leaf->keys, leaf->count, key);
     if (at < leaf->count && leaf->keys[at] == key) return &leaf->values[at];
 
     map->count++;
-    if (leaf->count == KEYS_MAX) return slot_by_split(map, &path, leaf, at, key);
+    if (leaf->count == KEYS_MAX) return split_leaf_and_insert(map, &path, leaf, at, key);
     leaf_insert(leaf, at, key);
     return &leaf->values[at];
 }
@@ -316,12 +316,12 @@ void **omap_slot(struct omap *map, uint64_t key)
 
 /* Removes child `at + 1` and its separator key, after that child was merged into child
  * `at`. */
-static void branch_drop(struct branch *branch, uint32_t at)
+static void remove_merged_child(struct branch *branch, uint32_t at)
 {
     const uint32_t after = branch->count - at - 1;
 
-    keys_copy(branch, at, branch, at + 1, after);
-    kids_copy(branch, at + 1, branch, at + 2, after);
+    copy_branch_keys(branch, at, branch, at + 1, after);
+    copy_branch_children(branch, at + 1, branch, at + 2, after);
     branch->count--;
 }
 
@@ -330,27 +330,27 @@ static void branch_drop(struct branch *branch, uint32_t at)
  * evenly. */
 static void rebalance_leaves(struct omap *map, struct branch *parent, uint32_t at)
 {
-    struct leaf *left = parent->kids[at];
-    struct leaf *right = parent->kids[at + 1];
+    struct leaf *left = parent->children[at];
+    struct leaf *right = parent->children[at + 1];
     const uint32_t total = left->count + right->count;
 
     if (total <= KEYS_MAX) {
-        leaf_copy(left, left->count, right, 0, right->count);
+        copy_leaf_entries(left, left->count, right, 0, right->count);
         left->count = total;
         left->next = right->next;
         mem_free(map->mem, right, sizeof *right);
-        branch_drop(parent, at);
+        remove_merged_child(parent, at);
         return;
     }
     const uint32_t keep = total / 2;
     if (left->count > keep) {
         const uint32_t n = left->count - keep;
-        leaf_copy(right, n, right, 0, right->count);
-        leaf_copy(right, 0, left, keep, n);
+        copy_leaf_entries(right, n, right, 0, right->count);
+        copy_leaf_entries(right, 0, left, keep, n);
     } else {
         const uint32_t n = keep - left->count;
-        leaf_copy(left, left->count, right, 0, n);
-        leaf_copy(right, 0, right, n, right->count - n);
+        copy_leaf_entries(left, left->count, right, 0, n);
+        copy_leaf_entries(right, 0, right, n, right->count - n);
     }
     left->count = keep;
     right->count = total - keep;
@@ -362,36 +362,36 @@ static void rebalance_leaves(struct omap *map, struct branch *parent, uint32_t a
  * the first child of the right branch. */
 static void rebalance_branches(struct omap *map, struct branch *parent, uint32_t at)
 {
-    struct branch *left = parent->kids[at];
-    struct branch *right = parent->kids[at + 1];
+    struct branch *left = parent->children[at];
+    struct branch *right = parent->children[at + 1];
     const uint32_t total = left->count + right->count;
 
     if (total + 1 <= KEYS_MAX) {
         left->keys[left->count] = parent->keys[at];
-        keys_copy(left, left->count + 1, right, 0, right->count);
-        kids_copy(left, left->count + 1, right, 0, right->count + 1);
+        copy_branch_keys(left, left->count + 1, right, 0, right->count);
+        copy_branch_children(left, left->count + 1, right, 0, right->count + 1);
         left->count = total + 1;
         mem_free(map->mem, right, sizeof *right);
-        branch_drop(parent, at);
+        remove_merged_child(parent, at);
         return;
     }
     const uint32_t keep = total / 2;
     if (left->count > keep) {
         const uint32_t n = left->count - keep;
-        keys_copy(right, n, right, 0, right->count);
-        kids_copy(right, n, right, 0, right->count + 1);
+        copy_branch_keys(right, n, right, 0, right->count);
+        copy_branch_children(right, n, right, 0, right->count + 1);
         right->keys[n - 1] = parent->keys[at];
-        keys_copy(right, 0, left, keep + 1, n - 1);
-        kids_copy(right, 0, left, keep + 1, n);
+        copy_branch_keys(right, 0, left, keep + 1, n - 1);
+        copy_branch_children(right, 0, left, keep + 1, n);
         parent->keys[at] = left->keys[keep];
     } else if (left->count < keep) {
         const uint32_t n = keep - left->count;
         left->keys[left->count] = parent->keys[at];
-        keys_copy(left, left->count + 1, right, 0, n - 1);
-        kids_copy(left, left->count + 1, right, 0, n);
+        copy_branch_keys(left, left->count + 1, right, 0, n - 1);
+        copy_branch_children(left, left->count + 1, right, 0, n);
         parent->keys[at] = right->keys[n - 1];
-        keys_copy(right, 0, right, n, right->count - n);
-        kids_copy(right, 0, right, n, right->count - n + 1);
+        copy_branch_keys(right, 0, right, n, right->count - n);
+        copy_branch_children(right, 0, right, n, right->count - n + 1);
     }
     left->count = keep;
     right->count = total - keep;
@@ -399,13 +399,13 @@ static void rebalance_branches(struct omap *map, struct branch *parent, uint32_t
 
 /* Rebalances nodes with too few keys, from the leaf at the end of `path` upward, after a
  * removal from that leaf. Removes a root that has only one child left. */
-static void rebalance(struct omap *map, const struct path *path, uint32_t left_in_leaf)
+static void rebalance_path(struct omap *map, const struct path *path, uint32_t left_in_leaf)
 {
     uint32_t left = left_in_leaf;
 
     for (uint32_t level = map->height; level-- > 0 && left < KEYS_MIN;) {
         struct branch *parent = path->branch[level];
-        const uint32_t at = path->kid[level] > 0 ? path->kid[level] - 1 : 0;
+        const uint32_t at = path->child[level] > 0 ? path->child[level] - 1 : 0;
 
         if (level == map->height - 1)
             rebalance_leaves(map, parent, at);
@@ -416,7 +416,7 @@ static void rebalance(struct omap *map, const struct path *path, uint32_t left_i
 
     struct branch *root = map->root;
     if (map->height > 0 && root->count == 0) {
-        map->root = root->kids[0];
+        map->root = root->children[0];
         map->height--;
         mem_free(map->mem, root, sizeof *root);
     }
@@ -425,22 +425,22 @@ static void rebalance(struct omap *map, const struct path *path, uint32_t left_i
 void *omap_remove(struct omap *map, uint64_t key)
 {
     struct path path;
-    struct leaf *leaf = leaf_on_path(map, key, &path);
+    struct leaf *leaf = find_leaf_with_path(map, key, &path);
     if (leaf == NULL) return NULL;
 
-    const uint32_t at = count_below(leaf->keys, leaf->count, key);
+    const uint32_t at = count_keys_below(leaf->keys, leaf->count, key);
     if (at == leaf->count || leaf->keys[at] != key) return NULL;
 
     void *value = leaf->values[at];
     leaf->count--;
-    leaf_copy(leaf, at, leaf, at + 1, leaf->count - at);
+    copy_leaf_entries(leaf, at, leaf, at + 1, leaf->count - at);
     map->count--;
     if (map->count == 0) {
         check(map->height == 0);
         mem_free(map->mem, leaf, sizeof *leaf);
         map->root = NULL;
     } else {
-        rebalance(map, &path, leaf->count);
+        rebalance_path(map, &path, leaf->count);
     }
     return value;
 }
@@ -455,18 +455,18 @@ void omap_free(struct omap *map)
     /* Traverse depth first, and free each branch after all of its children. */
     for (bool more = map->height > 0; more;) {
         struct branch *branch = path.branch[level];
-        const uint32_t kid = path.kid[level];
+        const uint32_t child = path.child[level];
 
-        if (kid > branch->count) {
+        if (child > branch->count) {
             mem_free(map->mem, branch, sizeof *branch);
             more = level-- > 0;
         } else {
-            path.kid[level]++;
+            path.child[level]++;
             if (level + 1 < map->height) {
-                path.branch[++level] = branch->kids[kid];
-                path.kid[level] = 0;
+                path.branch[++level] = branch->children[child];
+                path.child[level] = 0;
             } else {
-                mem_free(map->mem, branch->kids[kid], sizeof(struct leaf));
+                mem_free(map->mem, branch->children[child], sizeof(struct leaf));
             }
         }
     }
@@ -474,11 +474,11 @@ void omap_free(struct omap *map)
     mem_free(map->mem, map, sizeof *map);
 }
 
-struct bounds {
+struct key_range {
     uint64_t first, last; /* The allowed range of keys, inclusive. */
 };
 
-static void verify_keys(const uint64_t *keys, uint32_t n, struct bounds in)
+static void verify_keys(const uint64_t *keys, uint32_t n, struct key_range in)
 {
     for (uint32_t i = 0; i < n; i++) {
         /* Keys lie in the range that the parent assigns to this node, and increase
@@ -489,18 +489,19 @@ static void verify_keys(const uint64_t *keys, uint32_t n, struct bounds in)
     }
 }
 
-static struct bounds kid_bounds(const struct branch *branch, uint32_t kid, struct bounds in)
+static struct key_range child_bounds(const struct branch *branch, uint32_t child,
+                                     struct key_range in)
 {
-    return (struct bounds){
-        .first = kid > 0 ? branch->keys[kid - 1] : in.first,
-        .last = kid < branch->count ? branch->keys[kid] - 1 : in.last,
+    return (struct key_range){
+        .first = child > 0 ? branch->keys[child - 1] : in.first,
+        .last = child < branch->count ? branch->keys[child] - 1 : in.last,
     };
 }
 
 /* Checks the invariants of `leaf`, including that the previous leaf links to this leaf
  * (`expected`). Returns the leaf that must come next. */
 static const struct leaf *verify_leaf(const struct omap *map, const struct leaf *leaf,
-                                      const struct leaf *expected, struct bounds in)
+                                      const struct leaf *expected, struct key_range in)
 {
     /* The leaves are linked in key order. No leaf is empty or overfull, and only the root
      * and the last leaf may have fewer than KEYS_MIN keys (O1 and O4 in this file). */
@@ -512,7 +513,7 @@ static const struct leaf *verify_leaf(const struct omap *map, const struct leaf 
     return leaf->next;
 }
 
-static void verify_branch(const struct branch *branch, uint32_t level, struct bounds in)
+static void verify_branch(const struct branch *branch, uint32_t level, struct key_range in)
 {
     /* A branch has 1 to KEYS_MAX keys, and at least KEYS_MIN unless it is the root (O3
      * and O4 in this file). */
@@ -529,8 +530,8 @@ void omap_verify(const struct omap *map)
     check(map->height < HEIGHT_MAX);
     if (map->root == NULL) return;
 
-    const struct bounds all = {0, UINT64_MAX};
-    const struct leaf *next = leaf_for(map, 0);
+    const struct key_range all = {0, UINT64_MAX};
+    const struct leaf *next = find_leaf(map, 0);
     uint64_t count = 0;
     for (const struct leaf *leaf = next; leaf != NULL; leaf = leaf->next)
         count += leaf->count;
@@ -538,26 +539,26 @@ void omap_verify(const struct omap *map)
     check(count == map->count);
 
     struct path path = {.branch = {map->root}};
-    struct bounds in[HEIGHT_MAX + 1] = {all};
+    struct key_range in[HEIGHT_MAX + 1] = {all};
     uint32_t level = 0;
     if (map->height == 0) next = verify_leaf(map, map->root, next, all);
     for (bool more = map->height > 0; more;) {
         struct branch *branch = path.branch[level];
-        const uint32_t kid = path.kid[level]++;
+        const uint32_t child = path.child[level]++;
 
-        if (kid == 0) verify_branch(branch, level, in[level]);
-        if (kid > branch->count) {
+        if (child == 0) verify_branch(branch, level, in[level]);
+        if (child > branch->count) {
             more = level-- > 0;
             continue;
         }
-        const struct bounds below = kid_bounds(branch, kid, in[level]);
+        const struct key_range below = child_bounds(branch, child, in[level]);
         if (level + 1 == map->height) {
             /* All leaves are at the same depth, map->height (O3 in this file). */
-            next = verify_leaf(map, branch->kids[kid], next, below);
+            next = verify_leaf(map, branch->children[child], next, below);
         } else {
             level++;
-            path.branch[level] = branch->kids[kid];
-            path.kid[level] = 0;
+            path.branch[level] = branch->children[child];
+            path.child[level] = 0;
             in[level] = below;
         }
     }

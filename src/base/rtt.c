@@ -3,25 +3,25 @@
 #include "base/rtt.h"
 
 /* The fastest of `n` consecutive samples. */
-struct period {
+struct sample_period {
     uint64_t fastest_ns;
     uint32_t n;
 };
 
-struct samples {
+struct rtt_samples {
     uint32_t path;
-    struct period current, previous;
+    struct sample_period current, previous;
     /* The latest samples, if all of them took more than twice the estimate. */
-    struct period slow;
+    struct sample_period slow;
 };
 
-static void period_add(struct period *p, uint64_t ns)
+static void add_to_period(struct sample_period *p, uint64_t ns)
 {
     if (p->n == 0 || ns < p->fastest_ns) p->fastest_ns = ns;
     p->n++;
 }
 
-static uint64_t estimate_ns(const struct samples *s)
+static uint64_t estimate_ns(const struct rtt_samples *s)
 {
     const bool previous_is_faster = s->previous.n > 0 &&
                                     s->previous.fastest_ns < s->current.fastest_ns;
@@ -29,24 +29,24 @@ static uint64_t estimate_ns(const struct samples *s)
     return previous_is_faster ? s->previous.fastest_ns : s->current.fastest_ns;
 }
 
-static void samples_add(struct samples *s, uint64_t ns)
+static void add_sample(struct rtt_samples *s, uint64_t ns)
 {
     if (s->current.n > 0 && ns > 2 * estimate_ns(s))
-        period_add(&s->slow, ns);
+        add_to_period(&s->slow, ns);
     else
-        s->slow = (struct period){0};
+        s->slow = (struct sample_period){0};
     if (s->slow.n == RTT_SLOW_SAMPLES) {
-        *s = (struct samples){.path = s->path, .current = s->slow};
+        *s = (struct rtt_samples){.path = s->path, .current = s->slow};
         return;
     }
     if (s->current.n == RTT_PERIOD_SAMPLES) {
         s->previous = s->current;
-        s->current = (struct period){0};
+        s->current = (struct sample_period){0};
     }
-    period_add(&s->current, ns);
+    add_to_period(&s->current, ns);
 }
 
-static void update_max(struct rtt_table *t)
+static void update_max_estimate(struct rtt_table *t)
 {
     uint64_t at = 0, key;
     void *value;
@@ -67,53 +67,53 @@ void rtt_table_free(struct rtt_table *t)
     void *value;
 
     while (hmap_next(&t->by_server, &at, &key, &value))
-        mem_free(t->by_server.mem, value, sizeof(struct samples));
+        mem_free(t->by_server.mem, value, sizeof(struct rtt_samples));
     hmap_free(&t->by_server);
     t->max_ns = 0;
 }
 
 void rtt_add_sample(struct rtt_table *t, struct server_id id, uint32_t path, uint64_t ns)
 {
-    struct samples *s = hmap_find(&t->by_server, id.v);
+    struct rtt_samples *s = hmap_find(&t->by_server, id.v);
 
     if (s == NULL) {
-        s = mem_zero(t->by_server.mem, sizeof *s);
+        s = mem_alloc_zeroed(t->by_server.mem, sizeof *s);
         hmap_put(&t->by_server, id.v, s);
     }
     const uint64_t before_ns = estimate_ns(s);
-    if (s->path != path) *s = (struct samples){.path = path};
+    if (s->path != path) *s = (struct rtt_samples){.path = path};
     /* An estimate of 0 would mean that the round-trip time is unknown. */
-    samples_add(s, ns == 0 ? 1 : ns < RTT_MAX_NS ? ns : RTT_MAX_NS);
+    add_sample(s, ns == 0 ? 1 : ns < RTT_MAX_NS ? ns : RTT_MAX_NS);
     const uint64_t after_ns = estimate_ns(s);
     /* Only a fall of the highest estimate needs a look at all servers. */
     if (after_ns >= t->max_ns)
         t->max_ns = after_ns;
     else if (before_ns == t->max_ns)
-        update_max(t);
+        update_max_estimate(t);
 }
 
-void rtt_forget(struct rtt_table *t, struct server_id id)
+void rtt_remove_server(struct rtt_table *t, struct server_id id)
 {
-    struct samples *s = hmap_remove(&t->by_server, id.v);
+    struct rtt_samples *s = hmap_remove(&t->by_server, id.v);
 
     if (s == NULL) return;
     mem_free(t->by_server.mem, s, sizeof *s);
-    update_max(t);
+    update_max_estimate(t);
 }
 
-uint64_t rtt_of(const struct rtt_table *t, struct server_id id)
+uint64_t rtt_estimate_ns(const struct rtt_table *t, struct server_id id)
 {
-    const struct samples *s = t == NULL ? NULL : hmap_find(&t->by_server, id.v);
+    const struct rtt_samples *s = t == NULL ? NULL : hmap_find(&t->by_server, id.v);
 
     return s == NULL ? 0 : estimate_ns(s);
 }
 
-uint64_t rtt_max_of(const struct rtt_table *t, const struct server_id *ids, uint32_t n)
+uint64_t rtt_max_estimate_ns(const struct rtt_table *t, const struct server_id *ids, uint32_t n)
 {
     uint64_t max_ns = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        const uint64_t ns = rtt_of(t, ids[i]);
+        const uint64_t ns = rtt_estimate_ns(t, ids[i]);
         if (ns > max_ns) max_ns = ns;
     }
     return max_ns;

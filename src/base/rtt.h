@@ -38,11 +38,11 @@ void rtt_table_free(struct rtt_table *t);
  * round trip took. The samples of any other route are discarded. */
 void rtt_add_sample(struct rtt_table *t, struct server_id id, uint32_t path, uint64_t ns);
 /* Discards the estimate for server `id`. */
-void rtt_forget(struct rtt_table *t, struct server_id id);
+void rtt_remove_server(struct rtt_table *t, struct server_id id);
 /* Returns the estimate for server `id`, or 0 if there is none or `t` is NULL. */
-uint64_t rtt_of(const struct rtt_table *t, struct server_id id);
+uint64_t rtt_estimate_ns(const struct rtt_table *t, struct server_id id);
 /* Returns the largest estimate among `n` servers, or 0 if there is none. */
-uint64_t rtt_max_of(const struct rtt_table *t, const struct server_id *ids, uint32_t n);
+uint64_t rtt_max_estimate_ns(const struct rtt_table *t, const struct server_id *ids, uint32_t n);
 
 /* Returns a timeout of at least `base_ns` that allows for `round_trips` round trips. */
 static inline uint64_t rtt_timeout_ns(uint64_t base_ns, uint32_t round_trips, uint64_t rtt_ns)
@@ -53,7 +53,7 @@ static inline uint64_t rtt_timeout_ns(uint64_t base_ns, uint32_t round_trips, ui
 /* Returns a window of at least `base` units that sustains `per_second` units per second. */
 static inline uint64_t rtt_window(uint64_t base, uint32_t per_second, uint64_t rtt_ns)
 {
-    const uint64_t in_flight = per_second * rtt_ns / SEC_NS;
+    const uint64_t in_flight = per_second * rtt_ns / NS_PER_SEC;
 
     return in_flight > base ? in_flight : base;
 }

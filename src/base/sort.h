@@ -8,7 +8,7 @@
 #include "base/buf.h"
 
 struct sort_item {
-    uint64_t head; /* An item with a lower head sorts first. */
+    uint64_t sort_key; /* An item with a lower head sorts first. */
     const void *at;
 };
 
@@ -21,7 +21,7 @@ void sort_items(struct sort_item *items, size_t n, int (*compare)(const void *a,
                 struct mem *mem);
 
 /* Returns a head that sorts like the first eight bytes of `text`. */
-uint64_t sort_head_of(struct bytes text);
+uint64_t sort_key_of_text(struct bytes text);
 /* Returns the length of the common prefix of two texts. A prefix that all texts share is
  * useless in their heads. */
-size_t sort_common_len(struct bytes a, struct bytes b);
+size_t bytes_common_prefix_len(struct bytes a, struct bytes b);

@@ -40,57 +40,57 @@ static void unlink_trailer(const struct trailer *t)
     t->next->prev = t->prev;
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_temporary(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     struct temporary *t = ctx;
     struct mem *parent = t->mem.parent;
 
     if (size_old > 0) unlink_trailer(trailer_of(old, size_old));
     parent->used += parent_size(size_new) - parent_size(size_old);
-    void *fresh = parent->resize(parent->ctx, old, parent_size(size_old), parent_size(size_new));
-    if (fresh == NULL || size_new == 0) return NULL;
-    struct trailer *added = trailer_of(fresh, size_new);
+    void *ptr = parent->resize(parent->ctx, old, parent_size(size_old), parent_size(size_new));
+    if (ptr == NULL || size_new == 0) return NULL;
+    struct trailer *added = trailer_of(ptr, size_new);
     *added = (struct trailer){&t->list, t->list.next, trailer_offset(size_new)};
     t->list.next = added->next->prev = added;
-    return fresh;
+    return ptr;
 }
 
-struct mem *temporary_new(struct mem *parent)
+struct mem *temporary_mem_new(struct mem *parent)
 {
     struct temporary *t = mem_alloc(parent, sizeof *t);
 
     check(parent->parent == NULL);
-    *t = (struct temporary){.mem = {.resize = resize, .ctx = t, .parent = parent},
+    *t = (struct temporary){.mem = {.resize = resize_temporary, .ctx = t, .parent = parent},
                             .list = {&t->list, &t->list, 0}};
     return &t->mem;
 }
 
-void temporary_free(struct mem *temporary)
+void temporary_mem_free(struct mem *temporary)
 {
-    temporary_abandon(temporary);
-    temporary_collect(temporary);
+    temporary_mark_abandoned(temporary);
+    temporary_free_abandoned(temporary);
     mem_free(temporary->parent, temporary->ctx, sizeof(struct temporary));
 }
 
-void temporary_abandon(struct mem *mem)
+void temporary_mark_abandoned(struct mem *mem)
 {
     if (mem->parent != NULL) ((struct temporary *)mem->ctx)->is_abandoned = true;
 }
 
-void temporary_collect(struct mem *mem)
+void temporary_free_abandoned(struct mem *mem)
 {
     struct temporary *t = mem->ctx;
 
     if (mem->parent == NULL || !t->is_abandoned) return;
     while (t->list.next != &t->list) {
         struct trailer *first = t->list.next;
-        (void)resize(t, (uint8_t *)first - first->offset, first->offset, 0);
+        (void)resize_temporary(t, (uint8_t *)first - first->offset, first->offset, 0);
     }
     mem->used = 0;
     t->is_abandoned = false;
 }
 
-void temporary_keep(struct buf *b)
+void temporary_move_to_parent(struct buf *b)
 {
     if (b->mem->parent == NULL) return;
     if (b->cap > 0) unlink_trailer(trailer_of(b->at, b->cap));

@@ -6,26 +6,26 @@
  * the allocations that the skipped functions have left behind:
  *
  *      struct buf b = buf_new(mem_temporary(mem));
- *      temporary_abandon(mem_temporary(mem));        before the non-local exit
- *      temporary_collect(mem_temporary(mem));        when no function uses such a buffer
+ *      temporary_mark_abandoned(mem_temporary(mem));        before the non-local exit
+ *      temporary_free_abandoned(mem_temporary(mem));        when no function uses such a buffer
  *
- * A server calls temporary_collect() at the end of each event loop iteration. Memory from
+ * A server calls temporary_free_abandoned() at the end of each event loop iteration. Memory from
  * its temporary allocator must therefore not outlive the iteration. */
 #pragma once
 
 #include "base/buf.h"
 
 /* Returns a new temporary allocator that takes its memory from `parent`. */
-struct mem *temporary_new(struct mem *parent);
+struct mem *temporary_mem_new(struct mem *parent);
 /* Frees a temporary allocator and all allocations that it still has. */
-void temporary_free(struct mem *temporary);
+void temporary_mem_free(struct mem *temporary);
 
 /* The following functions do nothing for an allocator that is not temporary. */
 
 /* Records that a non-local exit may leave allocations behind. */
-void temporary_abandon(struct mem *mem);
-/* Frees all allocations if temporary_abandon() was called since the last collection. */
-void temporary_collect(struct mem *mem);
+void temporary_mark_abandoned(struct mem *mem);
+/* Frees all allocations if temporary_mark_abandoned() was called since the last collection. */
+void temporary_free_abandoned(struct mem *mem);
 /* Moves the buffer to the parent allocator without copying it, so that the buffer may
  * outlive the event loop iteration. */
-void temporary_keep(struct buf *b);
+void temporary_move_to_parent(struct buf *b);

@@ -40,7 +40,7 @@ struct unit {
 
 /* Parses a number followed by a case-insensitive unit name, and stores the number times
  * the unit's scale. The `units` table ends with an entry whose scale is 0. */
-static bool parse_scaled(struct bytes b, const struct unit *units, uint64_t *out)
+static bool parse_with_unit(struct bytes b, const struct unit *units, uint64_t *out)
 {
     uint64_t v;
     const size_t n = parse_digits(b, &v);
@@ -61,7 +61,7 @@ bool parse_size(struct bytes b, uint64_t *out)
         {"", 1},         {"b", 1},       {"k", 1 << 10},  {"kb", 1 << 10}, {"m", 1 << 20},
         {"mb", 1 << 20}, {"g", 1 << 30}, {"gb", 1 << 30}, {"", 0},
     };
-    return parse_scaled(b, sizes, out);
+    return parse_with_unit(b, sizes, out);
 }
 
 bool parse_duration(struct bytes b, uint64_t *ns_out)
@@ -70,7 +70,7 @@ bool parse_duration(struct bytes b, uint64_t *ns_out)
         {"", UINT64_C(1000000000)},   {"ms", UINT64_C(1000000)},      {"s", UINT64_C(1000000000)},
         {"m", UINT64_C(60000000000)}, {"h", UINT64_C(3600000000000)}, {"", 0},
     };
-    return parse_scaled(b, times, ns_out);
+    return parse_with_unit(b, times, ns_out);
 }
 
 size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
@@ -91,5 +91,5 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
 
 bool glob_match(struct bytes pattern, struct bytes text)
 {
-    return glob_test(&(struct glob){.pattern = pattern}, text);
+    return glob_matches_text(&(struct glob){.pattern = pattern}, text);
 }

@@ -9,7 +9,7 @@
 
 struct unwind_point {
     struct unwind_point *outer;
-    jmp_buf place;
+    jmp_buf jump;
 };
 
 bool unwind_try(struct unwind *u, void (*run)(const void *arg), const void *arg)
@@ -18,7 +18,7 @@ bool unwind_try(struct unwind *u, void (*run)(const void *arg), const void *arg)
 
     point.outer = u->innermost;
     u->innermost = &point;
-    if (setjmp(point.place) != 0) {
+    if (setjmp(point.jump) != 0) {
         u->innermost = point.outer;
         return false;
     }
@@ -27,8 +27,8 @@ bool unwind_try(struct unwind *u, void (*run)(const void *arg), const void *arg)
     return true;
 }
 
-void unwind_now(struct unwind *u)
+void unwind_throw(struct unwind *u)
 {
     check(u->innermost != NULL);
-    longjmp(u->innermost->place, 1);
+    longjmp(u->innermost->jump, 1);
 }

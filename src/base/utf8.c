@@ -6,7 +6,7 @@
 
 size_t utf8_decode(struct bytes in, uint32_t *code)
 {
-    static const uint32_t least[] = {[2] = 0x80, [3] = 0x800, [4] = 0x10000};
+    static const uint32_t min_code[] = {[2] = 0x80, [3] = 0x800, [4] = 0x10000};
 
     if (in.len == 0) return 0;
     const uint8_t first = in.at[0];
@@ -21,7 +21,7 @@ size_t utf8_decode(struct bytes in, uint32_t *code)
         if ((in.at[i] & 0xc0) != 0x80) return 0;
         v = v << 6 | (in.at[i] & 0x3fu);
     }
-    if (v < least[len] || v > 0x10ffff || (v >= 0xd800 && v <= 0xdfff)) return 0;
+    if (v < min_code[len] || v > 0x10ffff || (v >= 0xd800 && v <= 0xdfff)) return 0;
     *code = v;
     return len;
 }

@@ -123,7 +123,7 @@ static int print_failure(const struct init *in, const struct init_options *o, en
 int cluster_init(const struct target *target, const struct init_options *options)
 {
     static struct init in; /* Static because it is too large for the stack. */
-    uint64_t timeout_ns = TIMEOUT_DEFAULT_MS * MS_NS;
+    uint64_t timeout_ns = TIMEOUT_DEFAULT_MS * NS_PER_MS;
 
     if (options->timeout != NULL && !parse_duration(bytes_of_str(options->timeout), &timeout_ns))
         return usage_error("cluster init: --timeout must be a time such as 30s or 10m, "
@@ -132,7 +132,7 @@ int cluster_init(const struct target *target, const struct init_options *options
     in.link.target = *target;
     in.link.servers[in.link.n_servers++] = target->server;
     in.link.timeout_ms = REPLY_TIMEOUT_MS;
-    const enum init_step step = poll_until_ready(&in, options, timeout_ns / MS_NS);
+    const enum init_step step = poll_until_ready(&in, options, timeout_ns / NS_PER_MS);
     if (step == INIT_READY && in.creates) wait_for_others(&in);
     link_close(&in.link);
     if (step != INIT_READY) return print_failure(&in, options, step);

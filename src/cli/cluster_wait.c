@@ -33,7 +33,7 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
                     text);
         return false;
     }
-    *ms = ns / MS_NS;
+    *ms = ns / NS_PER_MS;
     return true;
 }
 

@@ -253,7 +253,7 @@ bool link_policy_read(const struct value *info, struct buf *out)
     const struct bytes script = value_text(value_of(info, "SCRIPT"));
     if (script.len > 0) {
         buf_putf(out, " SCRIPT ");
-        hex_put(out, script);
+        hex_encode(out, script);
     }
     return out->len > 0 && out->len <= MANIFEST_POLICY_MAX;
 }

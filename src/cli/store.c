@@ -55,8 +55,8 @@ static int accept_loss(const struct store_dir_config *config, uint32_t shard)
     struct kv_rocksdb *engine = store_dir_open(config, &why);
 
     if (engine == NULL) return fail(&why);
-    struct accept_loss_job j = accept_loss_job(kv_rocksdb_kv(engine), &mem,
-                                               (struct group_id){shard});
+    struct accept_loss_job j = accept_loss_job_new(kv_rocksdb_kv(engine), &mem,
+                                                   (struct group_id){shard});
     const int error = kv_rocksdb_run(engine, &j.job);
     kv_rocksdb_close(engine);
     if (error == ENOENT)

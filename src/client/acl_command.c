@@ -41,7 +41,7 @@ static void getuser(const struct server *s, struct reply *r, struct bytes name)
     const struct acl_user *user = users_find(s, name);
 
     if (user != NULL)
-        acl_user_reply(user, r);
+        acl_user_reply_getuser(user, r);
     else
         reply_null(r);
 }
@@ -74,15 +74,15 @@ static void cat(struct reply *r, const struct bytes *args, uint32_t n_args)
     }
     if (n_args == 2) {
         for (; n < CATEGORY_END; n++)
-            names[n] = category_name((enum category)n) + strlen("@");
+            names[n] = category_name((enum acl_category)n) + strlen("@");
     } else {
-        const enum category category = category_find(args[2]);
+        const enum acl_category category = category_find(args[2]);
         if (category == CATEGORY_END) {
             reply_error_about(r, "Unknown category", args, n_args, 2, "");
             return;
         }
         for (uint32_t id = 1; id < COMMAND_END; id++) {
-            const struct command *c = command_row((enum command_id)id);
+            const struct command *c = command_by_id((enum command_id)id);
             if (command_in_category(c, category)) names[n++] = c->name;
         }
     }
@@ -113,7 +113,7 @@ static void genpass(const struct server *s, struct reply *r, const struct bytes 
         while (text.len < digits) {
             uint8_t random[sizeof(uint64_t)];
             store_u64le(random, s->config.entropy());
-            hex_put(&text, (struct bytes){random, sizeof random});
+            hex_encode(&text, (struct bytes){random, sizeof random});
         }
         reply_bulk(r, (struct bytes){text.at, digits});
         buf_free(&text);
@@ -144,13 +144,13 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
     } else if (c == NULL) {
         reply_error_about(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
-        reply_errorf(r, error_row(ERROR_ARITY)->text, c->name);
+        reply_errorf(r, error_by_code(ERROR_ARITY)->text, c->name);
     } else if (reads_feed(s, c, call, n_call) ? acl_check_feed(user, c, call, n_call, &denial)
                                               : users_check(s, user, c, call, n_call, &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);
-        acl_denial_text(user, c, &denial, true, &text);
+        acl_format_denial(user, c, &denial, true, &text);
         reply_bulk(r, buf_bytes(&text));
         buf_free(&text);
     }

@@ -23,7 +23,7 @@ void audit_client_connection(struct server *s, const struct client *c)
     if (!audit_wants(s, AUDIT_CONNECTION)) return;
     audit_put_actor(&fields, c->client_ctx.gone ? "disconnect" : "connect", user_of(c),
                     c->client_ctx.address);
-    if (c->dropped) json_pair_str(&fields, "reason", c->why);
+    if (c->dropped) json_add_str(&fields, "reason", c->why);
     audit_write(s, buf_bytes(&fields), "ok", BYTES_OF(""));
     buf_free(&fields);
 }
@@ -94,7 +94,7 @@ static void put_list(struct buf *fields, const struct command *command, const st
                            is_admin ? redact_audit_argument(args, n_args, at) : args[at]);
     }
     json_close(fields, ']');
-    if (n_omitted > 0) json_pair_uint(fields, "omitted", n_omitted);
+    if (n_omitted > 0) json_add_uint(fields, "omitted", n_omitted);
 }
 
 /* The lines of one command, or of the commands of one transaction. */
@@ -116,10 +116,10 @@ static void describe(struct server *s, const struct client *c, struct descriptio
                     : classes & AUDIT_WRITE ? "write"
                                             : "read",
                     user_of(c), c->client_ctx.address);
-    json_pair_str(&fields, "command", command->name);
-    if (session_wants_keys(command)) json_pair_uint(&fields, "db", d->database);
+    json_add_str(&fields, "command", command->name);
+    if (session_wants_keys(command)) json_add_uint(&fields, "db", d->database);
     if (command_arity_ok(command, n_args)) put_list(&fields, command, args, n_args);
-    if (d->element != AUDIT_WHOLE_REPLY) json_pair_bool(&fields, "transaction", true);
+    if (d->element != AUDIT_WHOLE_REPLY) json_add_bool(&fields, "transaction", true);
     audit_results_add(&d->lines, d->element, buf_bytes(&fields));
     buf_free(&fields);
 }
@@ -133,13 +133,14 @@ static void describe_queue(struct server *s, const struct client *c, struct desc
 
     d->element = 0;
     for (uint32_t i = 0; i < c->n_queued; i++) {
-        const uint32_t n = forward_peek_args(&f);
+        const uint32_t n = forward_peek_n_args(&f);
         array.len = 0;
         struct bytes *args = (void *)buf_extend(&array, n * sizeof *args);
         forward_next_command(&f, args);
         const struct command *command = command_find(args, n, &container);
         describe(s, c, d, command, args, n);
-        if (command->id == COMMAND_SELECT && database_read(args[1], &database) == ERROR_NONE)
+        if (command->id == COMMAND_SELECT &&
+            database_parse_number(args[1], &database) == ERROR_NONE)
             d->database = database;
         /* A subscription command has one reply for each channel, or one error. */
         if (is_subscription(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;

@@ -105,9 +105,9 @@ void auth_describe(const struct client *c, const struct client *viewer, struct b
     /* Even a part of a hash helps to guess a password, so another client sees the prefix
      * only if that client may read whole hashes. */
     if (c->login.method == LOGIN_PASSWORD && viewer != NULL &&
-        (viewer == c ||
-         acl_check(viewer->client_ctx.user, command_row(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
-        hex_put(out, (struct bytes){c->login.password_hash, HASH_PREFIX_BYTES});
+        (viewer == c || acl_check_command(viewer->client_ctx.user,
+                                          command_by_id(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
+        hex_encode(out, (struct bytes){c->login.password_hash, HASH_PREFIX_BYTES});
 }
 
 /* ---- logins ---- */
@@ -237,14 +237,14 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
     const struct present as = present_to(s, &c->client_ctx);
     struct reply r = pending_reply_now(&c->client_ctx);
     reply_map(&r, 7);
-    reply_pair_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
-    reply_pair_str(&r, "version", present_version(s));
+    reply_map_field_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
+    reply_map_field_str(&r, "version", present_version(s));
     reply_bulk_str(&r, "proto");
     reply_int(&r, c->client_ctx.resp);
     reply_bulk_str(&r, "id");
     reply_int(&r, (int64_t)c->client_ctx.number);
-    reply_pair_str(&r, "mode", as.mode);
-    reply_pair_str(&r, "role", as.replica ? "replica" : "master");
+    reply_map_field_str(&r, "mode", as.mode);
+    reply_map_field_str(&r, "role", as.replica ? "replica" : "master");
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
     pending_reply_now_done(s, &c->client_ctx);

@@ -80,7 +80,7 @@ static const char *output_excess(const struct server *s, struct client *c)
     }
     if (since->ns == 0) *since = s->now;
     /* As in Redis, the whole seconds that have passed must exceed the setting. */
-    return (s->now.ns - since->ns) / SEC_NS > limit->soft_seconds ? above_soft_limit : NULL;
+    return (s->now.ns - since->ns) / NS_PER_SEC > limit->soft_seconds ? above_soft_limit : NULL;
 }
 
 void buffers_check(struct server *s, struct client *c)
@@ -186,7 +186,7 @@ static bool is_evictable(const struct server *s, const struct client *c, struct 
         return true;
     /* A client that is still sending may read its replies afterwards. */
     return checks >= CHECKS_UNNEEDED && m->bytes > m->limit &&
-           s->now.ns >= c->active.ns + UNNEEDED_IDLE_MS * MS_NS;
+           s->now.ns >= c->active.ns + UNNEEDED_IDLE_MS * NS_PER_MS;
 }
 
 /* Evicts clients in order of size, where sizes within a factor of two count as equal.
@@ -221,7 +221,7 @@ void buffers_sweep(struct server *s)
     struct buffers *all = &s->client->buffers;
     const struct need need = {.output = m->refused,
                               .input = all->multi_waits || m->refused ||
-                                       !mem_room(s->mem, m->limit / 4)};
+                                       !mem_has_space(s->mem, m->limit / 4)};
     uint64_t most = 0;
 
     if (m->bytes <= m->limit / 4 && !all->multi_waits && !has_soft_limit(s)) return;

@@ -188,7 +188,7 @@ static void awaiting_free(struct server *s, struct group_state *gs)
 
 void clients_prepare(struct server *s)
 {
-    s->client = mem_zero(s->mem, sizeof *s->client);
+    s->client = mem_alloc_zeroed(s->mem, sizeof *s->client);
     s->client->by_conn = hmap_new(s->mem);
     s->acl_log.describe = session_client_describe;
     client_memory_configure(s, 0);
@@ -202,7 +202,7 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
     *out = (struct clients_figures){
         .n = s->client->n,
         .paused = paused[s->client->pause],
-        .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / MS_NS : 0,
+        .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / NS_PER_MS : 0,
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
@@ -322,7 +322,8 @@ static void extra_sweep(struct server *s)
 {
     for (uint32_t i = s->client->n_extra; i > 0; i--) {
         struct client *c = s->client->extra[i - 1];
-        if (c->client_ctx.commands_total == 0 && s->now.ns > c->born.ns + EXTRA_SILENT_MS * MS_NS)
+        if (c->client_ctx.commands_total == 0 &&
+            s->now.ns > c->born.ns + EXTRA_SILENT_MS * NS_PER_MS)
             extra_refuse(s, c);
     }
 }
@@ -358,7 +359,7 @@ static void client_link(struct server *s, struct client *c)
 void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
                         bool is_local_socket)
 {
-    struct client *c = mem_zero(s->mem, sizeof *c);
+    struct client *c = mem_alloc_zeroed(s->mem, sizeof *c);
     const size_t len = address.len < sizeof c->client_ctx.address
                            ? address.len
                            : sizeof c->client_ctx.address - 1;
@@ -466,7 +467,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
     /* Compact the buffer only when the copy is cheap compared with the bytes consumed or
      * expected. Otherwise a long backlog would be moved again and again. */
     if (c->in_at >= unread(c) || more >= unread(c)) {
-        buf_cut_front(&c->in, c->in_at);
+        buf_remove_prefix(&c->in, c->in_at);
         c->in_at = 0;
     }
     buf_reserve(&c->in, more);
@@ -529,12 +530,12 @@ static void note_asked(struct client *c, size_t len)
  * examined. */
 static size_t look_ahead(const struct server *s, struct bytes run)
 {
-    struct resp_peeked keys[STORE_EXPECTED];
+    struct resp_peeked keys[STORE_PREFETCH_BATCH];
     uint32_t n = 0;
     size_t at = 0;
 
-    for (size_t used; n < STORE_EXPECTED; n++, at += used) {
-        used = resp_peek((struct bytes){run.at + at, run.len - at}, &keys[n]);
+    for (size_t used; n < STORE_PREFETCH_BATCH; n++, at += used) {
+        used = resp_peek_command((struct bytes){run.at + at, run.len - at}, &keys[n]);
         if (used == 0) break;
     }
     if (n > 1) request_expect(s, keys, n);
@@ -543,12 +544,12 @@ static size_t look_ahead(const struct server *s, struct bytes run)
 
 void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n)
 {
-    struct resp_peeked keys[STORE_EXPECTED];
+    struct resp_peeked keys[STORE_PREFETCH_BATCH];
     uint32_t found = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        found += resp_peek(runs[i], &keys[found]) > 0;
-        if (found < STORE_EXPECTED && i + 1 < n) continue;
+        found += resp_peek_command(runs[i], &keys[found]) > 0;
+        if (found < STORE_PREFETCH_BATCH && i + 1 < n) continue;
         request_expect(s, keys, found);
         found = 0;
     }
@@ -611,9 +612,9 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         const struct bytes rest = {run.at + at, run.len - at};
         struct resp_parsed parsed;
         switch (resp_parse(&c->parser, &limits, rest, &parsed)) {
-        case RESP_MORE: c->want = parsed.want; return at;
-        case RESP_NOTHING: at += parsed.used; continue;
-        case RESP_BROKEN: protocol_error(s, c, parsed.error); return run.len;
+        case RESP_INCOMPLETE: c->want = parsed.min_input_len; return at;
+        case RESP_EMPTY: at += parsed.used; continue;
+        case RESP_PROTOCOL_ERROR: protocol_error(s, c, parsed.error); return run.len;
         case RESP_COMMAND: break;
         }
         if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
@@ -666,13 +667,13 @@ static bool may_lend(const struct client *c)
 
 static void in_run_lent(struct server *s, struct client *c)
 {
-    struct block *lent = block_take(&c->in);
+    struct block *lent = block_from_buf(&c->in);
     const struct buf *in = &lent->bytes;
 
     s->route->lent = lent;
     c->in_at += commands_run(s, c, (struct bytes){in->at + c->in_at, in->len - c->in_at});
     s->route->lent = NULL;
-    if (block_untake(lent, &c->in)) return;
+    if (block_try_into_buf(lent, &c->in)) return;
     buf_put(&c->in, in->at + c->in_at, in->len - c->in_at);
     c->in_at = 0;
     block_unref(lent);
@@ -696,7 +697,7 @@ static void admit_input(struct server *s, struct client *c)
 {
     if (LIKELY(c->turn.bytes == 0 && c->queue.len + c->want <= INPUT_LARGE_BYTES)) return;
     while (!input_turn_update(s, c)) {
-        c->in_at += resp_skip(&c->parser);
+        c->in_at += resp_skip_command(&c->parser);
         c->want = 0;
         in_run(s, c);
     }
@@ -766,7 +767,7 @@ static bool may_keep(struct server *s, const struct client *c)
 {
     if (unread(c) >= s->config.limits.client_input_bytes_max / 2) return false;
     if (unread(c) < RECEIVE_BYTES) return true;
-    if (mem_room(s->mem, 2 * unread(c)) && buffers_admit_input(s, c)) return true;
+    if (mem_has_space(s->mem, 2 * unread(c)) && buffers_admit_input(s, c)) return true;
     s->client->want_memory = true;
     return false;
 }

@@ -11,7 +11,7 @@ static bool holds(const struct server *s, const struct client *c, struct instant
     const struct instant began = c->throttled_at.ns != 0 ? c->throttled_at : s->now;
 
     return since.ns != 0 && since.ns <= began.ns &&
-           s->now.ns < began.ns + THROTTLE_STUCK_MS * MS_NS;
+           s->now.ns < began.ns + THROTTLE_STUCK_MS * NS_PER_MS;
 }
 
 static bool spans_shards(struct server *s, const struct client *c, const struct command *command,
@@ -24,7 +24,7 @@ static bool spans_shards(struct server *s, const struct client *c, const struct 
     if (c->multi)
         return command->id == COMMAND_EXEC && c->queue_grows && multi_sole_group(c).v == 0;
     return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
-           command_may_grow(command, args, n_args) &&
+           command_may_add_data(command, args, n_args) &&
            !request_route(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace, &o) &&
            o == ERROR_CROSSSLOT;
 }

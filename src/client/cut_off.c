@@ -52,7 +52,7 @@ void cut_off_sweep(struct server *s)
         last->ns = 0;
         return;
     }
-    if (last->ns != 0 && s->now.ns < last->ns + REPEAT_MS * MS_NS) return;
+    if (last->ns != 0 && s->now.ns < last->ns + REPEAT_MS * NS_PER_MS) return;
     if (last->ns == 0 || steer_serves_nothing(s)) disconnect_subscribers(s);
     *last = s->now;
 }

@@ -25,7 +25,7 @@ static bool has_old_servers(const struct server *s)
 void database_select(struct server *s, struct client *c, struct bytes number)
 {
     uint8_t database = 0;
-    enum error_code o = database_read(number, &database);
+    enum error_code o = database_parse_number(number, &database);
 
     if (database != 0 && has_old_servers(s)) o = ERROR_DB_VERSION;
     if (o != ERROR_NONE) {
@@ -39,8 +39,8 @@ void database_select(struct server *s, struct client *c, struct bytes number)
 void database_swap(struct server *s, struct client *c, const struct bytes *args)
 {
     uint8_t databases[2];
-    const enum error_code first = database_read(args[1], &databases[0]);
-    const enum error_code second = database_read(args[2], &databases[1]);
+    const enum error_code first = database_parse_number(args[1], &databases[0]);
+    const enum error_code second = database_parse_number(args[2], &databases[1]);
 
     if (first != ERROR_NONE && first != ERROR_DB_INDEX)
         client_ctx_error(s, &c->client_ctx, "ERR invalid first DB index");
@@ -65,8 +65,8 @@ void database_swap_mirror(struct server *s, struct client *c, const struct bytes
 
     if (!c->client_ctx.imports)
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOT_IMPORT);
-    else if (database_read(args[2], &first) != ERROR_NONE ||
-             database_read(args[3], &second) != ERROR_NONE)
+    else if (database_parse_number(args[2], &first) != ERROR_NONE ||
+             database_parse_number(args[3], &second) != ERROR_NONE)
         client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
     else if (meta_keyspace_named(&s->meta, args[4]) == NULL)
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOKEYSPACE);
@@ -136,7 +136,7 @@ static bool lookup_step(struct server *s, struct task *t)
     t->deadline = t->last.deadline;
     if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
     if (has_old_servers(s)) return lookup_end(t, ERROR_DB_VERSION);
-    for (uint32_t n = 0; n < DATABASES; n++) {
+    for (uint32_t n = 0; n < N_DATABASES; n++) {
         if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
         l->wanted &= ~(1u << n);
         task_call(s, t, ask_keyspace(s, n));
@@ -159,7 +159,7 @@ static void lookup_too_late(struct server *s, struct task *t)
 static bool needs_shard(const struct client *c, const struct command *command,
                         const struct bytes *args, uint32_t n_args)
 {
-    struct blocking call = {.command = command, .args = args, .n_args = n_args};
+    struct blocking_call call = {.command = command, .args = args, .n_args = n_args};
     const struct server *s = c->client_ctx.server;
 
     if (c->multi)
@@ -167,7 +167,7 @@ static bool needs_shard(const struct client *c, const struct command *command,
                command->id == COMMAND_SWAPDB;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
     return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
-           shard_patience(command, args, n_args) > 0 || blocking_read(&call, s->wall, s->mem);
+           shard_patience(command, args, n_args) > 0 || blocking_parse(&call, s->wall, s->mem);
 }
 
 static bool looks_at_keys(const struct command *command)
@@ -191,11 +191,12 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     if (c->lookup == LOOKUP_DONE || !s->meta.founded) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
-    uint8_t to = database_written(command, args, n_args, from);
+    uint8_t to = database_written_by_command(command, args, n_args, from);
     /* SWAPDB inside MULTI needs a keyspace for both database numbers, because the
      * commands queued after it may use either. */
     if (c->multi && command->id == COMMAND_SWAPDB &&
-        (database_read(args[1], &from) != ERROR_NONE || database_read(args[2], &to) != ERROR_NONE))
+        (database_parse_number(args[1], &from) != ERROR_NONE ||
+         database_parse_number(args[2], &to) != ERROR_NONE))
         return false;
     if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
     const bool makes = needs_shard(c, command, args, n_args);
@@ -211,7 +212,7 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
 static void answer_empty(struct server *s, struct client_ctx *c, const struct command *command,
                          const struct bytes *args, uint32_t n_args)
 {
-    struct workbench *w = workbench_new(s->mem, s->wall);
+    struct scratch_store *w = scratch_store_new(s->mem, s->wall);
     struct reply r = pending_reply_now(c);
     const size_t start = r.out->len;
 
@@ -220,7 +221,7 @@ static void answer_empty(struct server *s, struct client_ctx *c, const struct co
     if (command->id == COMMAND_KEYS)
         reply_array(&r, 0);
     else
-        workbench_run(w, command, args, n_args, &r);
+        scratch_store_run_command(w, command, args, n_args, &r);
     if (command->id == COMMAND_SCAN && r.out->at[start] != '-') {
         r.out->len = start;
         reply_array(&r, 2);
@@ -228,7 +229,7 @@ static void answer_empty(struct server *s, struct client_ctx *c, const struct co
         reply_array(&r, 0);
     }
     pending_reply_now_done(s, c);
-    workbench_free(w);
+    scratch_store_free(w);
 }
 
 bool database_answers(struct server *s, struct client *c, const struct command *command,

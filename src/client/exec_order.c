@@ -25,7 +25,7 @@ struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
 {
     struct forward f = {.commands = cursor_of(e->encoded)};
 
-    *n_args = forward_peek_args(&f);
+    *n_args = forward_peek_n_args(&f);
     space->len = 0;
     struct bytes *args = (void *)buf_extend(space, *n_args * sizeof *args);
     forward_next_command(&f, args);

@@ -211,12 +211,12 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     e->done = true;
     e->reply_at = x->replies.len;
     if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
-        reply_error(&r, error_row(ERROR_REPLY_LONG)->text);
-    else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_FREE &&
+        reply_error(&r, error_by_code(ERROR_REPLY_LONG)->text);
+    else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_UNCHECKED_BYTES &&
              /* Building the reply to EXEC copies all collected replies, so memory must
               * allow that. */
-             !mem_room(s->mem, total + reply.len))
-        reply_error(&r, error_row(ERROR_REPLY_MEMORY)->text);
+             !mem_has_space(s->mem, total + reply.len))
+        reply_error(&r, error_by_code(ERROR_REPLY_MEMORY)->text);
     else
         buf_put(&x->replies, reply.at, reply.len);
     e->reply_len = x->replies.len - e->reply_at;
@@ -260,7 +260,7 @@ static void step_authorize(struct server *s, struct client *c)
                      (int)why.len, (const char *)why.at);
         if (e->command->id == COMMAND_FENCE) step_fail(s, x, buf_bytes(&error));
         reply_keep(s, x, e, buf_bytes(&error));
-        e->command = command_row(COMMAND_PING);
+        e->command = command_by_id(COMMAND_PING);
         e->encoded = BYTES_OF("\1\4PING"); /* As forward_put_command() encodes it. */
     }
     buf_free(&why);
@@ -279,14 +279,14 @@ static void order_make(struct server *s, struct client *c)
     x->adoption_round = cutover_adoption_round(&s->meta);
     if (exec_order_make(s, &c->client_ctx, &x->order)) return;
     x->stopped = true;
-    reply_error(&(struct reply){&x->failure, 2}, error_row(ERROR_EXEC_SPLIT)->text);
+    reply_error(&(struct reply){&x->failure, 2}, error_by_code(ERROR_EXEC_SPLIT)->text);
 }
 
 static bool has_complete_replies(struct cursor in, int64_t n)
 {
     struct bytes reply;
 
-    while (n > 0 && reply_read_whole(&in, &reply))
+    while (n > 0 && reply_read_any(&in, &reply))
         n--;
     return n == 0;
 }
@@ -297,7 +297,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
     struct cursor in = cursor_of(replies);
     int64_t n;
 
-    if (error_is_reply(ERROR_EXEC_KEYS, replies) && !x->order.keys_too_many) {
+    if (error_matches_reply(ERROR_EXEC_KEYS, replies) && !x->order.keys_too_many) {
         /* KEYS found too many keys to run inside the atomic batch of commands, and the
          * shard has rolled that batch back. Plan the steps again, with KEYS as a separate
          * step. */
@@ -305,18 +305,18 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         order_make(s, c);
         return;
     }
-    if (error_is_reply(ERROR_CLOSED, replies) && x->ordered < s->meta.version_keyspaces) {
+    if (error_matches_reply(ERROR_CLOSED, replies) && x->ordered < s->meta.version_keyspaces) {
         /* A command such as DBSIZE may now have to visit other shards too. */
         order_make(s, c);
         return;
     }
-    if (!reply_read_head(&in, '*', &n) || n != x->end - x->first) {
+    if (!reply_read_header(&in, '*', &n) || n != x->end - x->first) {
         step_fail(s, x, replies);
         return;
     }
     if (!has_complete_replies(in, n)) {
         struct buf error = buf_new(s->mem);
-        reply_error(&(struct reply){&error, 2}, error_row(ERROR_UNCERTAIN)->text);
+        reply_error(&(struct reply){&error, 2}, error_by_code(ERROR_UNCERTAIN)->text);
         step_fail(s, x, buf_bytes(&error));
         buf_free(&error);
         return;
@@ -326,7 +326,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         struct exec_command *e = exec_order_at(&x->order, i);
         struct buf converted = buf_new(s->mem);
         struct bytes reply;
-        const bool is_whole = reply_read_whole(&in, &reply);
+        const bool is_whole = reply_read_any(&in, &reply);
         check(is_whole);
         if (e->command->id == COMMAND_SCAN &&
             fanout_scan_reply(&s->meta, x->order.home, reply, &converted))
@@ -411,7 +411,7 @@ static void put_replies(const struct exec_steps *x, struct reply *r)
         if (e->done)
             buf_put(r->out, x->replies.at + e->reply_at, e->reply_len);
         else
-            reply_error(r, error_row(ERROR_EXEC_SKIPPED)->text);
+            reply_error(r, error_by_code(ERROR_EXEC_SKIPPED)->text);
     }
 }
 
@@ -449,11 +449,11 @@ static void commands_index(struct server *s, struct exec_steps *x, uint32_t n)
     const struct command *container;
 
     x->order.n = n;
-    x->order.commands = mem_zero(s->mem, n * sizeof *x->order.commands);
+    x->order.commands = mem_alloc_zeroed(s->mem, n * sizeof *x->order.commands);
     x->order.sorted = mem_alloc(s->mem, n * sizeof *x->order.sorted);
     for (uint32_t i = 0; i < n; i++) {
         const uint8_t *begin = f.commands.at;
-        const uint32_t n_args = forward_peek_args(&f);
+        const uint32_t n_args = forward_peek_n_args(&f);
         x->args.len = 0;
         struct bytes *args = (void *)buf_extend(&x->args, n_args * sizeof *args);
         forward_next_command(&f, args);
@@ -509,8 +509,8 @@ bool exec_steps_may_continue(const struct client *c)
 static bool is_loading(struct server *s, struct client *c)
 {
     for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next) {
-        if (a->far.block == NULL || far_there(&a->far) == a->far.len) continue;
-        if (a->far.block->is_broken) client_drop(s, c, "a stored value is corrupt");
+        if (a->far.block == NULL || external_section_present_bytes(&a->far) == a->far.len) continue;
+        if (a->far.block->is_source_corrupt) client_drop(s, c, "a stored value is corrupt");
         return true;
     }
     return false;

@@ -24,7 +24,7 @@ void pacing_published(struct server *s, struct client *c)
     m->pushed_bytes = 0;
     if (!pacing_pauses(c)) return;
     if (all->publishers.first == NULL) all->paused_at = s->now;
-    chain_add(&all->publishers, &c->pacing.paused);
+    dlist_append(&all->publishers, &c->pacing.paused);
     c->client_ctx.choked = true;
 }
 
@@ -38,7 +38,7 @@ bool pacing_may_send(struct server *s, struct client *c)
     struct pacing *all = &s->client->pacing;
 
     if (all->spent_bytes < BUDGET_BYTES) return true;
-    chain_add(&all->subscribers, &c->pacing.queued);
+    dlist_append(&all->subscribers, &c->pacing.queued);
     return false;
 }
 
@@ -65,7 +65,7 @@ void pacing_host_reported(struct server *s, struct client *c)
     /* Touching a publisher causes another iteration, which may resume the publishers. */
     if (all->publishers.first != NULL)
         client_ctx_touch(
-            s, &OWNER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
+            s, &CONTAINER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
 }
 
 void pacing_begin_sends(struct server *s)
@@ -75,8 +75,8 @@ void pacing_begin_sends(struct server *s)
     all->spent_bytes = 0;
     all->has_more = false;
     while (all->subscribers.first != NULL && all->spent_bytes < BUDGET_BYTES) {
-        struct client *c = OWNER_OF(all->subscribers.first, struct client, pacing.queued);
-        chain_remove(&all->subscribers, &c->pacing.queued);
+        struct client *c = CONTAINER_OF(all->subscribers.first, struct client, pacing.queued);
+        dlist_remove(&all->subscribers, &c->pacing.queued);
         /* A client that is about to be closed must not begin a send. */
         if (c->steps == NULL) buffers_check(s, c);
         if (!c->dropped && !c->disconnected) client_flush(s, c);
@@ -89,13 +89,13 @@ bool pacing_end_sends(struct server *s)
     const bool is_sending = all->subscribers.first != NULL;
 
     if (all->publishers.first == NULL) return is_sending;
-    if (s->now.ns < all->paused_at.ns + PAUSE_MAX_MS * MS_NS) {
+    if (s->now.ns < all->paused_at.ns + PAUSE_MAX_MS * NS_PER_MS) {
         if (is_sending || all->has_more) return true;
         if (all->awaiting_bytes > AWAITING_MAX_BYTES) return false;
     }
     while (all->publishers.first != NULL) {
-        struct client *c = OWNER_OF(all->publishers.first, struct client, pacing.paused);
-        chain_remove(&all->publishers, &c->pacing.paused);
+        struct client *c = CONTAINER_OF(all->publishers.first, struct client, pacing.paused);
+        dlist_remove(&all->publishers, &c->pacing.paused);
         c->pacing.pushed_bytes = 0;
         client_ctx_touch(s, &c->client_ctx);
     }
@@ -104,7 +104,7 @@ bool pacing_end_sends(struct server *s)
 
 void pacing_leave(struct server *s, struct client *c)
 {
-    chain_remove(&s->client->pacing.subscribers, &c->pacing.queued);
-    chain_remove(&s->client->pacing.publishers, &c->pacing.paused);
+    dlist_remove(&s->client->pacing.subscribers, &c->pacing.queued);
+    dlist_remove(&s->client->pacing.publishers, &c->pacing.paused);
     if (c->pacing.awaiting_bytes > 0) pacing_host_reported(s, c);
 }

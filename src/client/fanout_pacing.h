@@ -20,8 +20,8 @@ struct server;
 
 /* The state of one client. */
 struct client_pacing {
-    struct chain_link queued; /* Link in pacing.subscribers. */
-    struct chain_link paused; /* Link in pacing.publishers. */
+    struct dlist_link queued; /* Link in pacing.subscribers. */
+    struct dlist_link paused; /* Link in pacing.publishers. */
     /* The size of the push messages that the client has caused since its last pause. */
     uint64_t pushed_bytes;
     uint64_t awaiting_bytes; /* The subscriber's part of pacing.awaiting_bytes. */
@@ -29,8 +29,8 @@ struct client_pacing {
 
 /* The state of the server. */
 struct pacing {
-    struct chain subscribers; /* The subscribers that wait for their turn to send. */
-    struct chain publishers;  /* The paused publishers. */
+    struct dlist subscribers; /* The subscribers that wait for their turn to send. */
+    struct dlist publishers;  /* The paused publishers. */
     struct instant paused_at; /* When the first of these publishers was paused. */
     uint64_t spent_bytes;     /* The part of this iteration's budget that is used. */
     uint64_t awaiting_bytes;  /* The output of all subscribers that awaits the host. */

@@ -31,7 +31,7 @@ static struct request *exists_request(struct server *s, struct group_id group, s
     const struct bytes args[] = {BYTES_OF("EXISTS"), key};
 
     forward_encode(&r->body,
-                   &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
+                   &(struct forward){.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1});
     forward_put_command(&r->body, args, 2);
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
@@ -110,7 +110,7 @@ static bool lacks_command(const struct client *c, const struct command *command,
     struct acl_denial denial;
 
     return c->client_ctx.restricted &&
-           !acl_check(c->client_ctx.user, command, args, n_args, &denial) &&
+           !acl_check_command(c->client_ctx.user, command, args, n_args, &denial) &&
            denial.reason == ACL_DENIED_COMMAND;
 }
 

@@ -13,15 +13,15 @@ enum {
     BUFFER_KEPT_BYTES = 64 << 10,
 };
 
-static struct client *client_at(struct chain_link *link)
+static struct client *client_at(struct dlist_link *link)
 {
-    return OWNER_OF(link, struct client, turn.link);
+    return CONTAINER_OF(link, struct client, turn.link);
 }
 
 /* Returns whether the client's input may add data. A script counts as adding data. */
 static bool input_grows(const struct client *c)
 {
-    const struct bytes name = resp_partial_name(
+    const struct bytes name = resp_partial_command_name(
         &c->parser, (struct bytes){c->in.at + c->in_at, c->in.len - c->in_at});
     const struct command *container;
     const struct command *command = name.len > 0 ? command_find(&name, 1, &container) : NULL;
@@ -86,12 +86,12 @@ static void try_turn(struct server *s, struct client *c, struct client *stalled,
 {
     const uint64_t bytes = next_grant(&c->turn), more = bytes - c->turn.granted;
 
-    if (after_complete && !mem_room(s->mem, COPIES * bytes)) return;
+    if (after_complete && !mem_has_space(s->mem, COPIES * bytes)) return;
     if (throttle_delays_input(s, bytes + more)) {
         s->route->throttle.wanted_bytes = bytes + more;
-    } else if (stalled == NULL || mem_room(s->mem, more)) {
+    } else if (stalled == NULL || mem_has_space(s->mem, more)) {
         grant(s, c, 0);
-    } else if (s->now.ns > stalled->turn.moved.ns + DROPPED_MS * MS_NS) {
+    } else if (s->now.ns > stalled->turn.moved.ns + DROPPED_MS * NS_PER_MS) {
         client_drop(s, stalled,
                     "it stopped in the middle of a large command or transaction, and "
                     "other clients need the memory");
@@ -105,13 +105,13 @@ void input_turns_on_iteration(struct server *s)
 
     if (s->client->turns.n_waiting == 0) return;
     s->route->throttle.wanted_bytes = 0;
-    for (struct chain_link *at = s->client->turns.all.first; at != NULL; at = at->next) {
+    for (struct dlist_link *at = s->client->turns.all.first; at != NULL; at = at->next) {
         struct client *c = client_at(at);
         if (is_complete(c)) {
             after_complete = true;
             continue;
         }
-        if (!c->turn.waits && s->now.ns > c->turn.moved.ns + STALLED_MS * MS_NS) {
+        if (!c->turn.waits && s->now.ns > c->turn.moved.ns + STALLED_MS * NS_PER_MS) {
             /* A client that the server has paused is not at fault. */
             if (client_awaits_input(c) &&
                 (stalled == NULL || c->turn.granted > stalled->turn.granted))
@@ -127,7 +127,7 @@ void input_turn_end(struct server *s, struct client *c)
 {
     if (c->turn.bytes == 0) return;
     set_waits(s, c, false);
-    chain_remove(&s->client->turns.all, &c->turn.link);
+    dlist_remove(&s->client->turns.all, &c->turn.link);
     s->client->turns.shared -= c->turn.shared;
     c->turn = (struct input_turn){0};
 }
@@ -148,7 +148,7 @@ static void shrink_buffer(struct server *s, struct client *c)
 /* Replies FULL to the incomplete command, and makes a surrounding MULTI fail. */
 static void refuse(struct server *s, struct client *c)
 {
-    const char *text = error_row(ERROR_FULL_MEMORY)->text;
+    const char *text = error_by_code(ERROR_FULL_MEMORY)->text;
     struct reply reply = pending_reply_now(&c->client_ctx);
 
     reply_error(&reply, text);
@@ -176,12 +176,12 @@ bool input_turn_update(struct server *s, struct client *c)
     if (bytes <= t->granted && bytes <= t->bytes) return true;
     const bool grows = input_grows(c);
     if (!throttle_fits(s, bytes, grows) && c->want > 0 && c->parser.args_left > 0 &&
-        !c->parser.skips) {
+        !c->parser.is_skipping) {
         if (!c->multi) input_turn_end(s, c);
         refuse(s, c);
         return false;
     }
-    if (t->bytes == 0) chain_add(&s->client->turns.all, &t->link);
+    if (t->bytes == 0) dlist_append(&s->client->turns.all, &t->link);
     t->bytes = bytes;
     t->grows = grows;
     if (bytes > t->granted && !t->waits && !try_share(s, c)) set_waits(s, c, true);

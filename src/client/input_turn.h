@@ -26,7 +26,7 @@ enum { INPUT_LARGE_BYTES = 16 << 10 };
 
 /* The state of one client. */
 struct input_turn {
-    struct chain_link link; /* In input_turns.all, if `bytes` is not 0. */
+    struct dlist_link link; /* In input_turns.all, if `bytes` is not 0. */
     uint64_t bytes;         /* The known size of the large input, or 0. */
     uint64_t granted;
     uint64_t shared;  /* The part of `granted` that counts toward I1. */
@@ -37,7 +37,7 @@ struct input_turn {
 
 /* The state of all clients. */
 struct input_turns {
-    struct chain all;
+    struct dlist all;
     uint64_t shared;
     uint32_t n_waiting;
 };

@@ -50,10 +50,10 @@ const char *multi_size_error(const struct server *s, const struct client *c,
         return "ERR watched keys and queued commands exceed client-query-buffer-limit";
     /* Queued commands wait for memory (input_turn.h). Watched keys cannot wait, because a
      * client may keep them for any time. */
-    const bool grows = c->queue_grows || command_may_grow(command, args, n_args);
+    const bool grows = c->queue_grows || command_may_add_data(command, args, n_args);
     const bool fits = c->multi ? throttle_fits(s, before + bytes, grows)
-                               : before + bytes <= FREE_BYTES || mem_room(s->mem, bytes);
-    return fits ? NULL : error_row(ERROR_FULL_MEMORY)->text;
+                               : before + bytes <= FREE_BYTES || mem_has_space(s->mem, bytes);
+    return fits ? NULL : error_by_code(ERROR_FULL_MEMORY)->text;
 }
 
 /* Returns the shard for a queued command that has no keys. That is the shard of the other
@@ -106,7 +106,7 @@ static enum error_code queue_route(struct server *s, struct client *c,
  * an invalid database number fails only at EXEC. */
 static void queue_select(struct client *c, struct bytes number)
 {
-    if (database_read(number, &c->queue_database) == ERROR_NONE)
+    if (database_parse_number(number, &c->queue_database) == ERROR_NONE)
         c->queue_apart |= c->queue_database != c->client_ctx.database;
 }
 
@@ -127,9 +127,9 @@ enum error_code multi_append(struct server *s, struct client *c, const struct co
     c->n_queued++;
     if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
-    c->queue_grows |= command_may_grow(command, args, n_args);
+    c->queue_grows |= command_may_add_data(command, args, n_args);
     c->queue_has_effect |= command_has_effect(command);
-    c->queue_asks_caller |= command_asks_caller(command);
+    c->queue_asks_caller |= command_needs_caller_permissions(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
     return ERROR_NONE;
 }
@@ -194,10 +194,10 @@ static void exec_submit(struct server *s, struct client *c)
     struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.queue_group, c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
-        .resp = c->client_ctx.resp,
-        .dedup = client_ctx_dedup(&c->client_ctx),
+        .resp_version = c->client_ctx.resp,
+        .dedup_id = client_ctx_dedup(&c->client_ctx),
         .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx) : (struct bytes){NULL, 0},
-        .imports = c->client_ctx.imports,
+        .is_import = c->client_ctx.imports,
         .no_touch = client_ctx_no_touch(&c->client_ctx),
         .adoption_round = c->queue_has_steps ? cutover_adoption_round(&s->meta) : 0,
         .n_watches = c->client_ctx.n_watches,
@@ -306,7 +306,7 @@ void multi_exec(struct server *s, struct client *c)
     exec_name_keyspace(s, c);
     if (c->client_ctx.failed) {
         multi_reset(c);
-        client_ctx_plain_error(s, &c->client_ctx, error_row(ERROR_EXECABORT)->text);
+        client_ctx_plain_error(s, &c->client_ctx, error_by_code(ERROR_EXECABORT)->text);
         return;
     }
     if (c->n_queued == 0 && c->client_ctx.n_watches == 0) {

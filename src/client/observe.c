@@ -36,7 +36,7 @@ static void observe_queue(struct server *s, struct client *c)
     const struct command *container;
 
     for (uint32_t i = 0; i < c->n_queued; i++) {
-        const uint32_t n = forward_peek_args(&f);
+        const uint32_t n = forward_peek_n_args(&f);
         struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
         forward_next_command(&f, args);
         observe(s, &c->client_ctx, command_find(args, n, &container), args, n);

@@ -98,7 +98,7 @@ static void pause_begin(struct server *s, struct client *c, enum pause_mode mode
     static const struct task_kind drain = {
         .size = sizeof(struct task), .step = drain_step, .too_late = reply_paused};
     struct clients *all = s->client;
-    const uint64_t until_ns = s->now.ns + (uint64_t)ms * MS_NS;
+    const uint64_t until_ns = s->now.ns + (uint64_t)ms * NS_PER_MS;
 
     if (mode > all->pause) all->pause = mode;
     if (until_ns > all->pause_until.ns) all->pause_until.ns = until_ns;
@@ -117,7 +117,7 @@ void pause_command(struct server *s, struct client *c, const struct bytes *args,
     int64_t ms = 0;
 
     if (n_args > 4)
-        error = error_row(ERROR_SYNTAX)->text;
+        error = error_by_code(ERROR_SYNTAX)->text;
     else if (n_args == 4 && !writes && !bytes_equal_nocase(args[3], "all"))
         error = "ERR CLIENT PAUSE mode must be WRITE or ALL";
     else if (!parse_i64(args[2], &ms))

@@ -50,7 +50,7 @@ static bool is_monitor(const struct server *s, const struct client_ctx *c)
 
 static bool may_monitor(struct server *s, const struct client_ctx *c)
 {
-    return authorize_command(s, c, ACL_LOG_TOPLEVEL, command_row(COMMAND_MONITOR),
+    return authorize_command(s, c, ACL_LOG_TOPLEVEL, command_by_id(COMMAND_MONITOR),
                              &BYTES_OF("MONITOR"), 1, NULL);
 }
 
@@ -135,9 +135,9 @@ static void reply_entry(const struct server *s, const struct acl_log_entry *e, s
     const int64_t age_ms = s->wall.ms > e->updated.ms ? s->wall.ms - e->updated.ms : 0;
 
     reply_map(r, 10);
-    reply_pair_uint(r, "count", e->count);
-    reply_pair_str(r, "reason", reasons[e->reason]);
-    reply_pair_str(r, "context", contexts[e->context]);
+    reply_map_field_uint(r, "count", e->count);
+    reply_map_field_str(r, "reason", reasons[e->reason]);
+    reply_map_field_str(r, "context", contexts[e->context]);
     reply_bulk_str(r, "object");
     reply_bulk(r, buf_bytes(&e->object));
     reply_bulk_str(r, "username");
@@ -146,9 +146,9 @@ static void reply_entry(const struct server *s, const struct acl_log_entry *e, s
     reply_double(r, (double)age_ms / 1000);
     reply_bulk_str(r, "client-info");
     reply_bulk(r, buf_bytes(&e->client));
-    reply_pair_uint(r, "entry-id", e->id);
-    reply_pair_int(r, "timestamp-created", e->created.ms);
-    reply_pair_int(r, "timestamp-last-updated", e->updated.ms);
+    reply_map_field_uint(r, "entry-id", e->id);
+    reply_map_field_int(r, "timestamp-created", e->created.ms);
+    reply_map_field_int(r, "timestamp-last-updated", e->updated.ms);
 }
 
 static void reply_entries(struct server *s, const struct client_ctx *c, int64_t most,
@@ -182,7 +182,7 @@ void acl_log_command(struct server *s, struct client *c, const struct bytes *arg
         acl_log_trim(s, 0);
         reply_ok(&r);
     } else if (n_args == 3 && !parse_i64(args[2], &most)) {
-        reply_error(&r, error_row(ERROR_NOT_INT)->text);
+        reply_error(&r, error_by_code(ERROR_NOT_INT)->text);
     } else {
         reply_entries(s, &c->client_ctx, most, &r);
     }

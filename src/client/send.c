@@ -37,7 +37,7 @@ static void flatten(struct server *s, struct pending_reply *a)
 
     if (answer_len(a) > SEND_JOIN_BYTES || (a->bytes.len == 0 && !is_ready(a->next))) return;
     pending_reply_copy(a, &whole);
-    far_drop(&a->far);
+    external_section_release(&a->far);
     buf_free(&a->bytes);
     a->bytes = whole;
 }
@@ -66,13 +66,15 @@ static void join(struct server *s, struct client *c)
 /* Returns the next contiguous bytes of a reply that are available for sending. */
 static struct bytes answer_run(const struct pending_reply *a)
 {
-    const struct far *far = &a->far;
+    const struct external_section *far = &a->far;
 
     if (far->block == NULL) return (struct bytes){a->bytes.at + a->sent, a->bytes.len - a->sent};
-    if (a->sent < far->at) return (struct bytes){a->bytes.at + a->sent, far->at - a->sent};
-    const uint64_t in = a->sent - far->at;
+    if (a->sent < far->insert_offset)
+        return (struct bytes){a->bytes.at + a->sent, far->insert_offset - a->sent};
+    const uint64_t in = a->sent - far->insert_offset;
     if (in < far->len)
-        return (struct bytes){far->block->bytes.at + far->from + in, far_there(far) - in};
+        return (struct bytes){far->block->bytes.at + far->block_offset + in,
+                              external_section_present_bytes(far) - in};
     const uint64_t at = a->sent - far->len;
     return (struct bytes){a->bytes.at + at, a->bytes.len - at};
 }
@@ -95,7 +97,7 @@ void client_flush(struct server *s, struct client *c)
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
     check(run.len > 0 || a->far.block != NULL);
-    if (run.len == 0 && a->far.block->is_broken) {
+    if (run.len == 0 && a->far.block->is_source_corrupt) {
         client_drop(s, c, "a stored value is corrupt, and a part of the reply was already sent");
         return;
     }

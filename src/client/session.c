@@ -23,7 +23,7 @@ static void wrong_arity(struct server *s, struct client *c, const struct command
 {
     char text[128];
 
-    snprintf(text, sizeof text, error_row(ERROR_ARITY)->text, command->name);
+    snprintf(text, sizeof text, error_by_code(ERROR_ARITY)->text, command->name);
     client_ctx_error(s, &c->client_ctx, text);
 }
 
@@ -118,7 +118,7 @@ static void keyless(struct server *s, struct client *c, const struct command *co
         .n_args = n_args,
         .now = s->wall,
         .reply = &r,
-        .reply_from = r.out->len,
+        .reply_start = r.out->len,
         .scripts = s->scripts,
         .outbox = route_outbox(s),
     };

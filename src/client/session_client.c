@@ -74,8 +74,8 @@ static uint32_t answers_count(const struct client *c)
 static void line(const struct server *s, const struct client *c, const struct client *viewer,
                  struct buf *out)
 {
-    const unsigned long long age = (s->now.ns - c->born.ns) / SEC_NS;
-    const unsigned long long idle = (s->now.ns - c->active.ns) / SEC_NS;
+    const unsigned long long age = (s->now.ns - c->born.ns) / NS_PER_SEC;
+    const unsigned long long idle = (s->now.ns - c->active.ns) / NS_PER_SEC;
     const struct bytes laddr = s->config.advertise_client;
     char flags[4] = "N";
 
@@ -234,7 +234,7 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
         k->by_user = true;
         k->user = value;
     } else if (bytes_equal_nocase(name, "maxage")) {
-        if (!parse_i64(value, &k->age_s)) return error_row(ERROR_NOT_INT)->text;
+        if (!parse_i64(value, &k->age_s)) return error_by_code(ERROR_NOT_INT)->text;
         k->by_age = true;
     } else if (bytes_equal_nocase(name, "skipme")) {
         if (bytes_equal_nocase(value, "yes"))
@@ -242,9 +242,9 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
         else if (bytes_equal_nocase(value, "no"))
             k->skip_me = false;
         else
-            return error_row(ERROR_SYNTAX)->text;
+            return error_by_code(ERROR_SYNTAX)->text;
     } else {
-        return error_row(ERROR_SYNTAX)->text;
+        return error_by_code(ERROR_SYNTAX)->text;
     }
     return NULL;
 }
@@ -257,7 +257,7 @@ static bool is_meant(const struct server *s, const struct kill *k, const struct 
         return false;
     if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
     if (k->by_local && !bytes_equal(k->local, s->config.advertise_client)) return false;
-    if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / SEC_NS) < k->age_s) return false;
+    if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / NS_PER_SEC) < k->age_s) return false;
     return true;
 }
 
@@ -298,7 +298,7 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
         kill_old_form(s, c, args[2]);
         return;
     }
-    const char *wrong = n_args % 2 == 0 ? NULL : error_row(ERROR_SYNTAX)->text;
+    const char *wrong = n_args % 2 == 0 ? NULL : error_by_code(ERROR_SYNTAX)->text;
     for (uint32_t i = 2; wrong == NULL && i + 1 < n_args; i += 2)
         wrong = kill_option(&k, args[i], args[i + 1], &type);
     if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL) wrong = "ERR No such user";

@@ -29,7 +29,7 @@ static const char *redirect_read(const struct server *s, struct bytes text, stru
     int64_t id;
 
     if (o->target != NULL) return "ERR A client can only redirect to a single other client";
-    if (!parse_i64(text, &id)) return error_row(ERROR_NOT_INT)->text;
+    if (!parse_i64(text, &id)) return error_by_code(ERROR_NOT_INT)->text;
     for (struct client *c = s->client->last; c != NULL && o->target == NULL; c = c->prev)
         if (c->client_ctx.number == (uint64_t)id) o->target = &c->client_ctx;
     return o->target != NULL ? NULL : "ERR The client ID you want redirect to does not exist";
@@ -49,7 +49,7 @@ static const char *options_read(const struct server *s, const struct bytes *args
         else if (i + 1 < n_args && bytes_equal_nocase(args[i], "redirect"))
             wrong = redirect_read(s, args[++i], o);
         else if (i + 1 == n_args || !bytes_equal_nocase(args[i], "prefix"))
-            wrong = error_row(ERROR_SYNTAX)->text;
+            wrong = error_by_code(ERROR_SYNTAX)->text;
         else if (o->prefixes.len + args[++i].len >= TRACKING_PREFIX_BYTES_MAX)
             wrong = "ERR too many prefixes: at most 8 KB in total for one client";
         else
@@ -159,7 +159,7 @@ static void caching(struct reply *r, struct tracker *t, struct bytes word)
         reply_error(r, "ERR CLIENT CACHING can be called only when the client is in tracking "
                        "mode with OPTIN or OPTOUT mode enabled");
     } else if (!yes && !bytes_equal_nocase(word, "no")) {
-        reply_error(r, error_row(ERROR_SYNTAX)->text);
+        reply_error(r, error_by_code(ERROR_SYNTAX)->text);
     } else if ((t->flags & (yes ? TRACKING_OPTIN : TRACKING_OPTOUT)) == 0) {
         reply_errorf(r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
                      yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
@@ -195,7 +195,7 @@ static void info(struct reply *r, const struct tracker *t)
     reply_map(r, 3);
     reply_bulk_str(r, "flags");
     reply_flags(r, t);
-    reply_pair_int(r, "redirect", tracking_redirect(t));
+    reply_map_field_int(r, "redirect", tracking_redirect(t));
     reply_bulk_str(r, "prefixes");
     for (struct cursor in = cursor_of(all); get_blob(&in, &prefix);)
         n++;

@@ -96,7 +96,7 @@ void token_give(struct server *s, struct client *c)
         buf_put_u8(&token, p->seen.settled);
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
-    hex_put(&text, buf_bytes(&token));
+    hex_encode(&text, buf_bytes(&token));
     struct reply r = pending_reply_now(&c->client_ctx);
     reply_bulk(&r, buf_bytes(&text));
     pending_reply_now_done(s, &c->client_ctx);
@@ -143,7 +143,7 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
         if (!position_get(&in, &p)) return TOKEN_MALFORMED;
         if (c != NULL) client_ctx_note(&c->client_ctx, p.group, &p.seen, false);
     }
-    return cursor_left(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
+    return cursor_remaining(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
 }
 
 void token_resume(struct server *s, struct client *c, struct bytes text)
@@ -156,7 +156,7 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
     struct buf token = buf_new(s->mem);
     enum token_result result = TOKEN_MALFORMED;
 
-    if (text.len <= 2 * TOKEN_BYTES_MAX && hex_get(text, &token))
+    if (text.len <= 2 * TOKEN_BYTES_MAX && hex_decode(text, &token))
         result = token_read(buf_bytes(&token), s->identity.cluster, NULL);
     switch (result) {
     case TOKEN_GOOD:

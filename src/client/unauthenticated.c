@@ -10,7 +10,7 @@ enum { PROTECTED_MS = 1000 };
 static bool may_evict(const struct server *s, const struct client *c)
 {
     return !c->client_ctx.authenticated && !c->extra && c->unauthenticated_since.ns != 0 &&
-           s->now.ns >= c->unauthenticated_since.ns + PROTECTED_MS * MS_NS;
+           s->now.ns >= c->unauthenticated_since.ns + PROTECTED_MS * NS_PER_MS;
 }
 
 static void close_client(struct server *s, struct client *c, const char *why)

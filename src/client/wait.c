@@ -71,7 +71,7 @@ static int64_t piece_ms(const struct server *s, const struct wait *w)
 {
     if (w->until.ns == 0) return PIECE_MS;
     if (w->until.ns <= s->now.ns) return 1;
-    const uint64_t left_ms = (w->until.ns - s->now.ns + MS_NS - 1) / MS_NS;
+    const uint64_t left_ms = (w->until.ns - s->now.ns + NS_PER_MS - 1) / NS_PER_MS;
     return left_ms < PIECE_MS ? (int64_t)left_ms : PIECE_MS;
 }
 
@@ -85,8 +85,9 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
         {(const uint8_t *)wanted, format_i64(wanted, w->wanted)},
         {(const uint8_t *)piece, format_i64(piece, ms)},
     };
-    const struct forward f = {.kind = FORWARD_WAIT, .resp = 2, .n_watches = 1, .n_commands = 1};
-    const struct forward_watch of = {.change = at->wrote.index};
+    const struct forward f = {
+        .kind = FORWARD_WAIT, .resp_version = 2, .n_watches = 1, .n_commands = 1};
+    const struct forward_watch of = {.last_change = at->wrote.index};
     struct request *r = request_new(s, FORWARD_WAIT, at->group, 2);
     forward_encode(&r->body, &f);
     forward_put_watch(&r->body, &of);
@@ -95,7 +96,7 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
     r->reads_only = true;
     r->patient = true;
     r->read = READ_LINEARIZABLE;
-    r->deadline.ns += (uint64_t)ms * MS_NS;
+    r->deadline.ns += (uint64_t)ms * NS_PER_MS;
     if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
     w->called = true;
     task_call(s, &w->task, r);
@@ -154,7 +155,7 @@ static bool counted(struct server *s, struct wait *w)
     const struct task_result *last = &w->task.last;
     /* A leader replies UNCERTAIN if it loses its leadership while it waits. */
     const bool is_deposed = last->outcome == ERROR_UNCERTAIN ||
-                            error_is_reply(ERROR_UNCERTAIN, last->bytes);
+                            error_matches_reply(ERROR_UNCERTAIN, last->bytes);
     int64_t copies;
     const bool asked_position = w->asks_position;
 
@@ -300,7 +301,7 @@ static struct wait *wait_new(struct server *s, struct client_ctx *c, int64_t wan
     w->wanted = wanted > 0 ? wanted : 0;
     w->copies = has_written(c) ? INT64_MAX : copies_there_are(s);
     w->local = true;
-    w->until.ns = ms == 0 ? 0 : s->now.ns + (uint64_t)ms * MS_NS;
+    w->until.ns = ms == 0 ? 0 : s->now.ns + (uint64_t)ms * NS_PER_MS;
     return w;
 }
 
@@ -324,11 +325,11 @@ void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args
 static const char *waitaof_parse(const struct bytes *args, int64_t *local, int64_t *wanted,
                                  int64_t *ms)
 {
-    if (!parse_i64(args[1], local)) return error_row(ERROR_NOT_INT)->text;
+    if (!parse_i64(args[1], local)) return error_by_code(ERROR_NOT_INT)->text;
     if (*local < 0 || *local > 1) return "ERR value is out of range, value must between 0 and 1";
     if (!parse_i64(args[2], wanted) || *wanted < 0)
         return "ERR value is out of range, must be positive";
-    if (!parse_i64(args[3], ms)) return error_row(ERROR_X_BLOCK)->text;
+    if (!parse_i64(args[3], ms)) return error_by_code(ERROR_X_BLOCK)->text;
     if (*ms < 0) return "ERR timeout is negative";
     return *ms > INT64_MAX / 1000000 ? "ERR timeout is out of range" : NULL;
 }

@@ -38,7 +38,7 @@ static void watches_keep(struct client *c, const struct task_result *last,
         uint64_t change;
         forward_next_watch(&f, &w);
         if (!get_u64(&in, &change)) return;
-        w.change.v = change;
+        w.last_change.v = change;
         forward_put_watch(&c->watches, &w);
         buf_put_u8(&c->watched_in, c->client_ctx.database);
         c->client_ctx.n_watches++;
@@ -48,7 +48,8 @@ static void watches_keep(struct client *c, const struct task_result *last,
 static void watch_call(struct server *s, struct watch *w, const struct plan_part *part)
 {
     struct request *r = request_new(s, FORWARD_WATCH, part->group, 2);
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2, .n_watches = part->n_watches};
+    const struct forward f = {
+        .kind = FORWARD_WATCH, .resp_version = 2, .n_watches = part->n_watches};
 
     forward_encode(&r->body, &f);
     buf_put(&r->body, part->watches.at, part->watches.len);

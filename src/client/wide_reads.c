@@ -53,7 +53,7 @@ bool wide_read_waits(struct server *s, struct client *c, const struct command *c
     c->wide.has_turn = false;
     if (c->wide.since.ns == 0) c->wide.since = s->now;
     if (!has_turn && (all->queue.first != NULL || all->charged_bytes >= budget_bytes(s)))
-        chain_add(&all->queue, &c->wide.link);
+        dlist_append(&all->queue, &c->wide.link);
     else if (client_memory_admits(s, ctx, NULL, c->wide.since, expected_bytes(s, c)))
         return false;
     c->wide.waits = true;
@@ -93,7 +93,7 @@ void wide_read_ended(struct server *s, struct client *c)
 void wide_reads_leave(struct server *s, struct client *c)
 {
     charge_release(&s->client->wide, c);
-    chain_remove(&s->client->wide.queue, &c->wide.link);
+    dlist_remove(&s->client->wide.queue, &c->wide.link);
 }
 
 static void resume(struct server *s, struct client *c)
@@ -112,8 +112,8 @@ void wide_reads_end_iteration(struct server *s)
      * wait outside the queue. */
     all->is_limited |= m->bytes > m->limit / 2;
     while (all->queue.first != NULL && bytes < budget_bytes(s)) {
-        struct client *c = OWNER_OF(all->queue.first, struct client, wide.link);
-        chain_remove(&all->queue, &c->wide.link);
+        struct client *c = CONTAINER_OF(all->queue.first, struct client, wide.link);
+        dlist_remove(&all->queue, &c->wide.link);
         bytes += charge_of(s, c);
         c->wide.has_turn = true;
         resume(s, c);
@@ -133,7 +133,7 @@ void wide_reads_sweep(struct server *s)
     if (!all->is_limited) return;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         any_waits |= c->wide.waits;
-        if (c->wide.waits && !chain_has(&all->queue, &c->wide.link)) resume(s, c);
+        if (c->wide.waits && !dlist_contains(&all->queue, &c->wide.link)) resume(s, c);
     }
     all->is_limited = any_waits || all->charged_bytes >= budget_bytes(s);
 }

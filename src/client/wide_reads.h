@@ -15,7 +15,7 @@ struct server;
 
 /* The state of one client. */
 struct client_wide_reads {
-    struct chain_link link; /* Link in wide_reads.queue. */
+    struct dlist_link link; /* Link in wide_reads.queue. */
     bool waits;             /* The client's next command is a wide read that must wait. */
     bool has_turn;          /* The client has left the queue, and need not enter it again. */
     struct instant since;   /* When the command began to wait, or 0. */
@@ -28,7 +28,7 @@ struct client_wide_reads {
 /* The state of the server. */
 struct wide_reads {
     bool is_limited;    /* If false, no wide read has to wait. */
-    struct chain queue; /* The clients that wait for the budget. */
+    struct dlist queue; /* The clients that wait for the budget. */
     uint64_t charged_bytes;
     /* The size of the last reply of any client, for clients that have had none. */
     uint64_t reply_bytes;

@@ -31,7 +31,7 @@ struct acl_log_entry {
     uint64_t id, count;
     enum acl_log_reason reason;
     enum acl_log_context context;
-    struct wall created, updated;
+    struct wall_time created, updated;
     struct buf object; /* The name of the command, key or channel. */
     struct buf username;
     struct buf client; /* The CLIENT LIST line of the last denied client, or empty. */

@@ -21,11 +21,11 @@ enum {
     SERVER_JOIN_MAX = 32,      /* Maximum number of addresses in --join. */
     SERVER_ENTRIES_MAX = 4096, /* Maximum number of log entries in one Raft message. */
 };
-#define SERVER_TIMEOUT_MIN_NS (10 * MS_NS)
-#define SERVER_TIMEOUT_MAX_NS (3600 * SEC_NS)
-#define SERVER_SKEW_MAX_NS (24 * 3600 * SEC_NS)
-#define SERVER_REPLACE_MIN_NS SEC_NS
-#define SERVER_REPLACE_MAX_NS (366 * 24 * 3600 * SEC_NS)
+#define SERVER_TIMEOUT_MIN_NS (10 * NS_PER_MS)
+#define SERVER_TIMEOUT_MAX_NS (3600 * NS_PER_SEC)
+#define SERVER_SKEW_MAX_NS (24 * 3600 * NS_PER_SEC)
+#define SERVER_REPLACE_MIN_NS NS_PER_SEC
+#define SERVER_REPLACE_MAX_NS (366 * 24 * 3600 * NS_PER_SEC)
 /* This bit marks the value of a setting as a percentage of --memory instead of a size. */
 #define SERVER_PERCENT (UINT64_C(1) << 63)
 
@@ -188,7 +188,7 @@ struct server_config {
     /* Called with `world` when a replica of MODE multi has built a feed entry, so that the
      * simulator can record the replica's state. May be NULL. */
     void (*on_multi_feed)(void *world, struct shard *site, const struct site_feed_entry *entry,
-                          struct wall now);
+                          struct wall_time now);
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;

@@ -174,7 +174,7 @@ void group_state_job(struct server *s, struct group_state *gs, struct kv_job *jo
 
 struct instant server_deadline(const struct server *s, uint64_t bytes)
 {
-    const uint64_t ahead = s->wal != NULL ? wal_backlog(s->wal) : 0;
+    const uint64_t ahead = s->wal != NULL ? wal_backlog_bytes(s->wal) : 0;
     const uint64_t most = bytes > ahead ? bytes : ahead;
     return (struct instant){s->now.ns + server_request_timeout_ns(s) + most * SERVER_NS_PER_BYTE};
 }
@@ -216,7 +216,7 @@ static void log_of_script(void *ctx, int level, struct bytes text)
 }
 
 void context_begin(struct server *s, const struct server_config *config, struct instant now,
-                   struct wall wall)
+                   struct wall_time wall)
 {
     s->config = *config;
     s->mem = config->mem;
@@ -238,7 +238,7 @@ void context_begin(struct server *s, const struct server_config *config, struct 
     s->keyspace_stats.by_id = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);
     s->due = heap_new(s->mem);
-    s->scripts = command_scripts(s->mem);
+    s->scripts = command_new_script_cache(s->mem);
     s->scripts->log = log_of_script;
     s->scripts->ctx = s;
     s->scripts->run_time_ns = config->run_time_ns;
@@ -261,7 +261,7 @@ void context_free(struct server *s)
     hmap_free(&s->jobs);
     hmap_free(&s->slots);
     meta_free(&s->meta);
-    scripts_free(s->scripts);
+    script_cache_free(s->scripts);
     list_free(s, &s->lists[0]);
     list_free(s, &s->lists[1]);
     buf_free(&s->texts);

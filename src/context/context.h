@@ -190,8 +190,8 @@ struct server {
     struct incarnation incarnation;
     struct instant now, started;
     /* Wall-clock time as agreed with the other servers (peer/clock.h). */
-    struct wall wall;
-    struct wall started_wall; /* This machine's own wall-clock time at startup. */
+    struct wall_time wall;
+    struct wall_time started_wall; /* This machine's own wall-clock time at startup. */
     /* The server executes no commands on keys before this time. The field is set to 0
      * once the server has started to serve keys. */
     struct instant keys_at;
@@ -237,7 +237,7 @@ struct server {
     struct keyspace_stats_table keyspace_stats;
     struct shard_work work;
     struct notifications notifications;
-    struct scripts *scripts; /* The script cache (script/cache.h). */
+    struct script_cache *scripts; /* The script cache (script/cache.h). */
 
     struct rtt_table rtts; /* The round-trip time to each other server. */
     struct meta meta;
@@ -328,7 +328,8 @@ void group_state_watch(struct server *s, struct group_state *gs);
  * which they wait for the local replica to apply a large entry. */
 static inline void group_state_be_patient(const struct server *s, struct group_state *gs)
 {
-    if (gs->patient_until.ns < s->now.ns + SEC_NS) gs->patient_until.ns = s->now.ns + SEC_NS;
+    if (gs->patient_until.ns < s->now.ns + NS_PER_SEC)
+        gs->patient_until.ns = s->now.ns + NS_PER_SEC;
 }
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
@@ -339,7 +340,7 @@ void group_state_job(struct server *s, struct group_state *gs, struct kv_job *jo
 static inline uint64_t server_timeout_ns(const struct server *s, uint64_t base_ms,
                                          uint32_t round_trips)
 {
-    return rtt_timeout_ns(base_ms * MS_NS, round_trips, s->rtts.max_ns);
+    return rtt_timeout_ns(base_ms * NS_PER_MS, round_trips, s->rtts.max_ns);
 }
 /* Returns how long a request may wait: request-timeout, or longer if the servers are so far
  * apart that a failover and the request itself need more. */
@@ -363,7 +364,7 @@ static inline bool server_is_overdue(const struct server *s, struct instant dead
                                      struct instant patient_until)
 {
     enum { BACKLOG_WAIT_MAX_S = 1800 };
-    const uint64_t most_ns = s->now.ns < s->backlog_until.ns ? BACKLOG_WAIT_MAX_S * SEC_NS
+    const uint64_t most_ns = s->now.ns < s->backlog_until.ns ? BACKLOG_WAIT_MAX_S * NS_PER_SEC
                                                              : 2 * s->config.limits.busy_timeout_ns;
 
     return s->now.ns >= deadline.ns &&
@@ -374,6 +375,6 @@ static inline bool server_is_overdue(const struct server *s, struct instant dead
 /* Initializes the shared state. `s` must be zeroed. The caller sets s->group_state_new
  * afterwards. */
 void context_begin(struct server *s, const struct server_config *config, struct instant now,
-                   struct wall wall);
+                   struct wall_time wall);
 /* Frees the shared state. The caller must have freed all group states. */
 void context_free(struct server *s);

@@ -45,7 +45,7 @@ const struct cluster_event_type *cluster_event_type(enum cluster_event_kind kind
 
 struct event_log *event_log_of(struct server *s)
 {
-    if (s->event_log == NULL) s->event_log = mem_zero(s->mem, sizeof *s->event_log);
+    if (s->event_log == NULL) s->event_log = mem_alloc_zeroed(s->mem, sizeof *s->event_log);
     return s->event_log;
 }
 

@@ -63,11 +63,11 @@ struct cluster_event {
     /* The server process that first logged the event, and the event's id there. */
     struct incarnation origin;
     uint64_t origin_id;
-    struct wall time;
+    struct wall_time time;
     /* The number of later events that were merged into this event, and the time of the
      * last one. `until` equals `time` if there are none. */
     uint64_t merged;
-    struct wall until;
+    struct wall_time until;
     struct bytes server, keyspace; /* Names; empty if the event concerns none. */
     struct bytes text;
 };

@@ -30,7 +30,7 @@ struct keyspace_stats *keyspace_stats_edit(struct server *s, uint32_t keyspace)
 
     if (LIKELY(k != NULL)) return k;
     if (meta_keyspace(&s->meta, keyspace) == NULL) return &t->none;
-    k = mem_zero(s->mem, sizeof *k);
+    k = mem_alloc_zeroed(s->mem, sizeof *k);
     hmap_put(&t->by_id, keyspace, k);
     return k;
 }

@@ -10,7 +10,7 @@ void latency_add(struct server *s, enum latency_event event, uint64_t ns)
     if (s->config.limits.latency_ns == 0 || ns < s->config.limits.latency_ns) return;
 
     const int64_t now_s = s->wall.ms / 1000;
-    const uint64_t ms = ns / MS_NS;
+    const uint64_t ms = ns / NS_PER_MS;
     const uint32_t took = ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX;
 
     if (took > l->worst_ms) l->worst_ms = took;

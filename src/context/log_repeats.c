@@ -31,7 +31,7 @@ static void log_notice(struct server *s, struct notice *n)
 {
     if (n->open)
         server_log(s, n->level, "%s (for %llu s now)", n->text,
-                   (unsigned long long)((s->now.ns - n->since.ns) / SEC_NS));
+                   (unsigned long long)((s->now.ns - n->since.ns) / NS_PER_SEC));
     else if (n->n_unsaid > 1)
         server_log(s, n->level, "%s (%u times since last logged)", n->text, n->n_unsaid);
     else
@@ -80,7 +80,7 @@ static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of,
 
 static bool is_due(const struct server *s, const struct notice *n)
 {
-    return n->said.ns == 0 || s->now.ns >= n->said.ns + AGAIN_MS * MS_NS;
+    return n->said.ns == 0 || s->now.ns >= n->said.ns + AGAIN_MS * NS_PER_MS;
 }
 
 static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,

@@ -190,7 +190,7 @@ static bool is_name_or_key(const struct command *command, uint32_t n_args, uint3
 
     if (i == 0 || (i == 1 && command_is_subcommand(command))) return true;
     return first > 0 && command_arity_ok(command, n_args) && i >= first && i <= last &&
-           (i - first) % command->step == 0;
+           (i - first) % command->key_step == 0;
 }
 
 static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
@@ -202,7 +202,7 @@ static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, boo
     if (command == NULL && container != NULL && i == 1) return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;
-    if ((hides_values || command_is_own(command)) && !is_harmless(command))
+    if ((hides_values || command_is_sennit_only(command)) && !is_harmless(command))
         return !is_name_or_key(command, n_args, i);
     if (command->id == COMMAND_AUTH) return true;
     if (command->id == COMMAND_HELLO) return i > 1 || args[1].len > 1;

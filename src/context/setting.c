@@ -69,7 +69,7 @@ static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}}
     .limit_at = offsetof(struct server_limits, field),                                             \
     .limit_bytes = sizeof(((struct server_limits *)0)->field), .limit_unit = (unit)
 #define LIMIT(field) LIMIT_OF(field, 1)
-#define LIMIT_MS(field) LIMIT_OF(field, MS_NS)
+#define LIMIT_MS(field) LIMIT_OF(field, NS_PER_MS)
 #define FLAG(id, field, ...) [SETTING_##id] = {.is_flag = true, __VA_ARGS__},
 #define SETTING(id, ...) [SETTING_##id] = {__VA_ARGS__},
 const struct setting settings[SETTINGS] = {
@@ -137,8 +137,8 @@ static bool read_time(struct bytes text, uint64_t *out)
     uint64_t ms;
 
     if (last < '0' || last > '9') return parse_duration(text, out);
-    if (!parse_size(text, &ms) || ms > UINT64_MAX / MS_NS) return false;
-    *out = ms * MS_NS;
+    if (!parse_size(text, &ms) || ms > UINT64_MAX / NS_PER_MS) return false;
+    *out = ms * NS_PER_MS;
     return true;
 }
 
@@ -185,7 +185,7 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_ENDPOINTS:
     case SETTING_IS_OUTPUT_LIMITS:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
-    case SETTING_IS_EVENTS: return event_flags_read(text, out);
+    case SETTING_IS_EVENTS: return event_flags_parse(text, out);
     case SETTING_IS_WORD_SET: return read_word_set(at, text, out);
     case SETTING_IS_WORD:
     case SETTING_IS_SWITCH: return read_word(at, text, out);
@@ -243,14 +243,14 @@ void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MA
     else if (words_of(at) != NULL)
         snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
     else if (at->kind == SETTING_IS_EVENTS)
-        event_flags_text(v, out);
+        event_flags_format(v, out);
     else if (at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) != 0)
         snprintf(out, SETTING_TEXT_MAX, "%u%%", (unsigned)(v & ~SERVER_PERCENT));
     else if (at->kind == SETTING_IS_MICROS)
         snprintf(out, SETTING_TEXT_MAX, "%lld", v == UINT64_MAX ? -1LL : (long long)(v / 1000));
     else
         snprintf(out, SETTING_TEXT_MAX, "%llu",
-                 (unsigned long long)(at->kind == SETTING_IS_TIME ? v / MS_NS : v));
+                 (unsigned long long)(at->kind == SETTING_IS_TIME ? v / NS_PER_MS : v));
 }
 
 void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
@@ -260,10 +260,10 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
         const char *unit;
         uint64_t scale;
     } units[] = {
-        {SETTING_IS_SIZE, "gb", 1 << 30},    {SETTING_IS_SIZE, "mb", 1 << 20},
-        {SETTING_IS_SIZE, "kb", 1 << 10},    {SETTING_IS_TIME, "h", 3600 * SEC_NS},
-        {SETTING_IS_TIME, "m", 60 * SEC_NS}, {SETTING_IS_TIME, "s", SEC_NS},
-        {SETTING_IS_TIME, "ms", MS_NS},
+        {SETTING_IS_SIZE, "gb", 1 << 30},        {SETTING_IS_SIZE, "mb", 1 << 20},
+        {SETTING_IS_SIZE, "kb", 1 << 10},        {SETTING_IS_TIME, "h", 3600 * NS_PER_SEC},
+        {SETTING_IS_TIME, "m", 60 * NS_PER_SEC}, {SETTING_IS_TIME, "s", NS_PER_SEC},
+        {SETTING_IS_TIME, "ms", NS_PER_MS},
     };
     const bool is_size = at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) == 0;
     const enum setting_kind kind = is_size ? SETTING_IS_SIZE : at->kind;

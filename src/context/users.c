@@ -51,7 +51,7 @@ bool users_require_login(const struct server *s)
 static void apply_rule(struct mem *mem, struct acl_user *user, struct bytes rule)
 {
     struct buf why = buf_new(mem);
-    const bool is_applied = acl_user_apply(user, &rule, 1, &why);
+    const bool is_applied = acl_user_apply_rules(user, &rule, 1, &why);
 
     check(is_applied);
     buf_free(&why);

@@ -33,7 +33,7 @@ static uint64_t inherited_ns(const struct server *s, struct server_id id)
         age_ns > server_timeout_ns(s, REPORT_VALID_MS, 16))
         return 0;
     while (get_u32(&in, &server) && get_u32(&in, &ms))
-        if (server == id.v) return ms * MS_NS + age_ns;
+        if (server == id.v) return ms * NS_PER_MS + age_ns;
     return 0;
 }
 
@@ -50,7 +50,7 @@ static void encode_absences(const struct server *s, struct buf *out)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (reconcile_alive(s, id)) continue;
-        const uint64_t ms = absence_ns(s, id) / MS_NS;
+        const uint64_t ms = absence_ns(s, id) / NS_PER_MS;
         buf_put_u32(out, id.v);
         buf_put_u32(out, ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX);
     }
@@ -62,7 +62,7 @@ void absence_report(struct server *s)
 
     if (s->meta.cluster.feature < META_FEATURE_ABSENCE) return;
     if (s->now.ns < s->controller->absences_due.ns) return;
-    s->controller->absences_due.ns = s->now.ns + REPORT_EVERY_MS * MS_NS;
+    s->controller->absences_due.ns = s->now.ns + REPORT_EVERY_MS * NS_PER_MS;
     encode_absences(s, &rows);
     for (uint32_t i = 0; rows.len > 0 && i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;

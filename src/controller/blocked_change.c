@@ -24,7 +24,7 @@ static bool keeps_refusing(const struct server *s, const struct group_state *gs,
         seen->last = s->now;
         if (seen->first.ns == 0) seen->first = s->now;
     }
-    return seen->last.ns >= seen->first.ns + BLOCKED_MS * MS_NS;
+    return seen->last.ns >= seen->first.ns + BLOCKED_MS * NS_PER_MS;
 }
 
 /* Returns whether the other MODE multi replicas are all new, and cannot catch up from the log. */
@@ -63,7 +63,7 @@ static bool send_command(struct server *s, struct group_state *gs, const struct 
                                          .version = record->version};
 
     if (s->now.ns < in->postponement_at.ns || !reconcile_tell(s, &command)) return false;
-    in->postponement_at.ns = s->now.ns + REPEAT_MS * MS_NS;
+    in->postponement_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
     return true;
 }
 

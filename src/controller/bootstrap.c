@@ -60,7 +60,7 @@ struct bootstrap {
 static struct bootstrap *state_of(struct server *s)
 {
     if (s->controller->bootstrap == NULL)
-        s->controller->bootstrap = mem_zero(s->mem, sizeof(struct bootstrap));
+        s->controller->bootstrap = mem_alloc_zeroed(s->mem, sizeof(struct bootstrap));
     return s->controller->bootstrap;
 }
 
@@ -184,7 +184,7 @@ static bool run_rounds(struct server *s, struct bootstrap *b, struct probes *all
     all->received_init = false;
     if (b->round_is_open && all->n_open == 0) {
         b->round_is_open = false;
-        b->next_round.ns = s->now.ns + ROUND_MS * MS_NS;
+        b->next_round.ns = s->now.ns + ROUND_MS * NS_PER_MS;
         return round_ended(s, b, all);
     }
     if (b->round_is_open || s->now.ns < b->next_round.ns) return false;
@@ -296,6 +296,6 @@ void bootstrap_command(struct server *s, struct reply *r)
         problem = is_joining(s) ? b->refusal : b->problem;
     }
     reply_map(r, 2);
-    reply_pair_str(r, "state", state);
-    reply_pair_str(r, "problem", problem);
+    reply_map_field_str(r, "state", state);
+    reply_map_field_str(r, "problem", problem);
 }

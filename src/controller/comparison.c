@@ -82,7 +82,7 @@ static struct integrity_digest serve(struct server *s, struct group_state *gs, u
             shard_confirm_digest(gs->shard);
         group_state_touch(s, gs);
     }
-    return (struct integrity_digest){.progress = DIGEST_JUDGED};
+    return (struct integrity_digest){.progress = DIGEST_OUTCOME_RECEIVED};
 }
 
 /* ---- the leader ---- */
@@ -91,7 +91,7 @@ static void take_digest(struct server *s, struct comparison *c, struct member *m
                         struct integrity_digest digest)
 {
     member->heard = s->now;
-    if (c->request.outcome == OUTCOME_PENDING || digest.progress == DIGEST_JUDGED)
+    if (c->request.outcome == OUTCOME_PENDING || digest.progress == DIGEST_OUTCOME_RECEIVED)
         member->digest = digest;
 }
 
@@ -115,7 +115,7 @@ static void start(struct server *s, struct group_state *gs, uint32_t attempts)
     const struct raft_info info = shard_status(gs->shard);
     const struct raft_members *members = &info.config;
     const uint32_t n = (uint32_t)members->n_voters + members->n_learners;
-    struct comparison *c = mem_zero(s->mem, sizeof *c + n * sizeof *c->members);
+    struct comparison *c = mem_alloc_zeroed(s->mem, sizeof *c + n * sizeof *c->members);
 
     c->id = prng_next(&s->prng) | 1;
     c->term = info.term;
@@ -151,7 +151,7 @@ static bool poll(struct server *s, struct group_state *gs, struct comparison *c)
     const bool is_due = s->now.ns >= c->poll_at.ns;
     bool waits = false;
 
-    if (is_due) c->poll_at.ns = s->now.ns + POLL_MS * MS_NS;
+    if (is_due) c->poll_at.ns = s->now.ns + POLL_MS * NS_PER_MS;
     for (uint32_t i = 0; i < c->n; i++) {
         struct member *member = &c->members[i];
         if (!waits_for(s, c, member)) continue;
@@ -212,7 +212,7 @@ static bool is_worth_repeating(const struct server *s, const struct group_state 
 static void end(struct server *s, struct integrity *in, enum integrity_outcome outcome)
 {
     in->status.outcome = outcome;
-    in->recount_at.ns = s->now.ns + RECOUNT_PAUSE_MS * MS_NS;
+    in->recount_at.ns = s->now.ns + RECOUNT_PAUSE_MS * NS_PER_MS;
     in->status.comparisons_ended = in->status.comparisons_started;
     comparison_free(s, in);
 }
@@ -221,7 +221,7 @@ static void end(struct server *s, struct integrity *in, enum integrity_outcome o
  * have to stop applying entries at that index until the checkpoint is written. */
 static bool may_start(struct group_state *gs)
 {
-    return group_state_leads(gs) && !store_is_frozen(shard_store(gs->shard)) &&
+    return group_state_leads(gs) && !store_has_frozen_memtable(shard_store(gs->shard)) &&
            !shard_status(gs->shard).joint;
 }
 
@@ -232,7 +232,8 @@ static bool needs_recount(const struct server *s, struct group_state *gs)
     const struct integrity *in = gs->controller->integrity;
 
     return in->status.is_blocked && s->now.ns >= in->recount_at.ns && group_state_leads(gs) &&
-           !shard_is_site(gs->shard) && store_corruption(shard_store(gs->shard)).lacks_records &&
+           !shard_is_site(gs->shard) &&
+           store_corruption_status(shard_store(gs->shard)).has_missing_records &&
            has_other_members(gs);
 }
 

@@ -9,7 +9,7 @@
 
 void controller_begin(struct server *s)
 {
-    s->controller = mem_zero(s->mem, sizeof *s->controller);
+    s->controller = mem_alloc_zeroed(s->mem, sizeof *s->controller);
     peers_listen(s, MESSAGE_STATUS, retire_message);
     peers_listen(s, MESSAGE_ABSENCE, absence_message);
     peers_listen(s, MESSAGE_INTEGRITY, integrity_message);

@@ -227,7 +227,7 @@ bool absence_message(struct server *s, const struct heard *heard);
 /* Forwards a join request that arrived on connection `way` to the meta leader, and later
  * sends the reply. */
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
-                const struct join *j);
+                const struct join_request *j);
 
 /* ---- keyspace.c ---- */
 /* Runs KEYSPACE CREATE, ALTER, CANCEL or DROP for a client, and replies when the change is
@@ -315,7 +315,7 @@ void retire_step(struct server *s, struct group_state *gs);
 /* Handles a finished read of the write-ahead log for a replica that is being removed.
  * Saves the entries that were read in a file in rollback/, and continues removing the
  * replica. */
-void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_done *done);
+void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_result *done);
 /* Continues removing the group's local replica after the storage job `job` has finished.
  * Returns false if `job` is not part of that removal. */
 bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error);

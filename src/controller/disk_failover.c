@@ -166,7 +166,7 @@ static bool is_behind(struct server *s, struct group_state *gs, const struct met
          i++)
         if (site.to_come > site.to_send && can_serve(s, gs, record, site.id) &&
             disk_state_of(s, site.id) != DISK_HUNG &&
-            (!receives || missing_ns > CAUGHT_UP_MS * MS_NS))
+            (!receives || missing_ns > CAUGHT_UP_MS * NS_PER_MS))
             return true;
     return false;
 }
@@ -232,5 +232,5 @@ void disk_failover_update(struct server *s)
         disks->only_forwards &= !group_state_leads(s->all_groups[i]);
         repeats |= s->all_groups[i]->route->disks.is_withheld;
     }
-    due->ns = repeats ? s->now.ns + UPDATE_MS * MS_NS : 0;
+    due->ns = repeats ? s->now.ns + UPDATE_MS * NS_PER_MS : 0;
 }

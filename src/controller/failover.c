@@ -2,7 +2,7 @@
 /* Runs FAILOVER keyspace [TO server | TO REGION region], a planned leadership transfer. force.c handles
  * FORCE, and keyspaces with FAILOVER manual.
  *
- * Any server accepts the command. That server sends a FORWARD_LEAD request to the leader
+ * Any server accepts the command. That server sends a FORWARD_TRANSFER_LEADER request to the leader
  * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch
  * up, and transfers leadership (RAFT_TRANSFER_TO). The old leader replies once the
  * successor is known, or when the transfer is abandoned, which loses no data.
@@ -68,10 +68,10 @@ static const char *read_options(const struct server *s, const struct bytes *args
             continue;
         }
         if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
-            return error_row(ERROR_SYNTAX)->text;
+            return error_by_code(ERROR_SYNTAX)->text;
         if (names_region(s, args + i + 1, n_args - i - 1)) {
             i += 2;
-            if (i == n_args || args[i].len == 0) return error_row(ERROR_SYNTAX)->text;
+            if (i == n_args || args[i].len == 0) return error_by_code(ERROR_SYNTAX)->text;
             o->region = args[i];
             continue;
         }
@@ -80,7 +80,7 @@ static const char *read_options(const struct server *s, const struct bytes *args
         o->to = server->id;
     }
     if (o->region.len == 0) return NULL;
-    if (o->to.v != 0) return error_row(ERROR_SYNTAX)->text;
+    if (o->to.v != 0) return error_by_code(ERROR_SYNTAX)->text;
     if (s->meta.cluster.feature < META_FEATURE_REGIONS)
         return "ERR TO REGION is not available until all servers run a version that "
                "supports it";
@@ -144,8 +144,9 @@ static void hand_over(struct server *s, struct failover *f, const struct meta_sh
 
     store_u32le(to, f->to.v);
     const struct bytes args[] = {BYTES_OF("LEAD"), {to, sizeof to}};
-    const struct forward head = {.kind = FORWARD_LEAD, .resp = 2, .n_commands = 1};
-    struct request *r = request_new(s, FORWARD_LEAD, shard->group, 2);
+    const struct forward head = {
+        .kind = FORWARD_TRANSFER_LEADER, .resp_version = 2, .n_commands = 1};
+    struct request *r = request_new(s, FORWARD_TRANSFER_LEADER, shard->group, 2);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);
     /* A leadership transfer to a specific server is idempotent, so the request may be
@@ -160,7 +161,7 @@ static bool refused(struct task *t)
     struct reply reply = {&t->answer->bytes, t->resp};
 
     if (t->last.outcome == ERROR_NONE) return task_pass(t);
-    reply_errorf(&reply, "%s (shard %u)", error_row(t->last.outcome)->text, t->last.group.v);
+    reply_errorf(&reply, "%s (shard %u)", error_by_code(t->last.outcome)->text, t->last.group.v);
     return true;
 }
 
@@ -309,7 +310,7 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
     char text[ERROR_FORMAT_MAX];
 
     if (keyspace == NULL) {
-        wrong = error_row(ERROR_NOKEYSPACE)->text;
+        wrong = error_by_code(ERROR_NOKEYSPACE)->text;
     } else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY) {
         wrong = keyspace_error(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }

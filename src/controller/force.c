@@ -120,7 +120,7 @@ void force_report(struct server *s, struct server_id from, const struct meta_com
     if (!meta_server_may_have(shard, from)) return;
     struct group_state *gs = server_group_state(s, row->group);
     if (gs->controller->fenced == NULL)
-        gs->controller->fenced = mem_zero(s->mem, sizeof *gs->controller->fenced);
+        gs->controller->fenced = mem_alloc_zeroed(s->mem, sizeof *gs->controller->fenced);
     struct force_reports *reports = gs->controller->fenced;
     if (reports->epoch != epoch) *reports = (struct force_reports){.epoch = epoch, .since = s->now};
     for (uint32_t i = 0; i < reports->n; i++)

@@ -16,7 +16,7 @@ struct integrity *integrity_of(struct server *s, struct group_state *gs)
 {
     struct integrity **in = &gs->controller->integrity;
 
-    if (*in == NULL) *in = mem_zero(s->mem, sizeof **in);
+    if (*in == NULL) *in = mem_alloc_zeroed(s->mem, sizeof **in);
     return *in;
 }
 
@@ -32,7 +32,7 @@ void integrity_free(struct server *s, struct group_state *gs)
 
 uint64_t integrity_patience_ns(const struct server *s)
 {
-    return rtt_timeout_ns(PATIENCE_MS * MS_NS, PATIENCE_ROUND_TRIPS, peers_rtt_max_ns(s));
+    return rtt_timeout_ns(PATIENCE_MS * NS_PER_MS, PATIENCE_ROUND_TRIPS, peers_rtt_max_ns(s));
 }
 
 /* ---- states ---- */
@@ -178,10 +178,10 @@ static void ask_each(struct server *s, const struct group_state *gs, const struc
     const struct integrity *in = gs->controller->integrity;
 
     for (uint32_t i = 0; i < n; i++) {
-        struct integrity_message m = {.kind = INTEGRITY_ASK, .ask.state = in->logged};
-        if (ids[i].v == in->source.v) m.ask.scrubs = in->probe.scrubs;
+        struct integrity_message m = {.kind = INTEGRITY_QUERY, .query.state = in->logged};
+        if (ids[i].v == in->source.v) m.query.scrubs = in->probe.scrubs;
         if (ids[i].v == shard_leader(gs->shard).v)
-            m.ask.snapshot_index = shard_awaited_index(gs->shard).v;
+            m.query.snapshot_index = shard_awaited_index(gs->shard).v;
         integrity_send(s, ids[i], gs->group, &m);
     }
 }
@@ -209,7 +209,7 @@ static bool may_compare(const struct server *s, const struct group_state *gs)
 }
 
 struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
-                                        const struct integrity_ask *ask)
+                                        const struct integrity_query *ask)
 {
     struct integrity *in = integrity_of(s, gs);
     struct integrity_status *status = &in->status;
@@ -223,8 +223,10 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     integrity_look(s, gs);
     status->state = integrity_local(s, gs);
     status->incarnation = s->incarnation.v;
-    status->leads = may_compare(s, gs);
-    status->corrupt_records = has_replica(gs) ? store_corruption(shard_store(gs->shard)).count : 0;
+    status->is_leader = may_compare(s, gs);
+    status->corrupt_records = has_replica(gs)
+                                  ? store_corruption_status(shard_store(gs->shard)).count
+                                  : 0;
     /* The leader repairs a corrupt Raft log without this module. */
     if (status->state == INTEGRITY_HEALTHY && raft_is_damaged(shard_raft(gs->shard))) {
         status->state = INTEGRITY_CORRUPT;
@@ -238,12 +240,12 @@ static void on_ask(struct server *s, struct group_state *gs, struct server_id fr
 {
     struct integrity_message reply = {.kind = INTEGRITY_STATUS, .id = m->id};
 
-    if (m->id == 0) note_peer(s, integrity_of(s, gs), from, (enum integrity_state)m->ask.state);
-    if (m->ask.snapshot_index != 0 && has_replica(gs)) {
-        shard_send_snapshot(gs->shard, from, (struct log_index){m->ask.snapshot_index}, s->now);
+    if (m->id == 0) note_peer(s, integrity_of(s, gs), from, (enum integrity_state)m->query.state);
+    if (m->query.snapshot_index != 0 && has_replica(gs)) {
+        shard_send_snapshot(gs->shard, from, (struct log_index){m->query.snapshot_index}, s->now);
         group_state_touch(s, gs);
     }
-    reply.status = integrity_serve(s, gs, &m->ask);
+    reply.status = integrity_serve(s, gs, &m->query);
     integrity_send(s, from, gs->group, &reply);
 }
 
@@ -271,7 +273,7 @@ bool integrity_message(struct server *s, const struct heard *heard)
         if (s->controller->on_status != NULL) s->controller->on_status(s, heard->from, &m);
     } else if (gs == NULL || !s->wal_open) {
         return true;
-    } else if (m.kind == INTEGRITY_ASK) {
+    } else if (m.kind == INTEGRITY_QUERY) {
         on_ask(s, gs, heard->from, &m);
     } else if (m.kind == INTEGRITY_STATUS) {
         on_status(s, gs, heard->from, &m.status);
@@ -324,6 +326,6 @@ void integrity_look(struct server *s, struct group_state *gs)
     const bool polls = integrity_needs_repair(state) || state == INTEGRITY_REBUILDING;
     if (polls || in->comparison != NULL) group_state_watch(s, gs);
     if ((!polls && !changes) || !has_replica(gs) || s->now.ns < in->ask_at.ns) return;
-    in->ask_at.ns = s->now.ns + ASK_MS * MS_NS;
+    in->ask_at.ns = s->now.ns + ASK_MS * NS_PER_MS;
     ask_replicas(s, gs);
 }

@@ -83,7 +83,7 @@ struct integrity *integrity_of(struct server *s, struct group_state *gs);
 void integrity_free(struct server *s, struct group_state *gs);
 /* Executes `ask` for the local replica, and returns the replica's status. */
 struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
-                                        const struct integrity_ask *ask);
+                                        const struct integrity_query *ask);
 /* Sends `m` if server `to` is connected and supports the message. */
 void integrity_send(struct server *s, struct server_id to, struct group_id group,
                     const struct integrity_message *m);

@@ -6,23 +6,24 @@
 static void admitted(struct server *s, struct request *r, const struct forward_reply *reply,
                      enum error_code o)
 {
-    struct joined j;
-    if (o == ERROR_NONE && joined_decode(reply->bytes, &j)) {
+    struct join_reply j;
+    if (o == ERROR_NONE && join_reply_decode(reply->bytes, &j)) {
         if (!j.ok) peer_joiner_waits(s, r->client, j.text);
         peer_joined_reply(s, r->client, &j);
         return;
     }
-    const char *why = o == ERROR_NONE ? "cannot decode the cluster's reply" : error_row(o)->text;
+    const char *why = o == ERROR_NONE ? "cannot decode the cluster's reply"
+                                      : error_by_code(o)->text;
     if (o == ERROR_NOLEADER || o == ERROR_NOQUORUM)
         why = "no majority of the cluster is reachable, and joining requires a majority: "
               "start the other servers; if their data is permanently lost, run sennit "
               "recover on a surviving server";
-    const struct joined no = {.text = bytes_of_str(why)};
+    const struct join_reply no = {.text = bytes_of_str(why)};
     peer_joined_reply(s, r->client, &no);
 }
 
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
-                const struct join *j)
+                const struct join_request *j)
 {
     const bool replaces = j->replace_lost && s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
     /* At a lower feature level, the new member reports its region after the upgrade. */

@@ -84,7 +84,8 @@ static void created(struct server *s, const struct change *w, const struct meta_
     if (k != NULL)
         reply_ok(reply);
     else if (refused != NULL)
-        reply_errorf(reply, error_row(ERROR_KEYSEXIST)->text, (unsigned long long)refused->keys);
+        reply_errorf(reply, error_by_code(ERROR_KEYSEXIST)->text,
+                     (unsigned long long)refused->keys);
     else
         reply_error(reply,
                     "UNCERTAIN the keyspace does not exist: either keys in keyspace 'default' "

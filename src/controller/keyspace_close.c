@@ -96,7 +96,7 @@ static void report_done(struct server *s, struct request *r, const struct forwar
     /* The struct closing that sent this report was freed before the reply arrived. */
     if (c == NULL) return;
     c->report = NULL;
-    c->report_at.ns = s->now.ns + REPORT_MS * MS_NS;
+    c->report_at.ns = s->now.ns + REPORT_MS * NS_PER_MS;
 }
 
 static void report(struct server *s, struct closing *c)
@@ -126,7 +126,7 @@ static bool count_step(struct server *s, struct closing *c, struct bytes name)
     if (!c->count.done) return true;
     if (c->count.keys > 0 || c->count.due == 0) return false;
     c->count = (struct shard_count){.done = false};
-    c->count_at.ns = s->now.ns + CHECK_MS * MS_NS;
+    c->count_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
     return false;
 }
 
@@ -239,7 +239,7 @@ struct opened {
 static bool open_step(struct server *s, struct group_state *gs)
 {
     struct opened found[OPENED_AT_ONCE];
-    struct key_place place = {0};
+    struct key_position place = {0};
     struct shard_closed closed;
     struct bytes name;
     uint32_t n = 0, skip = 0;
@@ -262,7 +262,7 @@ static bool open_step(struct server *s, struct group_state *gs)
 static void closing_begin(struct server *s, const struct meta_keyspace *k, struct group_state *gs)
 {
     if (closing_find(s, k->id, gs->group) != NULL) return;
-    struct closing *c = mem_zero(s->mem, sizeof *c);
+    struct closing *c = mem_alloc_zeroed(s->mem, sizeof *c);
     c->keyspace = k->id;
     c->state = k->state;
     c->gs = gs;
@@ -317,7 +317,7 @@ static struct settling *settling_of(struct server *s, const struct meta_keyspace
     while (t != NULL && (t->keyspace != k->id || t->state != k->state))
         t = t->next;
     if (t != NULL) return t;
-    t = mem_zero(s->mem, sizeof *t);
+    t = mem_alloc_zeroed(s->mem, sizeof *t);
     t->keyspace = k->id;
     t->state = k->state;
     t->since = s->now;
@@ -450,7 +450,7 @@ bool closings_on_iteration(struct server *s)
     if (s->controller->closings_seen != s->meta.version ||
         s->now.ns >= s->controller->closings_at.ns) {
         s->controller->closings_seen = s->meta.version;
-        s->controller->closings_at.ns = s->now.ns + CHECK_MS * MS_NS;
+        s->controller->closings_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
         forget_settled(s);
         look(s);
     }

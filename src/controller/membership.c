@@ -212,7 +212,7 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
     if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
         return false;
     return p != NULL && p->way != NULL && !clocks_off(s, id) && !departure_is_announced(s, id) &&
-           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
+           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * NS_PER_MS &&
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);
 }
 
@@ -264,7 +264,7 @@ void membership_balance_leaders(struct server *s)
         struct group_state *gs = s->all_groups[i];
         const struct server_id to = better_lead(s, gs);
         if (to.v == 0) continue;
-        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
+        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * NS_PER_MS;
         shard_transfer(gs->shard, to, s->now);
         group_state_touch(s, gs);
         left--;

@@ -110,7 +110,7 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
         .replace_lost = o->kind == META_COMMAND_REJOIN || o->force != 0,
         .absent_ns = absence_of(s, o->name),
     };
-    struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
+    struct join_reply j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
     if (j.ok) {
         j.cluster = s->identity.cluster;
         j.server = id;
@@ -118,7 +118,7 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
                    (const char *)o->name.at, (int)o->peer.len, (const char *)o->peer.at, id.v);
     }
     j.text = buf_bytes(&why);
-    joined_encode(reply->out, &j);
+    join_reply_encode(reply->out, &j);
     buf_free(&why);
 }
 

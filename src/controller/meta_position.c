@@ -8,7 +8,7 @@ struct request *meta_position_request(struct server *s)
 {
     struct request *r = request_new(s, FORWARD_WATCH, (struct group_id){META_GROUP}, 2);
 
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_WATCH, .resp = 2});
+    forward_encode(&r->body, &(struct forward){.kind = FORWARD_WATCH, .resp_version = 2});
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
     return r;

@@ -49,7 +49,7 @@ static bool have_members_paused(struct server *s, struct group_state *gs,
     const bool asks = s->now.ns >= change->ask_at.ns;
     bool all = true;
 
-    if (asks) change->ask_at.ns = s->now.ns + REPEAT_MS * MS_NS;
+    if (asks) change->ask_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
     for (uint32_t i = 0; i < record->n_voters + count_old(record); i++) {
         const struct server_id id = member_at(record, i);
         if (!outage_may_ask(s, id)) continue;

@@ -26,7 +26,7 @@ static struct request *status_request(struct server *s, struct group_id group)
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
 
     forward_encode(&r->body, &(struct forward){.kind = FORWARD_COMMANDS,
-                                               .resp = 2,
+                                               .resp_version = 2,
                                                .adoption_round = cutover_adoption_round(&s->meta),
                                                .n_commands = 1});
     forward_put_command(&r->body, args, 3);
@@ -42,10 +42,10 @@ static bool read_state(struct bytes reply, struct bytes *state)
     struct bytes name;
     int64_t n;
 
-    if (!reply_read_head(&in, '*', &n)) return false;
+    if (!reply_read_header(&in, '*', &n)) return false;
     while (reply_read_bulk(&in, &name)) {
         if (bytes_equal(name, BYTES_OF("state"))) return reply_read_bulk(&in, state);
-        if (!reply_read_whole(&in, &name)) break;
+        if (!reply_read_any(&in, &name)) break;
     }
     return false;
 }

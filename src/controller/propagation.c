@@ -24,14 +24,14 @@ bool propagation_is_done(struct server *s, struct propagation *p)
 
     if (p->index.v == 0) p->index = reconcile_known(s);
     if (s->now.ns < p->next_poll.ns) return false;
-    if (p->query == NULL) p->query = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
+    if (p->query == NULL) p->query = gather_open(s, REPORT_GET_REPLICAS, OF_META);
     if (!gather_ended(s, p->query)) return false;
     /* parts[] has one report per server. Skip parts[0], which is this server's own
      * report. */
     for (uint32_t i = 1; i < p->query->n_parts; i++)
         all &= has_applied(&p->query->parts[i], p->index);
     propagation_close(s, p);
-    p->next_poll.ns = s->now.ns + POLL_MS * MS_NS;
+    p->next_poll.ns = s->now.ns + POLL_MS * NS_PER_MS;
     return all;
 }
 

@@ -94,15 +94,15 @@ void reconcile_rebuild(struct server *s)
     s->controller->meta_rebuild = false;
     if (gs == NULL || gs->shard == NULL) return;
     const uint64_t version = s->meta.version;
-    functions_clear(&s->scripts->functions);
+    library_set_clear(&s->scripts->functions);
     meta_free(&s->meta);
     meta_init(&s->meta, s->mem, s->config.feature);
     struct store *store = shard_store(gs->shard);
-    struct key_place from = {0}, at;
+    struct key_position from = {0}, at;
     uint32_t skip = 0;
     struct bytes key;
     struct item item;
-    while (store_walk(store, from, skip, &at, &key, &item)) {
+    while (store_next_key(store, from, skip, &at, &key, &item)) {
         const struct effect e = {
             .kind = EFFECT_PUT, .type = item.type, .key = key, .value = item.value};
         apply_effect(s, &e);
@@ -134,10 +134,10 @@ static struct causal_config causal_config_of(const struct server *s)
         /* A replica that is created again has lost its predecessor's data. Its id must
          * differ, or it would give new writes the dots of old ones. */
         .start = s->incarnation.v + s->controller->n_retired,
-        .beat_ns = SEC_NS,
-        .ask_ns = 100 * MS_NS,
-        .seen_ns = 5 * MS_NS,
-        .resend_ns = SEC_NS,
+        .beat_ns = NS_PER_SEC,
+        .ask_ns = 100 * NS_PER_MS,
+        .seen_ns = 5 * NS_PER_MS,
+        .resend_ns = NS_PER_SEC,
         .ahead_us_max = (int64_t)s->config.limits.max_clock_skew_ms * 2000 + 1000000,
         .flight_bytes_max = 8 << 20,
         .message_bytes_max = 256 << 10,
@@ -151,8 +151,8 @@ static struct paxos_config paxos_config_of(struct server *s)
     return (struct paxos_config){
         .self = s->identity.server,
         .seed = prng_next(&s->prng),
-        .resend_ns = 100 * MS_NS,
-        .pause_ns = MS_NS,
+        .resend_ns = 100 * NS_PER_MS,
+        .pause_ns = NS_PER_MS,
     };
 }
 
@@ -425,7 +425,7 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
         struct effect e;
         if (!raft_entry_at(shard_raft(gs->shard), (struct log_index){i}, &entry)) continue;
         if (entry.kind != RAFT_COMMAND) continue;
-        struct cursor in = entry_effects(entry.payload, NULL);
+        struct cursor in = entry_effects_cursor(entry.payload, NULL);
         while (effect_decode(&in, &e) == EFFECT_OK)
             if (!bytes_equal(e.key, META_USERS_KEY) && !meta_apply(&hint, &e)) break;
     }
@@ -456,7 +456,7 @@ static enum meta_health health_of(const struct server *s, struct server_id id)
     const uint64_t lost_ns = s->config.limits.replace_after_ns;
     const struct peer *p = peer_find(s, id);
     if (id.v == s->identity.server.v) return HEALTH_ALIVE;
-    if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * MS_NS)
+    if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * NS_PER_MS)
         return HEALTH_ALIVE;
     return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_SILENT;
 }
@@ -565,7 +565,7 @@ void reconcile_on_iteration(struct server *s)
         settled_on_iteration(s);
         return;
     }
-    s->controller->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
+    s->controller->plan_at.ns = s->now.ns + PLAN_MS * NS_PER_MS;
     meta_leader_plan(s);
     if (s->phase == PHASE_RUNNING) {
         tell_moved(s);

@@ -139,7 +139,7 @@ static bool can_take_over(struct server *s, struct group_state *gs, struct serve
     /* A withdrawal could never end, and would hide the writes that only this replica has. */
     if (shard_is_stranded(gs->shard)) return false;
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
-        if (site.id.v == id.v) return site.behind_ns < BEHIND_MAX_MS * MS_NS;
+        if (site.id.v == id.v) return site.behind_ns < BEHIND_MAX_MS * NS_PER_MS;
     return false;
 }
 
@@ -272,7 +272,7 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
         in->is_rebuilding = true;
         in->had_quorum = s->now;
         if (gs->shard == NULL && record->settled && s->now.ns >= in->ask_at.ns) {
-            in->ask_at.ns = s->now.ns + SEC_NS / 5;
+            in->ask_at.ns = s->now.ns + NS_PER_SEC / 5;
             send_command(s, record, META_COMMAND_READMIT);
         }
     } else if (record->settled && group_state_leads(gs)) {

@@ -82,7 +82,7 @@ static void tombstone_free(struct server *s, struct kv_job *job)
 
 static void write_tombstone(struct server *s, struct group_state *gs)
 {
-    struct tombstone_job *j = mem_zero(s->mem, sizeof *j);
+    struct tombstone_job *j = mem_alloc_zeroed(s->mem, sizeof *j);
     j->job = (struct kv_job){.run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
     tombstone_key(gs->group, j->key);
     j->promises = buf_new(s->mem);
@@ -93,7 +93,7 @@ static void write_tombstone(struct server *s, struct group_state *gs)
 
 static void end(struct server *s, struct group_state *gs)
 {
-    const struct wal_record forget = {.kind = WAL_FORGET, .group = gs->group};
+    const struct wal_record forget = {.kind = WAL_REMOVE_GROUP, .group = gs->group};
     wal_append(s->wal, &forget);
     heap_remove(&s->group_state_timers, &gs->timer);
     heap_remove(&s->due, &gs->due);
@@ -137,7 +137,7 @@ static void keep_more(struct server *s, struct group_state *gs)
              KEEP_BYTES);
 }
 
-void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_done *done)
+void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_result *done)
 {
     struct raft_entry *entries = mem_alloc(s->mem, (done->n_records + 1) * sizeof *entries);
     struct raft_entry e;
@@ -283,7 +283,7 @@ void retire_on_holdings(struct server *s, struct group_state *gs)
 {
     if (awaits_holdings(s, gs)) return;
     keep_lost(s, gs);
-    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * MS_NS;
+    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
 
 /* Stops the group's local replica, and starts removing it. */
@@ -318,7 +318,7 @@ static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epo
     }
     c->retiring = RETIRE_ASK;
     s->controller->holdings_ask_at = s->now;
-    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * MS_NS;
+    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
 
 /* Returns whether the metadata shows that the shard no longer exists. After a kill, a removed
@@ -367,7 +367,7 @@ static void await_holdings(struct server *s)
     if (c->holdings_until.ns == 0 || s->now.ns < c->holdings_ask_at.ns) return;
     const bool is_over = s->now.ns >= c->holdings_until.ns;
     bool is_waiting = false;
-    c->holdings_ask_at.ns = s->now.ns + HOLDINGS_ASK_MS * MS_NS;
+    c->holdings_ask_at.ns = s->now.ns + HOLDINGS_ASK_MS * NS_PER_MS;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || gs->controller->retiring != RETIRE_ASK) continue;
@@ -412,7 +412,7 @@ bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *jo
             gs->controller->retiring = RETIRE_WAIT;
         else {
             gs->controller->retiring = RETIRE_DROP;
-            give_job(s, gs, store_drop(shard_store(gs->shard)));
+            give_job(s, gs, store_drop_job(shard_store(gs->shard)));
         }
     } else {
         store_job_done(shard_store(gs->shard), job, error);
@@ -463,8 +463,9 @@ static bool status_decode(struct bytes body, struct status *out)
 
     *out = (struct status){0};
     if (!get_u8(&in, &out->kind) || !get_u64(&in, &out->index.v)) return false;
-    if (cursor_left(&in) == 0) return true;
-    return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) && cursor_left(&in) == 0;
+    if (cursor_remaining(&in) == 0) return true;
+    return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) &&
+           cursor_remaining(&in) == 0;
 }
 
 static void answer_ask(struct server *s, struct group_state *gs, struct server_id from,
@@ -569,7 +570,7 @@ void retire_on_iteration(struct server *s)
 
     await_holdings(s);
     if (!s->meta.founded || s->now.ns < s->controller->retire_at.ns) return;
-    s->controller->retire_at.ns = s->now.ns + ASK_MS * MS_NS;
+    s->controller->retire_at.ns = s->now.ns + ASK_MS * NS_PER_MS;
     if (s->controller->retire_seen == s->meta.version) return;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];

@@ -60,18 +60,18 @@ static void put_text(struct buf *out, const char *name, struct bytes text)
 
 static const char *change_name(const struct effect *e)
 {
-    if (e->field.len > 0 && e->field.at[0] == PART_TIMES) return "deadline";
+    if (e->field.len > 0 && e->field.at[0] == PART_TTLS) return "deadline";
     switch (e->kind) {
     case EFFECT_PUT: return "put";
     case EFFECT_ADD: return "add";
     case EFFECT_REMOVE: return "remove";
-    case EFFECT_DEADLINE: return "deadline";
-    case EFFECT_CLEAR: return "delete";
-    case EFFECT_WIPE: return "flush";
-    case EFFECT_CUT: return "cut";
+    case EFFECT_EXPIRY: return "deadline";
+    case EFFECT_DELETE: return "delete";
+    case EFFECT_FLUSH: return "flush";
+    case EFFECT_REMOVE_RANGE: return "cut";
     case EFFECT_RENAME: return "rename";
     case EFFECT_IMPORT: return "import";
-    case EFFECT_SWEEP:
+    case EFFECT_FREE_PAGES:
     case EFFECT_KIND_END: break;
     }
     return "unknown";
@@ -84,29 +84,30 @@ static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
     const uint8_t part = e->field.at[0];
-    const bool is_deadline = part == PART_TIMES;
+    const bool is_deadline = part == PART_TTLS;
 
-    if (e->type == ITEM_CHUNKS) {
-        buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_offset(e->field));
+    if (e->type == ITEM_CHUNKED_STRING) {
+        buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_key_offset(e->field));
         put_text(out, "value", e->value);
         return;
     }
-    if (e->kind == EFFECT_CUT) {
+    if (e->kind == EFFECT_REMOVE_RANGE) {
         put_text(out, "from", e->field);
         put_text(out, "to",
-                 part == PART_DUE ? (struct bytes){e->value.at, FIELD_TTL_BOUND_BYTES} : e->value);
+                 part == PART_EXPIRY ? (struct bytes){e->value.at, FIELD_TTL_PREFIX_BYTES}
+                                     : e->value);
         return;
     }
     put_text(out, "field",
-             part == PART_FIELDS || part == PART_SCORES || is_deadline ? part_member(e->field)
+             part == PART_FIELDS || part == PART_SCORES || is_deadline ? tree_key_member(e->field)
                                                                        : e->field);
     if (is_deadline)
         buf_putf(out, ",\"deadline_ms\":%lld", has_value ? (long long)load_u64be(e->value.at) : 0);
-    else if (has_value && e->type == ITEM_ZSET && !isfinite(score_load(e->value.at)))
+    else if (has_value && e->type == ITEM_ZSET && !isfinite(score_decode(e->value.at)))
         /* JSON has no number for infinity or NaN, so write such a score as a string. */
-        buf_putf(out, ",\"score\":\"%g\"", score_load(e->value.at));
+        buf_putf(out, ",\"score\":\"%g\"", score_decode(e->value.at));
     else if (has_value && e->type == ITEM_ZSET)
-        buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
+        buf_putf(out, ",\"score\":%.17g", score_decode(e->value.at));
     else if (has_value)
         put_text(out, "value", e->value);
 }
@@ -126,7 +127,7 @@ static void put_effect(struct buf *out, uint32_t shard, const struct rollback_en
         put_text(out, "value", e->value);
     if (e->kind == EFFECT_RENAME) put_text(out, "to", e->value);
     if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
-    if (e->deadline_ms != 0) buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);
+    if (e->expires_at_ms != 0) buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->expires_at_ms);
     buf_putf(out, ",\"outcome\":\"%s\"}\n", entry->is_lost ? "discarded" : "unknown");
 }
 
@@ -168,7 +169,7 @@ bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
     struct effect e;
 
     if (!server_rollback_entry(in, &entry)) return false;
-    struct cursor effects = entry_effects(entry.payload, NULL);
+    struct cursor effects = entry_effects_cursor(entry.payload, NULL);
     while (effect_decode(&effects, &e) == EFFECT_OK)
         put_lines(out, shard, &entry, &e);
     return true;
@@ -176,7 +177,7 @@ bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
 
 static uint64_t count_changes(struct bytes payload)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct effect e;
     uint64_t n = 0;
 

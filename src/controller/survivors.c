@@ -122,7 +122,7 @@ static struct verification *verification_of(struct server *s, struct group_state
                                      in->verification->term.v != shard_term(gs->shard).v))
         survivors_free(s, gs);
     if (in->verification == NULL) {
-        in->verification = mem_zero(s->mem, sizeof *in->verification);
+        in->verification = mem_alloc_zeroed(s->mem, sizeof *in->verification);
         in->verification->version = version;
         in->verification->term = shard_term(gs->shard);
         in->verification->began = s->now;
@@ -157,10 +157,10 @@ static enum integrity_state scrubbed_state(struct server *s, struct group_state 
         r++;
     if (r == v->replicas + v->n) v->replicas[v->n++] = (struct verified_replica){.id = id};
     const struct integrity_message m = {
-        .kind = INTEGRITY_ASK,
-        .ask = {.state = gs->controller->integrity->logged, .scrubs = r->probe.scrubs}};
+        .kind = INTEGRITY_QUERY,
+        .query = {.state = gs->controller->integrity->logged, .scrubs = r->probe.scrubs}};
     if (id.v == s->identity.server.v) {
-        const struct integrity_status own = integrity_serve(s, gs, &m.ask);
+        const struct integrity_status own = integrity_serve(s, gs, &m.query);
         survivors_on_status(gs, id, &own);
     } else if (s->now.ns >= v->poll_at.ns) {
         integrity_send(s, id, gs->group, &m);
@@ -170,7 +170,7 @@ static enum integrity_state scrubbed_state(struct server *s, struct group_state 
 
 static void end_poll(const struct server *s, struct verification *v)
 {
-    if (s->now.ns >= v->poll_at.ns) v->poll_at.ns = s->now.ns + POLL_MS * MS_NS;
+    if (s->now.ns >= v->poll_at.ns) v->poll_at.ns = s->now.ns + POLL_MS * NS_PER_MS;
 }
 
 /* ---- MODE raft, MODE primary and the meta shard ---- */
@@ -222,7 +222,7 @@ static void compare(struct server *s, struct group_state *gs, struct verificatio
 
     if (v->comparison == 0) {
         v->comparison = in->status.comparisons_started + 1;
-        v->compare_until.ns = s->now.ns + COMPARE_MS * MS_NS +
+        v->compare_until.ns = s->now.ns + COMPARE_MS * NS_PER_MS +
                               COMPARE_TIMES * (s->now.ns - v->began.ns);
     }
     if (in->status.comparisons_started < v->comparison) {
@@ -283,7 +283,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
         state = INTEGRITY_HEALTHY;
     /* An older server would take the report for a refusal of writes. */
     if (s->meta.cluster.feature >= META_FEATURE_SURVIVORS &&
-        s->now.ns >= v->began.ns + REPORT_AFTER_MS * MS_NS)
+        s->now.ns >= v->began.ns + REPORT_AFTER_MS * NS_PER_MS)
         shard_set_survivor_state(gs->shard, state);
     /* A drained server may stay for long, so do not keep polling. */
     v->has_ended = record->group.v == META_GROUP && state == INTEGRITY_HEALTHY;

@@ -31,7 +31,7 @@ static bool is_saved(struct server *s, struct group_state *meta)
     const struct users *u = s->users;
     bool must_step = false;
 
-    if (store_base(shard_store(meta->shard)).index.v >= u->saving_index.v) return true;
+    if (store_checkpoint_base(shard_store(meta->shard)).index.v >= u->saving_index.v) return true;
     if (u->enforced.len == 0) return false;
     const bool is_logged = shard_commit_is_logged(meta->shard, u->saving_index, s->durable,
                                                   &must_step);

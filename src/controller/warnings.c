@@ -67,7 +67,7 @@ void warning_check_begin(struct server *s, struct warning_check *c, const struct
     const bool is_new = t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT;
     request.as.activity = (struct status_activity){.prefix = is_new ? args[2] : BYTES_OF("")};
     status_record_put(&records, &request);
-    c->gather = gather_open_with(s, REPORT_ASK_ACTIVITY, t->source, buf_bytes(&records));
+    c->gather = gather_open_with(s, REPORT_GET_ACTIVITY, t->source, buf_bytes(&records));
     buf_free(&records);
 
     const struct status_activity own = measure(s, t->source, request.as.activity.prefix);

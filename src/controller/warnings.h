@@ -7,7 +7,7 @@
  * server's log and the event log, once the meta leader has accepted the command.
  *
  * Some warnings depend on locks and requests that only other servers know. A check asks
- * all servers for those facts (REPORT_ASK_ACTIVITY), but never delays a real command. A
+ * all servers for those facts (REPORT_GET_ACTIVITY), but never delays a real command. A
  * server that does not reply in time contributes nothing. */
 #pragma once
 
@@ -34,5 +34,5 @@ void warning_check_free(struct server *s, struct warning_check *c);
 /* If the client's command has DRYRUN, replies with its warnings and returns true. */
 bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
                       const struct bytes *args, uint32_t n_args);
-/* Appends this server's reply to the REPORT_ASK_ACTIVITY `request`, as a status record. */
+/* Appends this server's reply to the REPORT_GET_ACTIVITY `request`, as a status record. */
 void warnings_put_activity(struct server *s, const struct report *request, struct buf *out);

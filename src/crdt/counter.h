@@ -8,26 +8,26 @@
  *    writer  The id under which a replica numbers its writes (dot.h).
  *    dot     The id of one write: its writer and sequence number.
  *    tally   The sum of one writer's increments from sequence number `since` to `n`.
- *    row     The counter's record for one writer. `all` is the writer's latest tally.
- *            `gone` is the portion of that sum which has been reset, and `gone_n` is the
+ *    row     The counter's record for one writer. `total` is the writer's latest tally.
+ *            `reset_sum` is the portion of that sum which has been reset, and `reset_seq` is the
  *            sequence number of the last increment in that portion.
  *
  * An increment is replicated as the row's new tally, not as a delta. A SET or DEL is
  * replicated with the tallies that its replica had seen, and each row records the latest
- * such tally in `gone` and `gone_n`. Increments that were concurrent with the reset
+ * such tally in `reset_sum` and `reset_seq`. Increments that were concurrent with the reset
  * therefore survive:
  *
  *      value = the latest SET (crdt/reg.h) + the sum over all rows of (all.sum - gone)
  *
- *      struct tally t = counter_next(row, dot, amount);  INCR, on the writing replica
- *      counter_add(&c, &t, NULL, 0);                     INCR, on every replica
- *      counter_take(&c, seen, n_seen);                   SET or DEL, on every replica
+ *      struct increment_sum t = counter_next_sum(row, dot, amount);  INCR, on the writing replica
+ *      counter_apply_increment(&c, &t, NULL, 0);                     INCR, on every replica
+ *      counter_apply_reset(&c, seen, n_seen);                   SET or DEL, on every replica
  *
  * If the key has a TTL, each row expires separately. The expiry times are stored outside
  * the counter, in struct cell (cell.h). When a writer's row has expired or has been reset
  * completely, the writer's next increment begins a new row with a higher `since`.
  *
- *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter
+ *  K1  counter_merge() is commutative, associative and idempotent on pairs of a counter
  *      and its version vector.
  *  K2  Rows are sorted by writer and then by `since`, so replicas that have seen the same
  *      writes have identical counters.
@@ -49,18 +49,18 @@
 
 #include "crdt/dot.h"
 
-__extension__ typedef __int128 whole_t;
+__extension__ typedef __int128 counter_int_t;
 
-/* An increment or a sum: `whole` is the integer component, and `part` the floating-point
+/* An increment or a sum: `integer` is the integer component, and `floating` the floating-point
  * component. */
 struct amount {
-    whole_t whole;
-    double part;
+    counter_int_t integer;
+    double floating;
 };
 
 /* The sum of one writer's increments, from sequence number `since` to sequence number
  * `n`. A writer is the id under which one replica numbers its writes. */
-struct tally {
+struct increment_sum {
     uint64_t writer;
     uint64_t since; /* The sequence number of the first increment in the sum, from 1. */
     uint64_t n;     /* The sequence number of the last increment; at least `since`. */
@@ -68,33 +68,33 @@ struct tally {
 };
 
 struct counter_row {
-    struct tally all;
-    /* This writer's increments up to the sequence number `gone_n` have been reset by a
-     * SET or DEL, and `gone` is their sum. `gone_n` is 0 if there was no reset. */
-    uint64_t gone_n;
-    struct amount gone;
+    struct increment_sum total;
+    /* This writer's increments up to the sequence number `reset_seq` have been reset by a
+     * SET or DEL, and `reset_sum` is their sum. `reset_seq` is 0 if there was no reset. */
+    uint64_t reset_seq;
+    struct amount reset_sum;
     /* A row (one writer's sum of increments) that begins while the key has a TTL inherits
      * that TTL from an existing value or row of the key. This field is the id of that
      * value or row. follows.n is 0 if no TTL was inherited. */
-    struct dot follows;
+    struct dot ttl_source;
     /* If this writer's last increment was a floating-point one, the exact result that the
-     * client received, as encoded by cell_put_result(). Otherwise empty. This struct does
+     * client received, as encoded by cell_encode_float_result(). Otherwise empty. This struct does
      * not own these bytes. */
-    struct bytes result;
+    struct bytes float_result;
 };
 
 /* Returns true if a SET or DEL has reset all increments in `row`, one writer's sum. Such
  * a row never grows again (K3 at the top of this file). */
-static inline bool counter_row_is_empty(const struct counter_row *row)
+static inline bool counter_row_is_fully_reset(const struct counter_row *row)
 {
-    return row->gone_n == row->all.n;
+    return row->reset_seq == row->total.n;
 }
 
 /* Returns the id of `row`, which is the id (writer, sequence number) of its first
  * increment. */
 static inline struct dot counter_row_dot(const struct counter_row *row)
 {
-    return (struct dot){row->all.writer, row->all.since};
+    return (struct dot){row->total.writer, row->total.since};
 }
 
 struct counter {
@@ -110,67 +110,69 @@ struct counter counter_new(struct mem *mem);
 /* Frees the counter's memory and leaves the counter empty. */
 void counter_free(struct counter *c);
 /* Returns the newest sum of increments (row) with the writer id `writer`, or NULL. */
-const struct counter_row *counter_row(const struct counter *c, uint64_t writer);
+const struct counter_row *counter_newest_row(const struct counter *c, uint64_t writer);
 /* Returns the sum of increments (row) whose first increment has the id `since`, or
  * NULL. */
-const struct counter_row *counter_row_at(const struct counter *c, struct dot since);
+const struct counter_row *counter_find_row(const struct counter *c, struct dot since);
 
 /* Returns the new state of a writer's sum of increments after the write `dot` adds
- * `more`. `row` is the writer's current sum. If `row` is NULL or fully reset, the result
+ * `increment`. `row` is the writer's current sum. If `row` is NULL or fully reset, the result
  * starts a new sum. */
-struct tally counter_next(const struct counter_row *row, struct dot dot, struct amount more);
+struct increment_sum counter_next_sum(const struct counter_row *row, struct dot dot,
+                                      struct amount increment);
 /* Applies an increment by storing `t`, the new sum of one writer's increments, and
  * returns the record (row) that holds the sum. Returns NULL if the counter already has a
  * later write of that writer. If `t` begins a new sum, its row replaces the writer's
- * older rows, except those whose ids are listed in `kept` (K4 at the top of this
+ * older rows, except those whose ids are listed in `retained` (K4 at the top of this
  * file). */
-struct counter_row *counter_add(struct counter *c, const struct tally *t, const struct dot *kept,
-                                uint32_t n_kept);
+struct counter_row *counter_apply_increment(struct counter *c, const struct increment_sum *t,
+                                            const struct dot *retained, uint32_t n_retained);
 /* Applies a reset (SET or DEL). `seen` lists the per-writer sums as the resetting replica
  * had seen them. The increments in those sums no longer count, but later increments
  * do. */
-void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen);
+void counter_apply_reset(struct counter *c, const struct increment_sum *seen, uint32_t n_seen);
 /* Removes the per-writer sum (row) whose last increment has the id `last`, if the row has
  * been reset completely. Call this only once every replica has seen the reset (causal
  * stability). An increment is replicated as the row's new total, so a writer that has not
  * seen the reset would bring back the row's whole sum. */
-void counter_forget(struct counter *c, struct dot last);
+void counter_remove_reset_row(struct counter *c, struct dot last);
 /* Merges the counters `a` and `b`, given the version vectors of their replicas. The
  * result replaces the contents of `out`, which must be a third counter. */
-void counter_join(struct counter *out, const struct counter *a, const struct vector *seen_a,
-                  const struct counter *b, const struct vector *seen_b);
+void counter_merge(struct counter *out, const struct counter *a,
+                   const struct version_vector *seen_a, const struct counter *b,
+                   const struct version_vector *seen_b);
 
 /* Returns a + b. The integer component wraps, and the floating-point component is clamped
  * to a finite value. */
-struct amount amount_plus(struct amount a, struct amount b);
+struct amount amount_add(struct amount a, struct amount b);
 /* Returns the sum of those increments in `row` that no SET or DEL has reset. */
 struct amount counter_row_sum(const struct counter_row *row);
 /* Returns the sum of all increments, by any writer, that no SET or DEL has reset. */
 struct amount counter_sum(const struct counter *c);
 /* Returns the integer component clamped to int64_t, and sets *bounded to true if the
  * value was out of range. */
-int64_t amount_bound(struct amount a, bool *bounded);
+int64_t amount_clamp_i64(struct amount a, bool *was_clamped);
 
-/* Appends the integer component as a zigzag varint of at most 19 bytes. If `part` is
+/* Appends the integer component as a zigzag varint of at most 19 bytes. If `has_float` is
  * true, also appends the floating-point component as an f64. */
-void amount_encode(struct buf *out, struct amount a, bool part);
+void amount_encode(struct buf *out, struct amount a, bool has_float);
 /* Decodes the output of amount_encode(). Returns false if the input is malformed or not
  * finite. */
-MUST_USE bool amount_decode(struct cursor *in, bool part, struct amount *out);
+MUST_USE bool amount_decode(struct cursor *in, bool has_float, struct amount *out);
 /* Appends the counter to `out`: a varint count of rows (per-writer sums), followed by
- * each row. The names below are fields of struct counter_row and struct tally. Writer ids
+ * each row. The names below are fields of struct counter_row and struct increment_sum. Writer ids
  * are stored as their indexes in the table `w`, and amounts by amount_encode().
  *
  *    varint writer index * 4 + (2 if there was a reset) + (1 if the amounts have floats),
  *    [extras], varint since, varint n - since, amount sum,
  *    [after a reset: varint gone_n - since, amount gone]
  *
- * The extras need format version (feature level) 4, and are present only if `follows` or
- * `result` is set:
+ * The extras need format version (feature level) 4, and are present only if `ttl_source` or
+ * `float_result` is set:
  *
  *    u8 0, varint follows.n, [if follows.n > 0: varint index of follows.writer],
  *    blob result */
-void counter_encode(struct buf *out, const struct counter *c, struct writers *w);
+void counter_encode(struct buf *out, const struct counter *c, struct writer_table *w);
 /* Decodes a counter into the initialized counter `out`, replacing its contents. Returns
  * false and leaves `out` empty if the input is malformed. */
-MUST_USE bool counter_decode(struct cursor *in, const struct writers *w, struct counter *out);
+MUST_USE bool counter_decode(struct cursor *in, const struct writer_table *w, struct counter *out);

@@ -4,123 +4,127 @@
 
 #include "crdt/rows.h"
 
-struct deadlines deadlines_new(struct mem *mem)
+struct expiry_set expiry_set_new(struct mem *mem)
 {
-    return (struct deadlines){.mem = mem};
+    return (struct expiry_set){.mem = mem};
 }
 
-void deadlines_free(struct deadlines *d)
+void expiry_set_free(struct expiry_set *d)
 {
     mem_free(d->mem, d->at, d->cap * sizeof *d->at);
-    *d = deadlines_new(d->mem);
+    *d = expiry_set_new(d->mem);
 }
 
-static int order(const struct deadline *a, const struct deadline *b)
+static int compare_expiries(const struct part_expiry *a, const struct part_expiry *b)
 {
-    const int of = dot_order(a->of, b->of);
+    const int by_part = dot_compare(a->part, b->part);
 
-    return of != 0 ? of : dot_order(a->dot, b->dot);
+    return by_part != 0 ? by_part : dot_compare(a->dot, b->dot);
 }
 
-static void insert(struct deadlines *d, const struct deadline *one)
+static void insert_expiry(struct expiry_set *d, const struct part_expiry *expiry)
 {
     uint32_t i = d->n;
 
-    while (i > 0 && order(&d->at[i - 1], one) > 0)
+    while (i > 0 && compare_expiries(&d->at[i - 1], expiry) > 0)
         i--;
-    d->at = rows_open(d->mem, d->at, &d->n, &d->cap, i, sizeof *one);
-    d->at[i] = *one;
+    d->at = array_insert_gap(d->mem, d->at, &d->n, &d->cap, i, sizeof *expiry);
+    d->at[i] = *expiry;
 }
 
-void deadlines_put(struct deadlines *d, const struct deadline *one, const struct dot *replaced,
-                   uint32_t n_replaced)
+void expiry_set_put(struct expiry_set *d, const struct part_expiry *expiry,
+                    const struct dot *replaced, uint32_t n_replaced)
 {
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
     for (uint32_t i = 0; i < d->n; i++) {
-        const struct deadline *old = &d->at[i];
-        const bool ends = dot_equal(old->dot, one->dot) ||
-                          dot_is_among(old->dot, replaced, n_replaced);
-        if (!ends || !dot_equal(old->of, one->of)) d->at[kept++] = *old;
+        const struct part_expiry *old = &d->at[i];
+        const bool is_replaced = dot_equal(old->dot, expiry->dot) ||
+                                 dot_is_in_array(old->dot, replaced, n_replaced);
+        if (!is_replaced || !dot_equal(old->part, expiry->part)) d->at[n_retained++] = *old;
     }
-    d->n = kept;
-    insert(d, one);
+    d->n = n_retained;
+    insert_expiry(d, expiry);
 }
 
-void deadlines_drop(struct deadlines *d, struct dot of)
+void expiry_set_remove_part(struct expiry_set *d, struct dot part)
 {
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
     for (uint32_t i = 0; i < d->n; i++)
-        if (!dot_equal(d->at[i].of, of)) d->at[kept++] = d->at[i];
-    d->n = kept;
+        if (!dot_equal(d->at[i].part, part)) d->at[n_retained++] = d->at[i];
+    d->n = n_retained;
 }
 
-int64_t deadlines_longest(const struct deadlines *d, struct dot of)
+int64_t expiry_set_latest_ms(const struct expiry_set *d, struct dot part)
 {
     int64_t longest = INT64_MIN;
-    bool any = false;
+    bool found = false;
 
     for (uint32_t i = 0; i < d->n; i++) {
-        if (!dot_equal(d->at[i].of, of)) continue;
-        if (d->at[i].ms > longest) longest = d->at[i].ms;
-        any = true;
+        if (!dot_equal(d->at[i].part, part)) continue;
+        if (d->at[i].expires_at_ms > longest) longest = d->at[i].expires_at_ms;
+        found = true;
     }
-    return any ? longest : INT64_MAX;
+    return found ? longest : INT64_MAX;
 }
 
 /* ---- merging ---- */
 
-static bool has(const struct deadlines *d, const struct deadline *one)
+static bool contains_expiry(const struct expiry_set *d, const struct part_expiry *expiry)
 {
     for (uint32_t i = 0; i < d->n; i++)
-        if (order(&d->at[i], one) == 0) return true;
+        if (compare_expiries(&d->at[i], expiry) == 0) return true;
     return false;
 }
 
-static void keep(struct deadlines *out, const struct deadlines *of, const struct deadlines *other,
-                 const struct vector *seen_other)
+static void add_surviving_expiries(struct expiry_set *out, const struct expiry_set *source,
+                                   const struct expiry_set *other,
+                                   const struct version_vector *seen_other)
 {
-    for (uint32_t i = 0; i < of->n; i++) {
-        const struct deadline *d = &of->at[i];
-        const bool survives = has(other, d) || !vector_sees(seen_other, d->dot);
+    for (uint32_t i = 0; i < source->n; i++) {
+        const struct part_expiry *d = &source->at[i];
+        const bool survives = contains_expiry(other, d) ||
+                              !version_vector_includes(seen_other, d->dot);
 
-        if (survives && !has(out, d)) insert(out, d);
+        if (survives && !contains_expiry(out, d)) insert_expiry(out, d);
     }
 }
 
-void deadlines_join(struct deadlines *out, const struct deadlines *a, const struct vector *seen_a,
-                    const struct deadlines *b, const struct vector *seen_b)
+void expiry_set_merge(struct expiry_set *out, const struct expiry_set *a,
+                      const struct version_vector *seen_a, const struct expiry_set *b,
+                      const struct version_vector *seen_b)
 {
     check(out != a && out != b);
 
     out->n = 0;
-    keep(out, a, b, seen_b);
-    keep(out, b, a, seen_a);
+    add_surviving_expiries(out, a, b, seen_b);
+    add_surviving_expiries(out, b, a, seen_a);
 }
 
 /* ---- encoding ---- */
 
-void deadline_encode(struct buf *out, const struct deadline *d, struct writers *w)
+void part_expiry_encode(struct buf *out, const struct part_expiry *d, struct writer_table *w)
 {
-    buf_put_varint(out, writers_place(w, d->dot.writer));
+    buf_put_varint(out, writer_table_intern(w, d->dot.writer));
     buf_put_varint(out, d->dot.n);
     buf_put_u64(out, (uint64_t)d->time);
-    buf_put_u64(out, (uint64_t)d->ms);
+    buf_put_u64(out, (uint64_t)d->expires_at_ms);
 }
 
-bool deadlines_decode(struct cursor *in, struct dot of, const struct writers *w,
-                      struct deadlines *out)
+bool expiry_set_decode_one(struct cursor *in, struct dot part, const struct writer_table *w,
+                           struct expiry_set *out)
 {
-    struct deadline d = {.of = of};
-    uint64_t place, time, ms;
+    struct part_expiry d = {.part = part};
+    uint64_t writer_index, time, ms;
 
-    if (!get_varint(in, &place) || !writers_at(w, place, &d.dot.writer)) return false;
+    if (!get_varint(in, &writer_index) || !writer_table_get(w, writer_index, &d.dot.writer))
+        return false;
     if (!get_varint(in, &d.dot.n) || d.dot.n == 0) return false;
     if (!get_u64(in, &time) || !get_u64(in, &ms)) return false;
     d.time = (int64_t)time;
-    d.ms = (int64_t)ms;
-    if (out->n > 0 && order(&out->at[out->n - 1], &d) >= 0) return false;
-    insert(out, &d);
+    d.expires_at_ms = (int64_t)ms;
+    if (out->n > 0 && compare_expiries(&out->at[out->n - 1], &d) >= 0) return false;
+    insert_expiry(out, &d);
     return true;
 }

@@ -11,63 +11,64 @@
  * applies. The shorter ones must be kept too, because a later write may have seen, and
  * may replace, only the longest.
  *
- *      deadlines_put(&d, &deadline, replaced, n_replaced);
- *      if (now_ms > deadlines_longest(&d, part))         the part has expired
- *      deadlines_drop(&d, part);                         after the part is removed */
+ *      expiry_set_put(&d, &deadline, replaced, n_replaced);
+ *      if (now_ms > expiry_set_latest_ms(&d, part))         the part has expired
+ *      expiry_set_remove_part(&d, part);                         after the part is removed */
 #pragma once
 
 #include "crdt/dot.h"
 
 /* One expiry time. `dot` and `time` are the id and timestamp of the write that set the
  * expiry time. */
-struct deadline {
+struct part_expiry {
     /* The id of the data that expires: a written value, or one writer's sum of increments
      * (counter row). */
-    struct dot of;
+    struct dot part;
     struct dot dot;
     int64_t time;
     /* The last millisecond (Unix time) in which the data is visible. INT64_MAX means no
      * TTL, as set by PERSIST. */
-    int64_t ms;
+    int64_t expires_at_ms;
 };
 
-struct deadlines {
+struct expiry_set {
     struct mem *mem;
-    /* The expiry times, sorted by the id of the data that expires (`of`), and then by the
+    /* The expiry times, sorted by the id of the data that expires (`part`), and then by the
      * id of the write that set the expiry time (`dot`). */
-    struct deadline *at;
+    struct part_expiry *at;
     uint32_t n, cap;
 };
 
 /* Returns an empty set of expiry times. */
-struct deadlines deadlines_new(struct mem *mem);
+struct expiry_set expiry_set_new(struct mem *mem);
 /* Frees the set's memory and leaves the set empty. */
-void deadlines_free(struct deadlines *d);
+void expiry_set_free(struct expiry_set *d);
 
-/* Adds the expiry time `one`. Also removes the expiry times of the same value version or
- * counter row (one->of) that were set by the writes listed in `replaced`. */
-void deadlines_put(struct deadlines *d, const struct deadline *one, const struct dot *replaced,
-                   uint32_t n_replaced);
-/* Removes all expiry times of the data with the id `of`, which is a written value or one
+/* Adds the expiry time `expiry`. Also removes the expiry times of the same value version or
+ * counter row (one->part) that were set by the writes listed in `replaced`. */
+void expiry_set_put(struct expiry_set *d, const struct part_expiry *expiry,
+                    const struct dot *replaced, uint32_t n_replaced);
+/* Removes all expiry times of the data with the id `part`, which is a written value or one
  * writer's sum of increments. */
-void deadlines_drop(struct deadlines *d, struct dot of);
-/* Returns the latest of the concurrent expiry times of the data with the id `of`, which
+void expiry_set_remove_part(struct expiry_set *d, struct dot part);
+/* Returns the latest of the concurrent expiry times of the data with the id `part`, which
  * is a written value or one writer's sum of increments. Returns INT64_MAX if that data
  * has no expiry time. */
-int64_t deadlines_longest(const struct deadlines *d, struct dot of);
+int64_t expiry_set_latest_ms(const struct expiry_set *d, struct dot part);
 /* Merges the sets `a` and `b` from two replicas, whose version vectors are `seen_a` and
  * `seen_b`. An expiry time survives if both sets have it, or if the replica that lacks it
  * has not seen the write that set it. The result replaces the contents of `out`, which
  * must be a third set. The caller must then drop the expiry times of values that did not
  * survive their own merge. */
-void deadlines_join(struct deadlines *out, const struct deadlines *a, const struct vector *seen_a,
-                    const struct deadlines *b, const struct vector *seen_b);
+void expiry_set_merge(struct expiry_set *out, const struct expiry_set *a,
+                      const struct version_vector *seen_a, const struct expiry_set *b,
+                      const struct version_vector *seen_b);
 
-/* Appends the expiry time `d` to `out`, without d->of. The encoding is: varint index of
- * d->dot.writer in the table `w`, varint d->dot.n, i64 d->time, i64 d->ms. */
-void deadline_encode(struct buf *out, const struct deadline *d, struct writers *w);
-/* Decodes one expiry time of the value version or counter row with the id `of`, and
+/* Appends the expiry time `d` to `out`, without d->part. The encoding is: varint index of
+ * d->dot.writer in the table `w`, varint d->dot.n, i64 d->time, i64 d->expires_at_ms. */
+void part_expiry_encode(struct buf *out, const struct part_expiry *d, struct writer_table *w);
+/* Decodes one expiry time of the value version or counter row with the id `part`, and
  * appends the result to `out`. Returns false if the input is malformed or does not sort
  * after the last element of `out`. */
-MUST_USE bool deadlines_decode(struct cursor *in, struct dot of, const struct writers *w,
-                               struct deadlines *out);
+MUST_USE bool expiry_set_decode_one(struct cursor *in, struct dot part,
+                                    const struct writer_table *w, struct expiry_set *out);

@@ -5,20 +5,20 @@
 
 #include "crdt/rows.h"
 
-struct vector vector_new(struct mem *mem)
+struct version_vector version_vector_new(struct mem *mem)
 {
-    return (struct vector){.mem = mem};
+    return (struct version_vector){.mem = mem};
 }
 
-void vector_free(struct vector *v)
+void version_vector_free(struct version_vector *v)
 {
     mem_free(v->mem, v->at, v->cap * sizeof *v->at);
-    *v = vector_new(v->mem);
+    *v = version_vector_new(v->mem);
 }
 
-struct vector vector_copy(struct mem *mem, const struct vector *v)
+struct version_vector version_vector_copy(struct mem *mem, const struct version_vector *v)
 {
-    struct vector copy = vector_new(mem);
+    struct version_vector copy = version_vector_new(mem);
 
     if (v->n == 0) return copy;
     copy.at = mem_alloc(mem, v->n * sizeof *v->at);
@@ -28,7 +28,7 @@ struct vector vector_copy(struct mem *mem, const struct vector *v)
 }
 
 /* Returns the position of `writer` in the vector, or the insertion point if absent. */
-static uint32_t row_of(const struct vector *v, uint64_t writer)
+static uint32_t writer_lower_bound(const struct version_vector *v, uint64_t writer)
 {
     uint32_t from = 0, to = v->n;
 
@@ -42,23 +42,23 @@ static uint32_t row_of(const struct vector *v, uint64_t writer)
     return from;
 }
 
-uint64_t vector_of(const struct vector *v, uint64_t writer)
+uint64_t version_vector_get(const struct version_vector *v, uint64_t writer)
 {
-    const uint32_t i = row_of(v, writer);
+    const uint32_t i = writer_lower_bound(v, writer);
 
     return i < v->n && v->at[i].writer == writer ? v->at[i].n : 0;
 }
 
-bool vector_covers(const struct vector *v, const struct vector *other)
+bool version_vector_covers(const struct version_vector *v, const struct version_vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++)
-        if (!vector_sees(v, other->at[i])) return false;
+        if (!version_vector_includes(v, other->at[i])) return false;
     return true;
 }
 
-void vector_raise(struct vector *v, struct dot d)
+void version_vector_advance(struct version_vector *v, struct dot d)
 {
-    const uint32_t i = row_of(v, d.writer);
+    const uint32_t i = writer_lower_bound(v, d.writer);
 
     /* A version vector stores no element with sequence number 0, so that equal vectors
      * have equal encodings (V2 in dot.h). */
@@ -68,17 +68,17 @@ void vector_raise(struct vector *v, struct dot d)
         if (v->at[i].n < d.n) v->at[i].n = d.n;
         return;
     }
-    v->at = rows_open(v->mem, v->at, &v->n, &v->cap, i, sizeof *v->at);
+    v->at = array_insert_gap(v->mem, v->at, &v->n, &v->cap, i, sizeof *v->at);
     v->at[i] = d;
 }
 
-void vector_join(struct vector *v, const struct vector *other)
+void version_vector_merge(struct version_vector *v, const struct version_vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++)
-        vector_raise(v, other->at[i]);
+        version_vector_advance(v, other->at[i]);
 }
 
-void vector_encode(struct buf *out, const struct vector *v)
+void version_vector_encode(struct buf *out, const struct version_vector *v)
 {
     buf_put_varint(out, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
@@ -87,7 +87,7 @@ void vector_encode(struct buf *out, const struct vector *v)
     }
 }
 
-static bool get_rows(struct cursor *in, struct vector *out)
+static bool decode_vector_elements(struct cursor *in, struct version_vector *out)
 {
     uint64_t count;
     struct dot d;
@@ -96,18 +96,18 @@ static bool get_rows(struct cursor *in, struct vector *out)
     for (uint64_t i = 0; i < count; i++) {
         if (!get_u64(in, &d.writer) || !get_varint(in, &d.n) || d.n == 0) return false;
         if (out->n > 0 && out->at[out->n - 1].writer >= d.writer) return false;
-        out->at = rows_open(out->mem, out->at, &out->n, &out->cap, out->n, sizeof d);
+        out->at = array_insert_gap(out->mem, out->at, &out->n, &out->cap, out->n, sizeof d);
         out->at[out->n - 1] = d;
     }
     return true;
 }
 
-bool vector_decode(struct cursor *in, struct vector *out)
+bool version_vector_decode(struct cursor *in, struct version_vector *out)
 {
     struct cursor at = *in;
 
     out->n = 0;
-    if (!get_rows(&at, out)) {
+    if (!decode_vector_elements(&at, out)) {
         out->n = 0;
         return false;
     }
@@ -117,32 +117,32 @@ bool vector_decode(struct cursor *in, struct vector *out)
 
 /* ---- the writer table ---- */
 
-struct writers writers_new(struct mem *mem)
+struct writer_table writer_table_new(struct mem *mem)
 {
-    return (struct writers){.mem = mem, .places = hmap_new(mem)};
+    return (struct writer_table){.mem = mem, .index_by_id = hmap_new(mem)};
 }
 
-void writers_free(struct writers *w)
+void writer_table_free(struct writer_table *w)
 {
     mem_free(w->mem, w->at, w->cap * sizeof *w->at);
-    hmap_free(&w->places);
-    *w = writers_new(w->mem);
+    hmap_free(&w->index_by_id);
+    *w = writer_table_new(w->mem);
 }
 
-uint32_t writers_place(struct writers *w, uint64_t writer)
+uint32_t writer_table_intern(struct writer_table *w, uint64_t writer)
 {
-    const void *place = hmap_find(&w->places, writer);
+    const void *found = hmap_find(&w->index_by_id, writer);
 
-    if (LIKELY(place != NULL)) return (uint32_t)((uintptr_t)place - 1);
-    w->at = rows_open(w->mem, w->at, &w->n, &w->cap, w->n, sizeof *w->at);
+    if (LIKELY(found != NULL)) return (uint32_t)((uintptr_t)found - 1);
+    w->at = array_insert_gap(w->mem, w->at, &w->n, &w->cap, w->n, sizeof *w->at);
     w->at[w->n - 1] = writer;
-    hmap_put(&w->places, writer, (void *)(uintptr_t)w->n);
+    hmap_put(&w->index_by_id, writer, (void *)(uintptr_t)w->n);
     return w->n - 1;
 }
 
-bool writers_at(const struct writers *w, uint64_t place, uint64_t *writer)
+bool writer_table_get(const struct writer_table *w, uint64_t writer_index, uint64_t *writer)
 {
-    if (place >= w->n) return false;
-    *writer = w->at[place];
+    if (writer_index >= w->n) return false;
+    *writer = w->at[writer_index];
     return true;
 }

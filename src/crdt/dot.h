@@ -10,10 +10,10 @@
  * times. A version vector stores, for each writer, the sequence number up to which all
  * changes have been seen.
  *
- *      struct vector seen = vector_new(mem);
- *      if (vector_next(&seen, dot))        is this the writer's next change?
- *          vector_raise(&seen, dot);
- *      vector_sees(&seen, older)           true for every earlier dot of that writer
+ *      struct version_vector seen = version_vector_new(mem);
+ *      if (version_vector_is_next(&seen, dot))        is this the writer's next change?
+ *          version_vector_advance(&seen, dot);
+ *      version_vector_includes(&seen, older)           true for every earlier dot of that writer
  *
  *  V1  A version vector has no gaps and never decreases.
  *  V2  The elements are sorted by writer and none has n = 0, so equal vectors have equal
@@ -32,7 +32,7 @@ struct dot {
 
 /* Returns -1, 0 or 1 if `a` sorts before, with or after `b`, by writer and then by
  * sequence number. This is not causal order. */
-static inline int dot_order(struct dot a, struct dot b)
+static inline int dot_compare(struct dot a, struct dot b)
 {
     if (a.writer != b.writer) return a.writer < b.writer ? -1 : 1;
     return a.n < b.n ? -1 : a.n > b.n;
@@ -45,7 +45,7 @@ static inline bool dot_equal(struct dot a, struct dot b)
 }
 
 /* Returns true if `d` is one of the `n` dots in `dots`. */
-static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n)
+static inline bool dot_is_in_array(struct dot d, const struct dot *dots, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if (dot_equal(d, dots[i])) return true;
@@ -53,7 +53,7 @@ static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n
 }
 
 /* A version vector. */
-struct vector {
+struct version_vector {
     struct mem *mem;
     /* For each writer id, the last sequence number seen. Sorted by writer id, so that
      * equal vectors have equal encodings (V2 at the top of this file). */
@@ -62,59 +62,60 @@ struct vector {
 };
 
 /* Returns an empty version vector. Nothing is allocated yet. */
-struct vector vector_new(struct mem *mem);
+struct version_vector version_vector_new(struct mem *mem);
 /* Frees the vector's memory and leaves the vector empty. */
-void vector_free(struct vector *v);
+void version_vector_free(struct version_vector *v);
 /* Returns a copy of `v`, allocated from `mem`. */
-struct vector vector_copy(struct mem *mem, const struct vector *v);
+struct version_vector version_vector_copy(struct mem *mem, const struct version_vector *v);
 /* Returns the last sequence number of `writer` that `v` has seen, or 0 if there is
  * none. */
-uint64_t vector_of(const struct vector *v, uint64_t writer);
+uint64_t version_vector_get(const struct version_vector *v, uint64_t writer);
 /* Returns true if `v` includes the change `d`. */
-static inline bool vector_sees(const struct vector *v, struct dot d)
+static inline bool version_vector_includes(const struct version_vector *v, struct dot d)
 {
-    return vector_of(v, d.writer) >= d.n;
+    return version_vector_get(v, d.writer) >= d.n;
 }
 /* Returns true if the sequence number of `d` is exactly one higher than the last one that
  * `v` has for d.writer. */
-static inline bool vector_next(const struct vector *v, struct dot d)
+static inline bool version_vector_is_next(const struct version_vector *v, struct dot d)
 {
-    return vector_of(v, d.writer) + 1 == d.n;
+    return version_vector_get(v, d.writer) + 1 == d.n;
 }
 /* Returns true if `v` includes every change that `other` includes. */
-bool vector_covers(const struct vector *v, const struct vector *other);
+bool version_vector_covers(const struct version_vector *v, const struct version_vector *other);
 /* Raises the sequence number of d.writer in `v` to d.n, unless that number is already
  * higher. */
-void vector_raise(struct vector *v, struct dot d);
+void version_vector_advance(struct version_vector *v, struct dot d);
 /* Merges `other` into `v` by taking the maximum for each writer. */
-void vector_join(struct vector *v, const struct vector *other);
+void version_vector_merge(struct version_vector *v, const struct version_vector *other);
 
 /* Appends the vector as a varint count, followed by u64 writer, varint n for each
  * element. */
-void vector_encode(struct buf *out, const struct vector *v);
+void version_vector_encode(struct buf *out, const struct version_vector *v);
 /* Decodes a vector into the initialized vector `out`, replacing its contents. Returns
  * false and leaves `out` empty if the input is malformed. */
-MUST_USE bool vector_decode(struct cursor *in, struct vector *out);
+MUST_USE bool version_vector_decode(struct cursor *in, struct version_vector *out);
 
 /* ---- the writer table ---- */
 
 /* Maps 64-bit writer ids to small indexes ("places"). Stored values use the index instead
  * of the id, which saves space. The table must be saved with any data that uses its
- * indexes. To load the table, call writers_place() for each writer id in index order. */
-struct writers {
+ * indexes. To load the table, call writer_table_intern() for each writer id in index order. */
+struct writer_table {
     struct mem *mem;
     uint64_t *at; /* The writer ids, by index. An index is never reassigned. */
     uint32_t n, cap;
-    struct hmap places; /* Maps a writer id to its index + 1. */
+    struct hmap index_by_id; /* Maps a writer id to its index + 1. */
 };
 
 /* Returns an empty writer table. */
-struct writers writers_new(struct mem *mem);
+struct writer_table writer_table_new(struct mem *mem);
 /* Frees the table's memory and leaves the table empty. */
-void writers_free(struct writers *w);
+void writer_table_free(struct writer_table *w);
 /* Returns the index of the writer id `writer`. Adds the id to the table if it is not
  * there yet. */
-uint32_t writers_place(struct writers *w, uint64_t writer);
-/* Sets *writer to the writer id with index `place`. Returns false if there is no such
+uint32_t writer_table_intern(struct writer_table *w, uint64_t writer);
+/* Sets *writer to the writer id with index `writer_index`. Returns false if there is no such
  * index. */
-MUST_USE bool writers_at(const struct writers *w, uint64_t place, uint64_t *writer);
+MUST_USE bool writer_table_get(const struct writer_table *w, uint64_t writer_index,
+                               uint64_t *writer);

@@ -31,14 +31,14 @@ enum {
     EDITS_MAX = 256,
     /* Maximum number of edits in that history that only set bits. They count towards
      * EDITS_MAX. */
-    EDITS_SETS_MAX = 16,
+    EDITS_SET_ONLY_MAX = 16,
 };
 
 /* The input of the functions below: the unexpired versions of a string, oldest first, as
- * returned by reg_alive(). */
-struct edited {
+ * returned by reg_unexpired_versions(). */
+struct bitmap_versions {
     struct mem *mem;
-    const struct version **at;
+    const struct value_version **at;
     uint32_t n;
 };
 
@@ -47,11 +47,12 @@ struct edited {
  * changed bit ranges. `next` was made by merging the concurrent `versions` and changing
  * the bits in `ranges`. Appends nothing if more servers have changed the bitmap than a
  * history can list. */
-void edits_put_rule(struct buf *rule, struct edited versions, const struct version *next,
-                    const struct bit_range *ranges, uint32_t n_ranges);
+void edits_encode_merge_rule(struct buf *rule, struct bitmap_versions versions,
+                             const struct value_version *next, const struct bit_range *ranges,
+                             uint32_t n_ranges);
 /* Merges the concurrent `versions` of a bitmap and appends the result to `out`. Versions
  * that cannot be merged with the latest version are left out. */
-void edits_merge(struct buf *out, struct edited versions);
-/* Returns true if edits_merge() would lose no write: all `versions` can be merged, and no
+void edits_merge_versions(struct buf *out, struct bitmap_versions versions);
+/* Returns true if edits_merge_versions() would lose no write: all `versions` can be merged, and no
  * concurrent edits conflict in the same bits. */
-bool edits_lose_nothing(struct edited versions);
+bool edits_merge_is_lossless(struct bitmap_versions versions);

@@ -6,70 +6,70 @@
 
 /* The maximum encoded size, in bytes, of three fields in the header of a stored value:
  * the writer's index and the sequence number (varints), and the timestamp. */
-enum { HEAD_MAX = 10 + 10 + 8 };
+enum { VERSION_HEADER_MAX = 10 + 10 + 8 };
 
 struct reg reg_new(struct mem *mem, bool lww)
 {
-    return (struct reg){.mem = mem, .lww = lww, .deadlines = deadlines_new(mem)};
+    return (struct reg){.mem = mem, .lww = lww, .expiries = expiry_set_new(mem)};
 }
 
 void reg_free(struct reg *r)
 {
     mem_free(r->mem, r->at, r->cap * sizeof *r->at);
-    deadlines_free(&r->deadlines);
+    expiry_set_free(&r->expiries);
     *r = reg_new(r->mem, r->lww);
 }
 
-static void clear(struct reg *r)
+static void clear_register(struct reg *r)
 {
-    r->n = r->deadlines.n = 0;
+    r->n = r->expiries.n = 0;
 }
 
-bool version_is_later(const struct version *a, const struct version *b)
+bool version_is_later(const struct value_version *a, const struct value_version *b)
 {
-    return a->time != b->time ? a->time > b->time : dot_order(a->dot, b->dot) < 0;
+    return a->time != b->time ? a->time > b->time : dot_compare(a->dot, b->dot) < 0;
 }
 
-static bool is_later_deadline(const struct deadline *a, const struct deadline *b)
+static bool is_later_expiry_write(const struct part_expiry *a, const struct part_expiry *b)
 {
-    return a->time != b->time ? a->time > b->time : dot_order(a->dot, b->dot) < 0;
+    return a->time != b->time ? a->time > b->time : dot_compare(a->dot, b->dot) < 0;
 }
 
-const struct version *reg_version(const struct reg *r, struct dot dot)
+const struct value_version *reg_find_version(const struct reg *r, struct dot dot)
 {
     for (uint32_t i = 0; i < r->n; i++)
         if (dot_equal(r->at[i].dot, dot)) return &r->at[i];
     return NULL;
 }
 
-static struct version *open_version(struct reg *r, uint32_t i)
+static struct value_version *insert_blank_version(struct reg *r, uint32_t i)
 {
-    r->at = rows_open(r->mem, r->at, &r->n, &r->cap, i, sizeof *r->at);
+    r->at = array_insert_gap(r->mem, r->at, &r->n, &r->cap, i, sizeof *r->at);
     return &r->at[i];
 }
 
-static void insert(struct reg *r, const struct version *v)
+static void insert_version(struct reg *r, const struct value_version *v)
 {
     uint32_t i = r->n;
 
-    while (i > 0 && dot_order(r->at[i - 1].dot, v->dot) > 0)
+    while (i > 0 && dot_compare(r->at[i - 1].dot, v->dot) > 0)
         i--;
-    *open_version(r, i) = *v;
+    *insert_blank_version(r, i) = *v;
 }
 
 /* ---- writes ---- */
 
-void reg_remove(struct reg *r, const struct dot *dots, uint32_t n)
+void reg_remove_versions(struct reg *r, const struct dot *dots, uint32_t n)
 {
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
     for (uint32_t i = 0; i < r->n; i++) {
-        if (dot_is_among(r->at[i].dot, dots, n))
-            deadlines_drop(&r->deadlines, r->at[i].dot);
+        if (dot_is_in_array(r->at[i].dot, dots, n))
+            expiry_set_remove_part(&r->expiries, r->at[i].dot);
         else
-            r->at[kept++] = r->at[i];
+            r->at[n_retained++] = r->at[i];
     }
-    r->n = kept;
+    r->n = n_retained;
 }
 
 /* Restores the last-writer-wins invariant (J3 in reg.h). The latest plain write, meaning
@@ -78,7 +78,7 @@ void reg_remove(struct reg *r, const struct dot *dots, uint32_t n)
  * tombstone, which stays to override older writes that arrive late. */
 static void apply_lww(struct reg *r)
 {
-    struct version last = {.dot.n = 0};
+    struct value_version last = {.dot.n = 0};
 
     for (uint32_t i = 0; i < r->n; i++)
         if (r->at[i].rule.len == 0 && (last.dot.n == 0 || version_is_later(&r->at[i], &last)))
@@ -86,142 +86,144 @@ static void apply_lww(struct reg *r)
     for (uint32_t i = r->n; last.dot.n > 0 && i-- > 0;) {
         const struct dot dot = r->at[i].dot;
 
-        if (version_is_later(&last, &r->at[i])) reg_remove(r, &dot, 1);
+        if (version_is_later(&last, &r->at[i])) reg_remove_versions(r, &dot, 1);
     }
-    if (r->n > 1) reg_bury(r, last.dot);
+    if (r->n > 1) reg_make_tombstone(r, last.dot);
 }
 
-void reg_bury(struct reg *r, struct dot dot)
+void reg_make_tombstone(struct reg *r, struct dot dot)
 {
-    for (struct version *v = r->at; v < r->at + r->n; v++) {
+    for (struct value_version *v = r->at; v < r->at + r->n; v++) {
         if (!dot_equal(v->dot, dot)) continue;
-        v->gone = true;
+        v->is_tombstone = true;
         v->value = (struct bytes){NULL, 0};
-        deadlines_drop(&r->deadlines, dot);
+        expiry_set_remove_part(&r->expiries, dot);
     }
 }
 
-void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
-             uint32_t n_replaced)
+void reg_apply_write(struct reg *r, const struct value_version *v, const struct dot *replaced,
+                     uint32_t n_replaced)
 {
     if (r->n > 0) {
-        if (!r->lww) reg_remove(r, replaced, n_replaced);
+        if (!r->lww) reg_remove_versions(r, replaced, n_replaced);
         /* A version has the id (dot) of its log entry, so a transaction that sets the key
          * twice uses the same id twice. Remove the first value, so that the last write
          * wins. */
-        reg_remove(r, &v->dot, 1);
+        reg_remove_versions(r, &v->dot, 1);
     }
-    if (r->lww && r->n == 1 && v->rule.len == 0 && version_is_later(v, r->at)) clear(r);
-    if (r->lww || !v->gone) insert(r, v);
+    if (r->lww && r->n == 1 && v->rule.len == 0 && version_is_later(v, r->at)) clear_register(r);
+    if (r->lww || !v->is_tombstone) insert_version(r, v);
     if (r->lww && r->n > 1) apply_lww(r);
 }
 
-void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
-                  uint32_t n_replaced)
+void reg_set_expiry(struct reg *r, const struct part_expiry *d, const struct dot *replaced,
+                    uint32_t n_replaced)
 {
-    const struct version *of = reg_version(r, d->of);
+    const struct value_version *version = reg_find_version(r, d->part);
 
-    if (of == NULL || of->gone) return;
-    for (uint32_t i = 0; r->lww && i < r->deadlines.n; i++)
-        if (dot_equal(r->deadlines.at[i].of, d->of) && is_later_deadline(&r->deadlines.at[i], d))
+    if (version == NULL || version->is_tombstone) return;
+    for (uint32_t i = 0; r->lww && i < r->expiries.n; i++)
+        if (dot_equal(r->expiries.at[i].part, d->part) &&
+            is_later_expiry_write(&r->expiries.at[i], d))
             return;
-    if (r->lww) deadlines_drop(&r->deadlines, d->of);
-    deadlines_put(&r->deadlines, d, replaced, n_replaced);
+    if (r->lww) expiry_set_remove_part(&r->expiries, d->part);
+    expiry_set_put(&r->expiries, d, replaced, n_replaced);
 }
 
 /* ---- merging ---- */
 
-static void keep(struct reg *out, const struct version *v)
+static void add_version_if_absent(struct reg *out, const struct value_version *v)
 {
-    if (reg_version(out, v->dot) == NULL) insert(out, v);
+    if (reg_find_version(out, v->dot) == NULL) insert_version(out, v);
 }
 
-/* Adds to `out` the versions of the register `of` that survive a merge with another
+/* Adds to `out` the versions of the register `source` that survive a merge with another
  * replica's register `other`, whose version vector is `seen_other`. The quadratic search
  * is acceptable, because a register nearly always has one version and rarely as many as a
  * hundred. */
-static void keep_versions(struct reg *out, const struct reg *of, const struct reg *other,
-                          const struct vector *seen_other)
+static void add_surviving_versions(struct reg *out, const struct reg *source,
+                                   const struct reg *other, const struct version_vector *seen_other)
 {
-    for (uint32_t i = 0; i < of->n; i++) {
-        const struct version *v = &of->at[i], *same = reg_version(other, v->dot);
+    for (uint32_t i = 0; i < source->n; i++) {
+        const struct value_version *v = &source->at[i], *same = reg_find_version(other, v->dot);
 
         if (same != NULL)
             /* Both replicas have this version. If either replica has turned the version
              * into a tombstone, keep the tombstone (J4 in reg.h). */
-            keep(out, same->gone ? same : v);
-        else if (!vector_sees(seen_other, v->dot))
-            keep(out, v);
+            add_version_if_absent(out, same->is_tombstone ? same : v);
+        else if (!version_vector_includes(seen_other, v->dot))
+            add_version_if_absent(out, v);
     }
 }
 
 /* Removes the expiry times of versions that were replaced or deleted. In a
  * last-writer-wins register, also reduces each version's expiry times to the most
  * recently written one. */
-static void tidy_deadlines(struct reg *r)
+static void remove_obsolete_expiries(struct reg *r)
 {
-    struct deadlines *d = &r->deadlines;
+    struct expiry_set *d = &r->expiries;
 
     for (uint32_t i = 0; i < d->n;) {
-        const struct version *of = reg_version(r, d->at[i].of);
+        const struct value_version *version = reg_find_version(r, d->at[i].part);
 
-        if (of == NULL || of->gone)
-            deadlines_drop(d, d->at[i].of);
+        if (version == NULL || version->is_tombstone)
+            expiry_set_remove_part(d, d->at[i].part);
         else
             i++;
     }
     if (!r->lww || d->n == 0) return;
     uint32_t last = 0;
     for (uint32_t i = 1; i < d->n; i++) {
-        if (!dot_equal(d->at[i].of, d->at[last].of))
+        if (!dot_equal(d->at[i].part, d->at[last].part))
             d->at[++last] = d->at[i];
-        else if (is_later_deadline(&d->at[i], &d->at[last]))
+        else if (is_later_expiry_write(&d->at[i], &d->at[last]))
             d->at[last] = d->at[i];
     }
     d->n = last + 1;
 }
 
-void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
-              const struct reg *b, const struct vector *seen_b)
+void reg_merge(struct reg *out, const struct reg *a, const struct version_vector *seen_a,
+               const struct reg *b, const struct version_vector *seen_b)
 {
     check(out != a && out != b);
     check(out->lww == a->lww && out->lww == b->lww);
 
-    clear(out);
-    keep_versions(out, a, b, seen_b);
-    keep_versions(out, b, a, seen_a);
+    clear_register(out);
+    add_surviving_versions(out, a, b, seen_b);
+    add_surviving_versions(out, b, a, seen_a);
     if (out->lww) apply_lww(out);
-    deadlines_join(&out->deadlines, &a->deadlines, seen_a, &b->deadlines, seen_b);
-    tidy_deadlines(out);
+    expiry_set_merge(&out->expiries, &a->expiries, seen_a, &b->expiries, seen_b);
+    remove_obsolete_expiries(out);
 }
 
 /* ---- reading ---- */
 
-int64_t reg_deadline_ms(const struct reg *r, struct dot of)
+int64_t reg_expires_at_ms(const struct reg *r, struct dot version)
 {
-    return deadlines_longest(&r->deadlines, of);
+    return expiry_set_latest_ms(&r->expiries, version);
 }
 
-const struct version *reg_shown(const struct reg *r, int64_t now_ms)
+const struct value_version *reg_visible_version(const struct reg *r, int64_t now_ms)
 {
-    const struct version *shown = NULL;
+    const struct value_version *latest = NULL;
 
     for (uint32_t i = 0; i < r->n; i++) {
-        const struct version *v = &r->at[i];
+        const struct value_version *v = &r->at[i];
 
-        if (v->gone || (shown != NULL && version_is_later(shown, v))) continue;
-        if (now_ms <= reg_deadline_ms(r, v->dot)) shown = v;
+        if (v->is_tombstone || (latest != NULL && version_is_later(latest, v))) continue;
+        if (now_ms <= reg_expires_at_ms(r, v->dot)) latest = v;
     }
-    return shown;
+    return latest;
 }
 
-uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **out)
+uint32_t reg_unexpired_versions(const struct reg *r, int64_t now_ms,
+                                const struct value_version **out)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < r->n; i++) {
-        const struct version *v = &r->at[i];
-        if (v->gone || now_ms > reg_deadline_ms(r, v->dot)) continue;
+        const struct value_version *v = &r->at[i];
+        if (v->is_tombstone || now_ms > reg_expires_at_ms(r, v->dot)) continue;
         uint32_t at = n++;
         for (; at > 0 && version_is_later(out[at - 1], v); at--)
             out[at] = out[at - 1];
@@ -234,65 +236,71 @@ uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **o
 
 /* Appends the header of version `v`. Every SET runs this code, so buffer space is
  * reserved once instead of once per field. */
-static void put_head(struct buf *out, const struct reg *r, const struct version *v,
-                     struct writers *w)
+static void encode_version_header(struct buf *out, const struct reg *r,
+                                  const struct value_version *v, struct writer_table *w)
 {
-    const uint64_t place = (uint64_t)writers_place(w, v->dot.writer) * 2 + v->gone;
+    const uint64_t writer_and_flag = (uint64_t)writer_table_intern(w, v->dot.writer) * 2 +
+                                     v->is_tombstone;
     const bool has_rule = UNLIKELY(v->rule.len > 0);
 
     if (has_rule) {
-        buf_put_varint(out, place);
+        buf_put_varint(out, writer_and_flag);
         buf_put_u8(out, 0);
         buf_put_blob(out, v->rule);
     }
-    uint8_t *const from = buf_extend(out, HEAD_MAX);
-    uint8_t *at = has_rule ? from : from + store_varint(from, place);
+    uint8_t *const from = buf_extend(out, VERSION_HEADER_MAX);
+    uint8_t *at = has_rule ? from : from + store_varint(from, writer_and_flag);
     at += store_varint(at, v->dot.n);
     store_u64le(at, (uint64_t)v->time);
-    out->len -= HEAD_MAX - (size_t)(at + sizeof(uint64_t) - from);
-    for (uint32_t i = 0; i < r->deadlines.n; i++)
-        if (dot_equal(r->deadlines.at[i].of, v->dot)) deadline_encode(out, &r->deadlines.at[i], w);
+    out->len -= VERSION_HEADER_MAX - (size_t)(at + sizeof(uint64_t) - from);
+    for (uint32_t i = 0; i < r->expiries.n; i++)
+        if (dot_equal(r->expiries.at[i].part, v->dot))
+            part_expiry_encode(out, &r->expiries.at[i], w);
 }
 
-struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r, struct writers *w)
+struct bytes reg_encode(struct buf *meta, struct buf *scratch, const struct reg *r,
+                        struct writer_table *w)
 {
-    const size_t from = room->len, before = meta->len;
+    const size_t from = scratch->len, before = meta->len;
 
     if (LIKELY(r->n == 1)) {
-        put_head(meta, r, &r->at[0], w);
+        encode_version_header(meta, r, &r->at[0], w);
         return r->at[0].value;
     }
     for (uint32_t i = 0; i < r->n; i++) {
-        put_head(meta, r, &r->at[i], w);
-        buf_put_blob(room, (struct bytes){meta->at + before, meta->len - before});
-        buf_put_blob(room, r->at[i].value);
+        encode_version_header(meta, r, &r->at[i], w);
+        buf_put_blob(scratch, (struct bytes){meta->at + before, meta->len - before});
+        buf_put_blob(scratch, r->at[i].value);
         meta->len = before;
     }
-    return r->n > 0 ? (struct bytes){room->at + from, room->len - from} : (struct bytes){0};
+    return r->n > 0 ? (struct bytes){scratch->at + from, scratch->len - from} : (struct bytes){0};
 }
 
-static bool get_version(struct bytes head, struct bytes value, const struct writers *w,
-                        struct reg *out)
+static bool decode_version(struct bytes head, struct bytes value, const struct writer_table *w,
+                           struct reg *out)
 {
     struct cursor in = cursor_of(head);
-    const uint32_t n_deadlines = out->deadlines.n;
+    const uint32_t n_expiries = out->expiries.n;
     struct bytes rule = {NULL, 0};
     struct dot dot;
-    uint64_t place, time;
+    uint64_t writer_and_flag, time;
 
-    if (!get_varint(&in, &place) || !writers_at(w, place / 2, &dot.writer)) return false;
+    if (!get_varint(&in, &writer_and_flag) ||
+        !writer_table_get(w, writer_and_flag / 2, &dot.writer))
+        return false;
     if (!get_varint(&in, &dot.n)) return false;
     if (UNLIKELY(dot.n == 0) &&
-        (!get_blob(&in, &rule) || !rule_is_sound(rule) || !get_varint(&in, &dot.n)))
+        (!get_blob(&in, &rule) || !merge_rule_is_valid(rule) || !get_varint(&in, &dot.n)))
         return false;
     if (dot.n == 0 || !get_u64(&in, &time)) return false;
-    const bool gone = place & 1;
-    if (gone && (!out->lww || value.len > 0 || cursor_left(&in) > 0)) return false;
-    if (out->n > 0 && dot_order(out->at[out->n - 1].dot, dot) >= 0) return false;
-    *open_version(out, out->n) = (struct version){dot, (int64_t)time, gone, value, rule};
-    while (cursor_left(&in) > 0)
-        if (!deadlines_decode(&in, dot, w, &out->deadlines)) return false;
-    return !out->lww || out->deadlines.n <= n_deadlines + 1;
+    const bool is_tombstone = writer_and_flag & 1;
+    if (is_tombstone && (!out->lww || value.len > 0 || cursor_remaining(&in) > 0)) return false;
+    if (out->n > 0 && dot_compare(out->at[out->n - 1].dot, dot) >= 0) return false;
+    *insert_blank_version(out, out->n) = (struct value_version){dot, (int64_t)time, is_tombstone,
+                                                                value, rule};
+    while (cursor_remaining(&in) > 0)
+        if (!expiry_set_decode_one(&in, dot, w, &out->expiries)) return false;
+    return !out->lww || out->expiries.n <= n_expiries + 1;
 }
 
 /* Returns true if a last-writer-wins register with several versions is valid. Only values
@@ -301,20 +309,21 @@ static bool get_version(struct bytes head, struct bytes value, const struct writ
 static bool satisfies_lww(const struct reg *r)
 {
     for (uint32_t k = 0; k < r->n; k++) {
-        const struct version *v = &r->at[k];
+        const struct value_version *v = &r->at[k];
         for (uint32_t i = 0; v->rule.len == 0 && i < r->n; i++)
-            if (!v->gone || version_is_later(v, &r->at[i])) return false;
+            if (!v->is_tombstone || version_is_later(v, &r->at[i])) return false;
     }
     return true;
 }
 
-static bool get_versions(struct bytes value, const struct writers *w, struct reg *out)
+static bool decode_version_list(struct bytes value, const struct writer_table *w, struct reg *out)
 {
     struct cursor in = cursor_of(value);
-    struct bytes head, one;
+    struct bytes head, version_value;
 
-    while (cursor_left(&in) > 0)
-        if (!get_blob(&in, &head) || !get_blob(&in, &one) || !get_version(head, one, w, out))
+    while (cursor_remaining(&in) > 0)
+        if (!get_blob(&in, &head) || !get_blob(&in, &version_value) ||
+            !decode_version(head, version_value, w, out))
             return false;
     if (out->lww && !satisfies_lww(out)) return false;
     /* Reject a list with exactly one version. reg_encode() never uses the list format for
@@ -322,11 +331,13 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
     return out->n != 1;
 }
 
-bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w, struct reg *out)
+bool reg_decode(struct bytes meta, struct bytes value, const struct writer_table *w,
+                struct reg *out)
 {
-    clear(out);
-    if (LIKELY(meta.len > 0) ? get_version(meta, value, w, out) : get_versions(value, w, out))
+    clear_register(out);
+    if (LIKELY(meta.len > 0) ? decode_version(meta, value, w, out)
+                             : decode_version_list(value, w, out))
         return true;
-    clear(out);
+    clear_register(out);
     return false;
 }

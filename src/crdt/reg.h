@@ -18,10 +18,10 @@
  * recently written expiry time of a version is kept.
  *
  *      struct reg r = reg_new(mem, false);
- *      reg_put(&r, &version, replaced, n_replaced);
- *      const struct version *shown = reg_shown(&r, now_ms);     NULL if there is no value
+ *      reg_apply_write(&r, &version, replaced, n_replaced);
+ *      const struct value_version *shown = reg_visible_version(&r, now_ms);     NULL if there is no value
  *
- *  J1  reg_join() is commutative, associative and idempotent on pairs of a register and
+ *  J1  reg_merge() is commutative, associative and idempotent on pairs of a register and
  *      its version vector.
  *  J2  Versions are sorted by dot, so replicas that have seen the same writes have
  *      identical registers.
@@ -41,12 +41,12 @@
 #include "crdt/deadlines.h"
 #include "crdt/rule.h"
 
-struct version {
+struct value_version {
     struct dot dot;
     /* A hybrid logical timestamp in microseconds, later than every timestamp that the
      * writer had seen. */
     int64_t time;
-    bool gone; /* True for a tombstone, which has no value. */
+    bool is_tombstone; /* True for a tombstone, which has no value. */
     struct bytes value;
     /* The encoded rule for combining this value with concurrent ones (rule.h), or empty.
      * The version does not own these bytes. */
@@ -56,14 +56,14 @@ struct version {
 /* Returns true if `a` wins over `b` in last-writer-wins order: by timestamp, and then by
  * the lower writer id. One writer's timestamps strictly increase, so a tie always
  * involves two writers. */
-bool version_is_later(const struct version *a, const struct version *b);
+bool version_is_later(const struct value_version *a, const struct value_version *b);
 
 struct reg {
     struct mem *mem;
     bool lww;
     uint32_t n, cap;
-    struct version *at;
-    struct deadlines deadlines;
+    struct value_version *at;
+    struct expiry_set expiries;
 };
 
 /* Returns an empty register, which is last-writer-wins if `lww` is true and multi-value
@@ -77,38 +77,39 @@ void reg_free(struct reg *r);
  * `v` is a tombstone. A last-writer-wins register ignores `replaced` and keeps the
  * version with the latest timestamp (see J3 at the top of this file for the
  * exception). */
-void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
-             uint32_t n_replaced);
+void reg_apply_write(struct reg *r, const struct value_version *v, const struct dot *replaced,
+                     uint32_t n_replaced);
 /* Removes the `n` versions whose write ids are in `dots`, together with their expiry
  * times. */
-void reg_remove(struct reg *r, const struct dot *dots, uint32_t n);
+void reg_remove_versions(struct reg *r, const struct dot *dots, uint32_t n);
 /* Turns the version with the id `dot` into a tombstone that keeps the version's
  * timestamp. Used only in last-writer-wins registers. */
-void reg_bury(struct reg *r, struct dot dot);
-/* Sets the expiry time `d` for the version with the id d->of. `replaced` lists the ids of
+void reg_make_tombstone(struct reg *r, struct dot dot);
+/* Sets the expiry time `d` for the version with the id d->part. `replaced` lists the ids of
  * that version's earlier expiry times that the writing replica had seen; those are
  * removed. Does nothing if the version has been replaced or deleted. */
-void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
-                  uint32_t n_replaced);
+void reg_set_expiry(struct reg *r, const struct part_expiry *d, const struct dot *replaced,
+                    uint32_t n_replaced);
 /* Merges the registers `a` and `b` from two replicas, whose version vectors are `seen_a`
  * and `seen_b`. A version or expiry time survives if both registers have it, or if the
  * replica that lacks it has not seen the write that created it. The result replaces the
  * contents of `out`, which must be a third register. */
-void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
-              const struct reg *b, const struct vector *seen_b);
+void reg_merge(struct reg *out, const struct reg *a, const struct version_vector *seen_a,
+               const struct reg *b, const struct version_vector *seen_b);
 
 /* Returns the version that the write with the id `dot` created, or NULL. */
-const struct version *reg_version(const struct reg *r, struct dot dot);
+const struct value_version *reg_find_version(const struct reg *r, struct dot dot);
 /* Returns the latest unexpired version, or NULL if there is none. An expired version must
  * not hide its siblings, because replicas remove expired versions at different times and
  * would then show different values. */
-const struct version *reg_shown(const struct reg *r, int64_t now_ms);
+const struct value_version *reg_visible_version(const struct reg *r, int64_t now_ms);
 /* Stores all unexpired versions in `out`, oldest first, and returns their number.
  * Tombstones are skipped. `out` must have space for r->n pointers. */
-uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **out);
-/* Returns the expiry time of the version with the id `of`, or INT64_MAX if that version
+uint32_t reg_unexpired_versions(const struct reg *r, int64_t now_ms,
+                                const struct value_version **out);
+/* Returns the expiry time of the version with the id `version`, or INT64_MAX if that version
  * has no TTL. */
-int64_t reg_deadline_ms(const struct reg *r, struct dot of);
+int64_t reg_expires_at_ms(const struct reg *r, struct dot version);
 
 /* Encodes the register for storage. A stored key has a small metadata field and a value
  * (data/effect.h). Appends the metadata to `meta` and returns the value.
@@ -116,18 +117,19 @@ int64_t reg_deadline_ms(const struct reg *r, struct dot of);
  * If the register has one version (written value), the metadata is the version's header,
  * and the returned value is the version's own, borrowed from `r`. Several versions might
  * not fit in the metadata, which is then left empty. The versions are appended to the
- * buffer `room` instead, and the returned value points there.
+ * buffer `scratch` instead, and the returned value points there.
  *
  *    header    varint (index of the writer id in `w`) * 2 + (1 for a tombstone),
  *              [only with a merge rule, from feature level 4: u8 0, blob rule],
  *              varint sequence number, i64 timestamp, then each expiry time
- *              (deadline_encode())
+ *              (part_expiry_encode())
  *    several   for each version: blob header, blob value
  *
  * A header without a rule or expiry times takes at most 15 bytes, for up to 8192 writers
  * with 2^35 writes each. */
-struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r, struct writers *w);
+struct bytes reg_encode(struct buf *meta, struct buf *scratch, const struct reg *r,
+                        struct writer_table *w);
 /* Decodes the output of reg_encode() into the initialized register `out`, replacing its
  * contents. Returns false and leaves `out` empty if the input is malformed. */
-MUST_USE bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w,
+MUST_USE bool reg_decode(struct bytes meta, struct bytes value, const struct writer_table *w,
                          struct reg *out);

@@ -17,9 +17,9 @@
 
 enum merge_rule {
     MERGE_NONE = 0,
-    MERGE_SKETCH, /* PFADD, PFMERGE: take the union of the HyperLogLog sketches. */
-    MERGE_MAX,    /* ZADD GT: take the highest score. */
-    MERGE_MIN,    /* ZADD LT: take the lowest score. */
+    MERGE_HYPERLOGLOG, /* PFADD, PFMERGE: take the union of the HyperLogLog sketches. */
+    MERGE_MAX,         /* ZADD GT: take the highest score. */
+    MERGE_MIN,         /* ZADD LT: take the lowest score. */
     /* SETBIT, BITFIELD, SETRANGE: combine the bits that each version changed. */
     MERGE_BITS,
     MERGE_END,
@@ -36,10 +36,10 @@ struct bit_range {
 };
 
 /* Returns the kind of an encoded merge rule, or MERGE_NONE if `rule` is empty. */
-static inline enum merge_rule rule_kind(struct bytes rule)
+static inline enum merge_rule merge_rule_kind(struct bytes rule)
 {
     return rule.len > 0 ? (enum merge_rule)rule.at[0] : MERGE_NONE;
 }
 
 /* Returns true if `rule` is a well-formed encoding of a merge rule. */
-bool rule_is_sound(struct bytes rule);
+bool merge_rule_is_valid(struct bytes rule);

@@ -7,23 +7,24 @@
 #include "base/hash.h"
 #include "data/rdb/dump.h"
 
-bool backup_is_timed(uint8_t kind)
+bool backup_has_field_ttls(uint8_t kind)
 {
-    return kind == KIND_HASH_TIMED;
+    return kind == KIND_HASH_TTL;
 }
 
-enum { FRAME_HEAD = 4, FRAME_TAIL = 8, MAGIC_BYTES = 8 };
+enum { LENGTH_BYTES = 4, CHECKSUM_BYTES = 8, MAGIC_BYTES = 8 };
 
 static const uint8_t magic[MAGIC_BYTES] = "SNTCOPY";
 
 /* Sets *sum to a checksum of the collection in a DUMP payload. Only the checksum of a list
  * depends on the order of the elements. Returns false if the payload is invalid. */
-static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem, uint64_t *sum)
+static bool checksum_elements(struct bytes payload, struct wall_time now, struct mem *mem,
+                              uint64_t *sum)
 {
-    struct undumped u = {.now = now, .value = buf_new(mem)};
+    struct decoded_payload u = {.now = now, .value = buf_new(mem)};
     struct bytes field, value;
-    const bool is_valid = undump_is_whole(payload) && undump(payload, &u) == ERROR_NONE &&
-                          u.type != ITEM_STRING;
+    const bool is_valid = dump_footer_is_valid(payload) &&
+                          dump_decode_payload(payload, &u) == ERROR_NONE && u.type != ITEM_STRING;
     struct cursor in = cursor_of(buf_bytes(&u.value));
 
     *sum = u.type;
@@ -33,17 +34,17 @@ static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem,
     return is_valid;
 }
 
-bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now, struct mem *mem)
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall_time now, struct mem *mem)
 {
     uint64_t sum_a, sum_b;
 
-    return bytes_equal(a, b) || (sum_elements(a, now, mem, &sum_a) &&
-                                 sum_elements(b, now, mem, &sum_b) && sum_a == sum_b);
+    return bytes_equal(a, b) || (checksum_elements(a, now, mem, &sum_a) &&
+                                 checksum_elements(b, now, mem, &sum_b) && sum_a == sum_b);
 }
 
 /* ---- Writing ---- */
 
-static size_t record_begin(struct buf *out, enum backup_kind kind)
+static size_t begin_record(struct buf *out, enum backup_kind kind)
 {
     const size_t at = out->len;
 
@@ -52,65 +53,65 @@ static size_t record_begin(struct buf *out, enum backup_kind kind)
     return at;
 }
 
-static void record_end(struct backup_writer *w, struct buf *out, size_t at)
+static void end_record(struct backup_writer *w, struct buf *out, size_t at)
 {
-    const struct bytes body = {out->at + at + FRAME_HEAD, out->len - at - FRAME_HEAD};
+    const struct bytes body = {out->at + at + LENGTH_BYTES, out->len - at - LENGTH_BYTES};
 
     check(body.len <= BACKUP_BODY_MAX);
     store_u32le(out->at + at, (uint32_t)body.len);
-    w->chain = hash64_seed(body, w->chain);
-    buf_put_u64(out, w->chain);
+    w->prev_checksum = hash64_seed(body, w->prev_checksum);
+    buf_put_u64(out, w->prev_checksum);
 }
 
 void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
                      struct term term, struct log_index index)
 {
-    const size_t at = record_begin(out, BACKUP_HEAD);
+    const size_t at = begin_record(out, BACKUP_HEAD);
 
     buf_put(out, magic, sizeof magic);
     buf_put_u8(out, BACKUP_FORMAT);
     buf_put_u32(out, group.v);
     buf_put_u64(out, term.v);
     buf_put_u64(out, index.v);
-    record_end(w, out, at);
+    end_record(w, out, at);
 }
 
-void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values)
+void backup_put_siblings(struct backup_writer *w, struct buf *out, uint64_t n_siblings)
 {
-    check(values > 1 && w->beside == 0);
+    check(n_siblings > 1 && w->siblings_left == 0);
 
-    const size_t at = record_begin(out, BACKUP_BESIDE);
-    buf_put_varint(out, values);
-    record_end(w, out, at);
-    w->beside = values;
+    const size_t at = begin_record(out, BACKUP_SIBLINGS);
+    buf_put_varint(out, n_siblings);
+    end_record(w, out, at);
+    w->siblings_left = n_siblings;
 }
 
 void backup_put_part(struct backup_writer *w, struct buf *out, struct backup_key_part part)
 {
-    const size_t at = record_begin(out, BACKUP_PART);
+    const size_t at = begin_record(out, BACKUP_PART);
 
-    buf_put_varint(out, part.before);
-    buf_put_varint(out, part.all);
-    record_end(w, out, at);
-    w->more = part.before > 0;
+    buf_put_varint(out, part.n_before);
+    buf_put_varint(out, part.n_total);
+    end_record(w, out, at);
+    w->continues_key = part.n_before > 0;
 }
 
 void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
-                    int64_t deadline_ms, struct bytes key, uint64_t length, struct bytes value)
+                    int64_t expires_at_ms, struct bytes key, uint64_t length, struct bytes value)
 {
     check(key.len <= KEY_MAX && length <= VALUE_MAX);
     check(value.len == (length <= BACKUP_PIECE_BYTES ? length : 0));
 
-    const size_t at = record_begin(out, BACKUP_KEY);
+    const size_t at = begin_record(out, BACKUP_KEY);
     buf_put_u8(out, (uint8_t)type);
-    buf_put_u64(out, (uint64_t)deadline_ms);
+    buf_put_u64(out, (uint64_t)expires_at_ms);
     buf_put_blob(out, key);
     buf_put_varint(out, length);
     buf_put(out, value.at, value.len);
-    record_end(w, out, at);
-    if (w->beside > 0) w->beside--;
-    w->keys += w->beside == 0 && !w->more;
-    w->more = false;
+    end_record(w, out, at);
+    if (w->siblings_left > 0) w->siblings_left--;
+    w->n_keys += w->siblings_left == 0 && !w->continues_key;
+    w->continues_key = false;
     w->bytes += length;
 }
 
@@ -118,161 +119,166 @@ void backup_put_piece(struct backup_writer *w, struct buf *out, struct bytes pie
 {
     check(piece.len > 0 && piece.len <= BACKUP_PIECE_BYTES);
 
-    const size_t at = record_begin(out, BACKUP_PIECE);
+    const size_t at = begin_record(out, BACKUP_PIECE);
     buf_put(out, piece.at, piece.len);
-    record_end(w, out, at);
+    end_record(w, out, at);
 }
 
-void backup_put_end(struct backup_writer *w, struct buf *out)
+void backup_put_trailer(struct backup_writer *w, struct buf *out)
 {
-    const size_t at = record_begin(out, BACKUP_TRAILER);
+    const size_t at = begin_record(out, BACKUP_TRAILER);
 
-    buf_put_u64(out, w->keys);
+    buf_put_u64(out, w->n_keys);
     buf_put_u64(out, w->bytes);
-    record_end(w, out, at);
+    end_record(w, out, at);
 }
 
 /* ---- Reading ---- */
 
-static enum backup_result head_read(struct backup_reader *r, struct cursor c,
-                                    struct backup_record *out)
+static enum backup_result read_head_record(struct backup_reader *r, struct cursor c,
+                                           struct backup_record *out)
 {
     struct bytes mark;
     uint8_t format;
 
     if (!get_bytes(&c, sizeof magic, &mark) || memcmp(mark.at, magic, sizeof magic) != 0)
-        return BACKUP_FOREIGN;
-    if (!get_u8(&c, &format) || format == 0) return BACKUP_BROKEN;
-    if (format > BACKUP_FORMAT) return BACKUP_NEWER;
-    if (!get_u32(&c, &out->of.group.v) || !get_u64(&c, &out->of.term.v)) return BACKUP_BROKEN;
-    if (!get_u64(&c, &out->of.index.v) || cursor_left(&c) != 0) return BACKUP_BROKEN;
-    r->headed = true;
-    return BACKUP_READ;
+        return BACKUP_NOT_A_BACKUP;
+    if (!get_u8(&c, &format) || format == 0) return BACKUP_CORRUPT;
+    if (format > BACKUP_FORMAT) return BACKUP_NEWER_FORMAT;
+    if (!get_u32(&c, &out->origin.group.v) || !get_u64(&c, &out->origin.term.v))
+        return BACKUP_CORRUPT;
+    if (!get_u64(&c, &out->origin.index.v) || cursor_remaining(&c) != 0) return BACKUP_CORRUPT;
+    r->has_head = true;
+    return BACKUP_OK;
 }
 
-static enum backup_result beside_read(struct backup_reader *r, struct cursor c,
-                                      struct backup_record *out)
+static enum backup_result read_siblings_record(struct backup_reader *r, struct cursor c,
+                                               struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
-    if (!get_varint(&c, &out->values) || out->values < 2) return BACKUP_BROKEN;
-    if (cursor_left(&c) != 0) return BACKUP_BROKEN;
-    r->beside = out->values;
-    return BACKUP_READ;
+    if (r->value_bytes_left != 0 || r->siblings_left != 0) return BACKUP_CORRUPT;
+    if (!get_varint(&c, &out->n_siblings) || out->n_siblings < 2) return BACKUP_CORRUPT;
+    if (cursor_remaining(&c) != 0) return BACKUP_CORRUPT;
+    r->siblings_left = out->n_siblings;
+    return BACKUP_OK;
 }
 
-static enum backup_result part_read(struct backup_reader *r, struct cursor c,
-                                    struct backup_record *out)
+static enum backup_result read_part_record(struct backup_reader *r, struct cursor c,
+                                           struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
-    if (!get_varint(&c, &out->part.before) || !get_varint(&c, &out->part.all) ||
-        cursor_left(&c) != 0)
-        return BACKUP_BROKEN;
+    if (r->value_bytes_left != 0 || r->siblings_left != 0) return BACKUP_CORRUPT;
+    if (!get_varint(&c, &out->part.n_before) || !get_varint(&c, &out->part.n_total) ||
+        cursor_remaining(&c) != 0)
+        return BACKUP_CORRUPT;
     r->part = true;
-    r->more = out->part.before > 0;
-    if (out->part.before >= out->part.all || (r->more && r->keys == 0)) return BACKUP_BROKEN;
-    return BACKUP_READ;
+    r->continues_key = out->part.n_before > 0;
+    if (out->part.n_before >= out->part.n_total || (r->continues_key && r->n_keys == 0))
+        return BACKUP_CORRUPT;
+    return BACKUP_OK;
 }
 
-static enum backup_result key_read(struct backup_reader *r, struct cursor c,
-                                   struct backup_record *out)
+static enum backup_result read_key_record(struct backup_reader *r, struct cursor c,
+                                          struct backup_record *out)
 {
     uint8_t type;
-    uint64_t deadline;
+    uint64_t expiry;
 
-    if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline)) return BACKUP_BROKEN;
-    if (type == ITEM_NONE || type == ITEM_CHUNKS || type >= ITEM_TYPE_END) return BACKUP_BROKEN;
-    if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return BACKUP_BROKEN;
-    if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return BACKUP_BROKEN;
-    out->value = (struct bytes){c.at, cursor_left(&c)};
+    if (r->value_bytes_left != 0 || !get_u8(&c, &type) || !get_u64(&c, &expiry))
+        return BACKUP_CORRUPT;
+    if (type == ITEM_NONE || type == ITEM_CHUNKED_STRING || type >= ITEM_TYPE_END)
+        return BACKUP_CORRUPT;
+    if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return BACKUP_CORRUPT;
+    if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return BACKUP_CORRUPT;
+    out->value = (struct bytes){c.at, cursor_remaining(&c)};
     out->type = (enum item_type)type;
-    out->deadline_ms = (int64_t)deadline;
+    out->expires_at_ms = (int64_t)expiry;
     if (out->value.len != (out->length <= BACKUP_PIECE_BYTES ? out->length : 0))
-        return BACKUP_BROKEN;
-    if (r->part && !item_has_fields(out->type)) return BACKUP_BROKEN;
-    r->left = out->length - out->value.len;
-    if (r->beside > 0) r->beside--;
-    r->keys += r->beside == 0 && !r->more;
-    r->part = r->more = false;
+        return BACKUP_CORRUPT;
+    if (r->part && !item_is_tree_type(out->type)) return BACKUP_CORRUPT;
+    r->value_bytes_left = out->length - out->value.len;
+    if (r->siblings_left > 0) r->siblings_left--;
+    r->n_keys += r->siblings_left == 0 && !r->continues_key;
+    r->part = r->continues_key = false;
     r->bytes += out->length;
-    return BACKUP_READ;
+    return BACKUP_OK;
 }
 
-static enum backup_result piece_read(struct backup_reader *r, struct cursor c,
-                                     struct backup_record *out)
+static enum backup_result read_piece_record(struct backup_reader *r, struct cursor c,
+                                            struct backup_record *out)
 {
-    const uint64_t due = r->left < BACKUP_PIECE_BYTES ? r->left : BACKUP_PIECE_BYTES;
+    const uint64_t expected_len = r->value_bytes_left < BACKUP_PIECE_BYTES ? r->value_bytes_left
+                                                                           : BACKUP_PIECE_BYTES;
 
-    if (due == 0 || cursor_left(&c) != due) return BACKUP_BROKEN;
-    out->value = (struct bytes){c.at, due};
-    r->left -= due;
-    return BACKUP_READ;
+    if (expected_len == 0 || cursor_remaining(&c) != expected_len) return BACKUP_CORRUPT;
+    out->value = (struct bytes){c.at, expected_len};
+    r->value_bytes_left -= expected_len;
+    return BACKUP_OK;
 }
 
-static enum backup_result end_read(struct backup_reader *r, struct cursor c,
-                                   struct backup_record *out)
+static enum backup_result read_trailer_record(struct backup_reader *r, struct cursor c,
+                                              struct backup_record *out)
 {
-    if (r->left != 0 || r->beside != 0) return BACKUP_BROKEN;
-    if (!get_u64(&c, &out->keys) || !get_u64(&c, &out->bytes)) return BACKUP_BROKEN;
-    if (cursor_left(&c) != 0) return BACKUP_BROKEN;
-    if (out->keys != r->keys || out->bytes != r->bytes) return BACKUP_BROKEN;
-    r->ended = true;
-    return BACKUP_READ;
+    if (r->value_bytes_left != 0 || r->siblings_left != 0) return BACKUP_CORRUPT;
+    if (!get_u64(&c, &out->n_keys) || !get_u64(&c, &out->bytes)) return BACKUP_CORRUPT;
+    if (cursor_remaining(&c) != 0) return BACKUP_CORRUPT;
+    if (out->n_keys != r->n_keys || out->bytes != r->bytes) return BACKUP_CORRUPT;
+    r->has_trailer = true;
+    return BACKUP_OK;
 }
 
-static enum backup_result body_read(struct backup_reader *r, struct bytes body,
-                                    struct backup_record *out)
+static enum backup_result read_record_body(struct backup_reader *r, struct bytes body,
+                                           struct backup_record *out)
 {
     struct cursor c = cursor_of(body);
     uint8_t kind;
 
-    if (!get_u8(&c, &kind)) return BACKUP_BROKEN;
+    if (!get_u8(&c, &kind)) return BACKUP_CORRUPT;
     *out = (struct backup_record){.kind = (enum backup_kind)kind};
-    if (r->headed == (kind == BACKUP_HEAD)) return BACKUP_BROKEN;
-    if (r->part && kind != BACKUP_KEY) return BACKUP_BROKEN;
+    if (r->has_head == (kind == BACKUP_HEAD)) return BACKUP_CORRUPT;
+    if (r->part && kind != BACKUP_KEY) return BACKUP_CORRUPT;
     switch (kind) {
-    case BACKUP_HEAD: return head_read(r, c, out);
-    case BACKUP_KEY: return key_read(r, c, out);
-    case BACKUP_PIECE: return piece_read(r, c, out);
-    case BACKUP_TRAILER: return end_read(r, c, out);
-    case BACKUP_BESIDE: return beside_read(r, c, out);
-    case BACKUP_PART: return part_read(r, c, out);
-    default: return BACKUP_BROKEN;
+    case BACKUP_HEAD: return read_head_record(r, c, out);
+    case BACKUP_KEY: return read_key_record(r, c, out);
+    case BACKUP_PIECE: return read_piece_record(r, c, out);
+    case BACKUP_TRAILER: return read_trailer_record(r, c, out);
+    case BACKUP_SIBLINGS: return read_siblings_record(r, c, out);
+    case BACKUP_PART: return read_part_record(r, c, out);
+    default: return BACKUP_CORRUPT;
     }
 }
 
 /* Returns true if the first bytes of the input cannot start a backup stream of any format
  * version. */
-static bool is_foreign(struct bytes in)
+static bool has_wrong_magic(struct bytes in)
 {
-    const size_t before = FRAME_HEAD + 1;
+    const size_t before = LENGTH_BYTES + 1;
 
-    if (in.len > FRAME_HEAD && in.at[FRAME_HEAD] != BACKUP_HEAD) return true;
+    if (in.len > LENGTH_BYTES && in.at[LENGTH_BYTES] != BACKUP_HEAD) return true;
     if (in.len <= before) return false;
     const size_t seen = in.len - before < sizeof magic ? in.len - before : sizeof magic;
     return memcmp(in.at + before, magic, seen) != 0;
 }
 
-enum backup_result backup_read(struct backup_reader *r, struct bytes in, struct backup_record *out,
-                               size_t *used)
+enum backup_result backup_read_record(struct backup_reader *r, struct bytes in,
+                                      struct backup_record *out, size_t *used)
 {
-    if (r->ended) return BACKUP_DONE;
-    if (!r->headed && is_foreign(in)) return BACKUP_FOREIGN;
-    if (in.len < FRAME_HEAD) return BACKUP_MORE;
+    if (r->has_trailer) return BACKUP_DONE;
+    if (!r->has_head && has_wrong_magic(in)) return BACKUP_NOT_A_BACKUP;
+    if (in.len < LENGTH_BYTES) return BACKUP_INCOMPLETE;
 
     const uint32_t len = load_u32le(in.at);
-    if (len == 0 || len > BACKUP_BODY_MAX) return BACKUP_BROKEN;
-    if (in.len < FRAME_HEAD + (size_t)len + FRAME_TAIL) return BACKUP_MORE;
-    const struct bytes body = {in.at + FRAME_HEAD, len};
-    const uint64_t chain = hash64_seed(body, r->chain);
-    if (load_u64le(body.at + len) != chain) return BACKUP_BROKEN;
+    if (len == 0 || len > BACKUP_BODY_MAX) return BACKUP_CORRUPT;
+    if (in.len < LENGTH_BYTES + (size_t)len + CHECKSUM_BYTES) return BACKUP_INCOMPLETE;
+    const struct bytes body = {in.at + LENGTH_BYTES, len};
+    const uint64_t checksum = hash64_seed(body, r->prev_checksum);
+    if (load_u64le(body.at + len) != checksum) return BACKUP_CORRUPT;
 
     struct backup_reader next = *r;
     struct backup_record record;
-    const enum backup_result result = body_read(&next, body, &record);
-    if (result != BACKUP_READ) return result;
-    next.chain = chain;
+    const enum backup_result result = read_record_body(&next, body, &record);
+    if (result != BACKUP_OK) return result;
+    next.prev_checksum = checksum;
     *r = next;
     *out = record;
-    *used = FRAME_HEAD + (size_t)len + FRAME_TAIL;
-    return BACKUP_READ;
+    *used = LENGTH_BYTES + (size_t)len + CHECKSUM_BYTES;
+    return BACKUP_OK;
 }

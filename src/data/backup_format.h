@@ -16,7 +16,7 @@
  *   BESIDE   varint n >= 2. The next n KEY records hold concurrently written values
  *            (siblings) of one key, the latest last. Only MODE multi has this record.
  *   PART     varint before, varint all. The next KEY holds part of a collection with
- *            `all` elements. If before > 0, it continues the previous key.
+ *            `n_total` elements. If before > 0, it continues the previous key.
  *
  * Each checksum is seeded with the previous one (0 for the first record), so the last
  * checksum covers the whole stream.
@@ -31,7 +31,7 @@
  * not yet deleted.
  *
  *     struct backup_reader r = {0};
- *     while (backup_read(&r, in, &record, &used) == BACKUP_READ)
+ *     while (backup_read_record(&r, in, &record, &used) == BACKUP_OK)
  *         ...                        advance `in` by `used` bytes */
 #pragma once
 
@@ -43,7 +43,7 @@ enum backup_kind {
     BACKUP_KEY,
     BACKUP_PIECE,
     BACKUP_TRAILER,
-    BACKUP_BESIDE,
+    BACKUP_SIBLINGS,
     BACKUP_PART,
 };
 enum {
@@ -57,9 +57,9 @@ enum {
 };
 
 struct backup_key_part {
-    /* A large collection is backed up in parts. `before` is the number of elements in the
-     * earlier parts, and `all` is the number in the whole collection. */
-    uint64_t before, all;
+    /* A large collection is backed up in parts. `n_before` is the number of elements in the
+     * earlier parts, and `n_total` is the number in the whole collection. */
+    uint64_t n_before, n_total;
 };
 
 struct backup_record {
@@ -68,94 +68,94 @@ struct backup_record {
         struct group_id group;
         struct term term;
         struct log_index index;
-    } of;
+    } origin;
     enum item_type type; /* For KEY: the type of the value. */
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
     struct bytes key; /* For KEY: the name of the key. */
     uint64_t length;  /* For KEY: the length of the whole value. */
     /* For KEY: the whole value, or empty if PIECE records follow. For PIECE: the next
      * part of the value. */
     struct bytes value;
     /* For BESIDE: the number of concurrent values (siblings) of one key that follow. */
-    uint64_t values;
+    uint64_t n_siblings;
     /* For PART: which elements of the collection the next KEY record holds. */
     struct backup_key_part part;
-    uint64_t keys, bytes; /* For TRAILER: the total keys and value bytes. */
+    uint64_t n_keys, bytes; /* For TRAILER: the total keys and value bytes. */
 };
 
 /* Returns whether a DUMP payload that starts with the byte `kind` is a hash with field
  * TTLs. Such a hash disappears when its last field expires, even if the key has no
  * TTL. */
-bool backup_is_timed(uint8_t kind);
+bool backup_has_field_ttls(uint8_t kind);
 /* Returns whether two DUMP payloads hold the same collection, in any encoding. Ignores the
  * order of a hash's fields, and the fields that have expired at `now`. */
-bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now, struct mem *mem);
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall_time now, struct mem *mem);
 
 /* ---- Writing ---- */
 
 struct backup_writer {
     /* Checksum of the previous record, which seeds the checksum of the next record. */
-    uint64_t chain;
+    uint64_t prev_checksum;
     /* Number of KEY records still to be written for the concurrent values (siblings) of
      * the current key. */
-    uint64_t beside;
+    uint64_t siblings_left;
     /* The next KEY record holds a further part of the same collection as the previous KEY
      * record. */
-    bool more;
-    uint64_t keys, bytes; /* Number of keys and value bytes written so far. */
+    bool continues_key;
+    uint64_t n_keys, bytes; /* Number of keys and value bytes written so far. */
 };
 
 /* Appends the HEAD record, which starts the stream. */
 void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
                      struct term term, struct log_index index);
-/* Appends a BESIDE record, which announces that the next `values` KEY records are
+/* Appends a BESIDE record, which announces that the next `n_siblings` KEY records are
  * concurrent values (siblings) of one key. */
-void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values);
+void backup_put_siblings(struct backup_writer *w, struct buf *out, uint64_t n_siblings);
 /* Appends a PART record. The KEY record with the part's elements must follow. */
 void backup_put_part(struct backup_writer *w, struct buf *out, struct backup_key_part part);
 /* Appends a KEY record. If `length` exceeds BACKUP_PIECE_BYTES, `value` must be empty and
  * the caller must append the whole value with backup_put_piece(). */
 void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
-                    int64_t deadline_ms, struct bytes key, uint64_t length, struct bytes value);
+                    int64_t expires_at_ms, struct bytes key, uint64_t length, struct bytes value);
 /* Appends a PIECE record with the next bytes of a long value. */
 void backup_put_piece(struct backup_writer *w, struct buf *out, struct bytes piece);
 /* Appends the TRAILER record, which ends the stream. */
-void backup_put_end(struct backup_writer *w, struct buf *out);
+void backup_put_trailer(struct backup_writer *w, struct buf *out);
 
 /* ---- Reading ---- */
 
 enum backup_result {
-    BACKUP_READ = 1, /* A record was read. */
-    BACKUP_MORE,     /* The input ends in the middle of a record. */
+    BACKUP_OK = 1,     /* A record was read. */
+    BACKUP_INCOMPLETE, /* The input ends in the middle of a record. */
     /* The TRAILER was already read. Any further bytes do not belong to the stream. */
     BACKUP_DONE,
     /* The stream is corrupt: a checksum, encoding, record order or count is wrong. */
-    BACKUP_BROKEN,
-    BACKUP_FOREIGN, /* The input is not a backup stream. */
-    BACKUP_NEWER,   /* The stream has a newer format than this version reads. */
+    BACKUP_CORRUPT,
+    BACKUP_NOT_A_BACKUP, /* The input is not a backup stream. */
+    BACKUP_NEWER_FORMAT, /* The stream has a newer format than this version reads. */
 };
 
 /* The state of a reader of a backup stream. The reader enforces these rules on the order
  * of records:
  *
  *    C1  HEAD comes first and only once. Nothing follows TRAILER.
- *    C2  While `left` bytes of a long value are missing, only PIECE records may follow.
- *    C3  `keys` and `bytes` count the KEY records read and their value bytes. TRAILER
+ *    C2  While `value_bytes_left` bytes of a long value are missing, only PIECE records may follow.
+ *    C3  `n_keys` and `bytes` count the KEY records read and their value bytes. TRAILER
  *        must have the same totals.
- *    C4  `beside` is the number of concurrent values (siblings) of one key that are still
+ *    C4  `siblings_left` is the number of concurrent values (siblings) of one key that are still
  *        missing. Until that number is 0, only their records may follow.
  *    C5  `part` is set after a PART record, and the KEY record of a collection must then
- *        follow. If `more` is also set, that record continues the previous collection. */
+ *        follow. If `continues_key` is also set, that record continues the previous collection. */
 struct backup_reader {
-    bool headed, ended;
-    uint64_t chain;
-    uint64_t left, beside;
-    uint64_t keys, bytes;
-    bool part, more;
+    bool has_head, has_trailer;
+    uint64_t prev_checksum;
+    uint64_t value_bytes_left, siblings_left;
+    uint64_t n_keys, bytes;
+    bool part, continues_key;
 };
 
-/* Reads the record at the start of `in`. On BACKUP_READ, sets *out to the record and
+/* Reads the record at the start of `in`. On BACKUP_OK, sets *out to the record and
  * *used to its encoded size; the record points into `in`. On any other result, the reader
  * is unchanged. */
-MUST_USE enum backup_result backup_read(struct backup_reader *r, struct bytes in,
-                                        struct backup_record *out, size_t *used);
+MUST_USE enum backup_result backup_read_record(struct backup_reader *r, struct bytes in,
+                                               struct backup_record *out, size_t *used);

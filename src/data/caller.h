@@ -13,31 +13,32 @@
  * key's name, but the value needs the permission to read. */
 enum key_exposure { EXPOSES_NAME = 0, EXPOSES_VALUE };
 
-struct caller {
+struct caller_permissions {
     /* Returns whether a script may execute this command. If not and `why` is not NULL,
      * adds the denial to the ACL log and appends the reason to `why`. */
-    bool (*may_run)(const struct caller *caller, const struct command *command,
+    bool (*may_run)(const struct caller_permissions *caller, const struct command *command,
                     const struct bytes *args, uint32_t n_args, struct buf *why);
     /* Returns whether the reply to `command` may reveal the name or the value of `key`. */
-    bool (*may_see)(const struct caller *caller, const struct command *command, struct bytes key,
-                    enum key_exposure exposure);
+    bool (*may_see)(const struct caller_permissions *caller, const struct command *command,
+                    struct bytes key, enum key_exposure exposure);
     /* Returns whether the call may read `key` in addition to the keys in its arguments. */
-    bool (*may_also_read)(const struct caller *caller, const struct command_call *call,
+    bool (*may_also_read)(const struct caller_permissions *caller, const struct command_call *call,
                           struct bytes key);
     /* Returns a counter of the work (base/glob.h) that the checks have spent on patterns. */
-    uint64_t (*match_steps)(const struct caller *caller);
+    uint64_t (*match_steps)(const struct caller_permissions *caller);
 };
 
 /* Returns whether the evaluation of a command depends on the caller's permissions. */
-static inline bool command_asks_caller(const struct command *c)
+static inline bool command_needs_caller_permissions(const struct command *c)
 {
-    return command_reaches_keys(c) || (c->flags & CF_FANOUT) != 0;
+    return command_uses_undeclared_keys(c) || (c->flags & CF_FANOUT) != 0;
 }
 
 /* Returns whether the reply to `command` may reveal the name or the value of `key`. `caller`
  * is NULL for an unrestricted user. */
-static inline bool caller_may_see(const struct caller *caller, const struct command *command,
-                                  struct bytes key, enum key_exposure exposure)
+static inline bool caller_may_see_key(const struct caller_permissions *caller,
+                                      const struct command *command, struct bytes key,
+                                      enum key_exposure exposure)
 {
     return caller == NULL || caller->may_see(caller, command, key, exposure);
 }

@@ -79,19 +79,19 @@ static const struct {
     [COMMAND_TXRESULT] = {.added = IN(ADMIN)},
 };
 
-const char *category_name(enum category category)
+const char *category_name(enum acl_category category)
 {
     check(category < CATEGORY_END);
     return categories[category].name;
 }
 
-enum category category_find(struct bytes name)
+enum acl_category category_find(struct bytes name)
 {
     uint32_t i = 0;
 
     while (i < CATEGORY_END && !bytes_equal_nocase(name, categories[i].name + 1))
         i++;
-    return (enum category)i;
+    return (enum acl_category)i;
 }
 
 uint32_t command_denying_categories(const struct command *c)
@@ -118,6 +118,7 @@ uint32_t command_categories(const struct command *c)
     const uint32_t set = command_denying_categories(c);
 
     /* KEYSPACE FLUSH is the FLUSHDB of a keyspace, and needs write access to its keys. */
-    if (!command_is_own(c) || (set & IN(ADMIN)) == 0 || c->id == COMMAND_KEYSPACE_FLUSH) return set;
+    if (!command_is_sennit_only(c) || (set & IN(ADMIN)) == 0 || c->id == COMMAND_KEYSPACE_FLUSH)
+        return set;
     return set & (IN(ADMIN) | IN(DANGEROUS) | IN(SLOW));
 }

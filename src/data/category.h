@@ -7,7 +7,7 @@
 #include "data/command.h"
 
 /* The order is that of ACL CAT. */
-enum category {
+enum acl_category {
     CATEGORY_KEYSPACE,
     CATEGORY_READ,
     CATEGORY_WRITE,
@@ -33,10 +33,10 @@ enum category {
 };
 
 /* Returns the name of a category with its "@", such as "@read". */
-const char *category_name(enum category category);
+const char *category_name(enum acl_category category);
 /* Returns the category with this name, which has no "@" and may be in any case. Returns
  * CATEGORY_END if there is none. */
-enum category category_find(struct bytes name);
+enum acl_category category_find(struct bytes name);
 /* Returns the categories of a command as a bit set: bit n stands for category n. */
 uint32_t command_categories(const struct command *c);
 /* Returns the categories whose rule "-@category" denies the command. These are more than
@@ -45,13 +45,13 @@ uint32_t command_categories(const struct command *c);
 uint32_t command_denying_categories(const struct command *c);
 
 /* Returns whether the command is sennit's own, and not one that Redis defines. */
-static inline bool command_is_own(const struct command *c)
+static inline bool command_is_sennit_only(const struct command *c)
 {
     return c->since[0] == 's';
 }
 
 /* Returns whether the command belongs to the category. */
-static inline bool command_in_category(const struct command *c, enum category category)
+static inline bool command_in_category(const struct command *c, enum acl_category category)
 {
     return (command_categories(c) >> category & 1) != 0;
 }

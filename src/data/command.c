@@ -8,7 +8,7 @@
 #include "data/command_hash.h"
 #include "data/eval.h"
 
-static const struct command rows[COMMAND_END] = {
+static const struct command command_table[COMMAND_END] = {
 #define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_, arguments_, \
                 summary_)                                                                          \
     [COMMAND_##id_] = {                                                                            \
@@ -34,18 +34,18 @@ static const struct command rows[COMMAND_END] = {
 
 static_assert(COMMAND_END <= UINT16_MAX + 1, "a command id must fit in 16 bits");
 
-const struct command *command_row(enum command_id id)
+const struct command *command_by_id(enum command_id id)
 {
     check(id > COMMAND_NONE && id < COMMAND_END);
-    return &rows[id];
+    return &command_table[id];
 }
 
-static const struct command *top_find(struct bytes name)
+static const struct command *find_top_level_command(struct bytes name)
 {
     if (name.len == 0 || name.len > COMMAND_NAME_MAX) return NULL;
 
     const uint32_t at = command_hash(name, COMMAND_INDEX_SEED, COMMAND_INDEX_BITS);
-    const struct command *c = &rows[command_index[at]];
+    const struct command *c = &command_table[command_index[at]];
     if (c->id == COMMAND_NONE || !bytes_equal_nocase(name, c->name)) return NULL;
     return c;
 }
@@ -53,14 +53,14 @@ static const struct command *top_find(struct bytes name)
 /* Returns the subcommand of `container` (such as CONFIG) with this name, or NULL. In the
  * command table, the subcommands directly follow their container. A linear search is
  * enough, because there are few and none is called often. */
-static const struct command *sub_find(const struct command *container, struct bytes name)
+static const struct command *find_subcommand(const struct command *container, struct bytes name)
 {
     const size_t len = strlen(container->name);
 
     for (uint32_t i = container->id + 1u; i < COMMAND_END; i++) {
-        const char *full = rows[i].name;
+        const char *full = command_table[i].name;
         if (strncmp(full, container->name, len) != 0 || full[len] != '|') return NULL;
-        if (bytes_equal_nocase(name, full + len + 1)) return &rows[i];
+        if (bytes_equal_nocase(name, full + len + 1)) return &command_table[i];
     }
     return NULL;
 }
@@ -71,12 +71,12 @@ const struct command *command_find(const struct bytes *args, uint32_t n_args,
     *container = NULL;
     if (n_args == 0) return NULL;
 
-    const struct command *c = top_find(args[0]);
+    const struct command *c = find_top_level_command(args[0]);
     if (c == NULL) return NULL;
     if (LIKELY(!(c->flags & CF_CONTAINER) && c->id != COMMAND_COMMAND)) return c;
     if (n_args == 1 && !(c->flags & CF_CONTAINER)) return c;
 
-    const struct command *sub = n_args > 1 ? sub_find(c, args[1]) : NULL;
+    const struct command *sub = n_args > 1 ? find_subcommand(c, args[1]) : NULL;
     if (sub == NULL) *container = c;
     return sub;
 }
@@ -92,12 +92,12 @@ uint32_t command_count_subcommands(const struct command *c)
 
     if (command_is_subcommand(c)) return 0;
     while (c->id + n + 1u < COMMAND_END &&
-           command_is_subcommand(command_row((enum command_id)(c->id + n + 1u))))
+           command_is_subcommand(command_by_id((enum command_id)(c->id + n + 1u))))
         n++;
     return n;
 }
 
-const struct command *command_named(struct bytes name)
+const struct command *command_by_name(struct bytes name)
 {
     const uint8_t *bar = name.len > 0 ? memchr(name.at, '|', name.len) : NULL;
     struct bytes words[2] = {name, {NULL, 0}};
@@ -118,21 +118,22 @@ bool command_arity_ok(const struct command *c, uint32_t n_args)
     return n_args >= (uint32_t)-c->arity;
 }
 
-static bool has_word(const struct bytes *args, uint32_t n_args, const char *word)
+static bool has_option_word(const struct bytes *args, uint32_t n_args, const char *word)
 {
     for (uint32_t i = 2; i < n_args; i++)
         if (bytes_equal_nocase(args[i], word)) return true;
     return false;
 }
 
-bool command_may_grow(const struct command *c, const struct bytes *args, uint32_t n_args)
+bool command_may_add_data(const struct command *c, const struct bytes *args, uint32_t n_args)
 {
     switch ((int)c->id) {
     case COMMAND_SORT:
     case COMMAND_GEORADIUS:
     case COMMAND_GEORADIUSBYMEMBER:
-        return has_word(args, n_args, "store") || has_word(args, n_args, "storedist");
-    case COMMAND_BITFIELD: return has_word(args, n_args, "set") || has_word(args, n_args, "incrby");
+        return has_option_word(args, n_args, "store") || has_option_word(args, n_args, "storedist");
+    case COMMAND_BITFIELD:
+        return has_option_word(args, n_args, "set") || has_option_word(args, n_args, "incrby");
     case COMMAND_HEXPIRE:
     case COMMAND_HPEXPIRE:
     case COMMAND_HEXPIREAT:

@@ -74,29 +74,30 @@ enum command_flag {
     CF_KEY_SOURCES = 1 << 25,
 };
 
-struct caller;
+struct caller_permissions;
 struct command_call;
-struct events;
-struct scripts;
+struct event_collector;
+struct script_cache;
 
 /* The kinds of pub/sub subscription: SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE. */
-enum channel_kind { CHANNEL_NAME = 0, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KINDS };
+enum subscription_kind { CHANNEL_NAME = 0, CHANNEL_PATTERN, CHANNEL_SHARD, N_CHANNEL_KINDS };
 /* Maximum size of a pub/sub message. Redis would disconnect a subscriber that received
  * much larger messages. */
 enum { CHANNEL_MESSAGE_MAX = 16 << 20 };
 /* Collects the pub/sub messages that a request publishes. They are sent (src/pubsub) only
  * after the request's writes are safe to acknowledge. */
-struct outbox {
+struct pubsub_outbox {
     /* The buffer of published messages, each encoded as u8 kind, length-prefixed channel
      * and length-prefixed message. NULL in a cross-shard transaction, where the
      * coordinator publishes the messages. */
-    struct buf *said;
+    struct buf *messages;
     /* Returns the number of subscribers that a message on this channel reaches. */
-    uint64_t (*listeners)(void *ctx, enum channel_kind kind, struct bytes name);
+    uint64_t (*count_subscribers)(void *ctx, enum subscription_kind kind, struct bytes name);
     void *ctx;
 };
-/* Appends a message to the `said` buffer of an outbox. */
-void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name, struct bytes message);
+/* Appends a message to the `messages` buffer of an outbox. */
+void outbox_append_message(struct buf *messages, enum subscription_kind kind, struct bytes name,
+                           struct bytes message);
 
 struct command {
     enum command_id id;
@@ -106,7 +107,7 @@ struct command {
     int8_t arity;
     uint32_t flags;
     /* Indexes of the key arguments, as in Redis. All 0 if the command has no keys. */
-    int8_t first_key, last_key, step;
+    int8_t first_key, last_key, key_step;
     /* Implements command_next_key() for commands whose key positions depend on other
      * arguments (numkeys, STREAMS). NULL for all other commands. */
     uint32_t (*next_key)(uint32_t after, const struct bytes *args, uint32_t n_args);
@@ -127,9 +128,9 @@ struct command {
 const struct command *command_find(const struct bytes *args, uint32_t n_args,
                                    const struct command **container);
 /* Returns the row with this ID, which must be between 1 and COMMAND_END - 1. */
-const struct command *command_row(enum command_id id);
+const struct command *command_by_id(enum command_id id);
 /* Returns the row for a name such as "get" or "config|get", or NULL if there is none. */
-const struct command *command_named(struct bytes name);
+const struct command *command_by_name(struct bytes name);
 /* Returns whether the row is a subcommand, such as "config|get". */
 bool command_is_subcommand(const struct command *c);
 /* Returns the number of subcommands of `c`. They are the rows that follow `c`. */
@@ -149,8 +150,8 @@ static inline bool command_is_fcall(const struct command *c)
 
 /* Returns whether the command can access keys that are not among its arguments, as
  * scripts and SORT can. Such a command asks the shard for permission to access each of
- * those keys, by calling touch() in struct view. */
-static inline bool command_reaches_keys(const struct command *c)
+ * those keys, by calling check_undeclared_key() in struct view. */
+static inline bool command_uses_undeclared_keys(const struct command *c)
 {
     return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
 }
@@ -158,7 +159,7 @@ static inline bool command_reaches_keys(const struct command *c)
 /* Returns whether the command may add data when called with these arguments, so that it
  * waits for memory and is refused on a full disk. The result is false for a script,
  * whose commands are checked separately. */
-bool command_may_grow(const struct command *c, const struct bytes *args, uint32_t n_args);
+bool command_may_add_data(const struct command *c, const struct bytes *args, uint32_t n_args);
 
 /* Returns the index of the next key argument after args[after], or 0 if there is none.
  * The caller must have checked the arity. To visit all keys, start at 0:
@@ -171,14 +172,14 @@ static inline uint32_t command_next_key(const struct command *c, uint32_t after,
     if (UNLIKELY(c->next_key != NULL)) return c->next_key(after, args, n_args);
 
     const int64_t last = c->last_key < 0 ? (int64_t)n_args + c->last_key : c->last_key;
-    const int64_t at = after == 0 ? c->first_key : (int64_t)after + c->step;
+    const int64_t at = after == 0 ? c->first_key : (int64_t)after + c->key_step;
     return at <= last && at < n_args ? (uint32_t)at : 0;
 }
 
 /* Replies to COMMAND and to COMMAND COUNT, LIST, INFO, DOCS and GETKEYS. The replies
  * depend only on the command table. */
-void command_reply(struct reply *r, const struct command *which, const struct bytes *args,
-                   uint32_t n_args);
+void command_table_reply(struct reply *r, const struct command *which, const struct bytes *args,
+                         uint32_t n_args);
 
 /* ---- Evaluation ---- */
 
@@ -189,35 +190,35 @@ void command_reply(struct reply *r, const struct command *which, const struct by
  * are not checked against the limit, such as the errors in a long EXEC, easily fit into
  * the difference.
  *
- * Once a reply exceeds REPLY_BYTES_FREE, each further value is checked against the memory
+ * Once a reply exceeds REPLY_UNCHECKED_BYTES, each further value is checked against the memory
  * limit. Shorter replies skip that check. */
 #define REPLY_BYTES_MAX (VALUE_MAX + (UINT64_C(32) << 20))
-#define REPLY_BYTES_FREE (UINT64_C(1) << 20)
+#define REPLY_UNCHECKED_BYTES (UINT64_C(1) << 20)
 
 /* The arguments and context of one command evaluation. */
 struct command_call {
     const struct command *command;
     const struct bytes *args; /* args[0] is the command name. */
     uint32_t n_args;
-    struct wall now;   /* The current time, used for TTLs. */
-    struct prng *prng; /* Random numbers for commands such as RANDOMKEY. */
+    struct wall_time now; /* The current time, used for TTLs. */
+    struct prng *prng;    /* Random numbers for commands such as RANDOMKEY. */
     /* The shard's state. `view` and `prng` may be NULL for a CF_KEYLESS command. */
     const struct view *view;
     struct reply *reply;
     /* Lets the reply refer to one large value instead of copying the value into the reply
      * buffer. NULL if all values must be copied. */
-    struct far *far;
+    struct external_section *external;
     /* The size of the output (command_reply_bytes()) when this request began. Only the
      * bytes after that count against the limit on the reply size. */
-    uint64_t reply_from;
+    uint64_t reply_start;
     /* Whether the command may emit effects. If false, as on a follower, an expired key
      * reads as absent but is not deleted. */
     bool may_write;
     /* An import sent the command (CLIENT IMPORT), so no key or hash field is expired. */
-    bool imports;
+    bool is_import;
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
-    uint32_t steps_max;
+    uint32_t scan_keys_max;
     /* The keyspace has the MODE multi option STRICT. Commands that write only if a key is
      * absent, such as SETNX, are then refused, because another replica may be creating
      * the key concurrently. */
@@ -225,44 +226,45 @@ struct command_call {
     /* The shard is in MODE multi, where other replicas write concurrently. Commands then
      * emit some effects that change nothing locally. For example, PERSIST is emitted for
      * a key without a TTL, because another replica may have set one. */
-    bool many_write;
+    bool is_multi_master;
     /* TXRESULT made this call. A command such as SINTERSTORE must then pass its result to
      * txresult_reply() (rdb/txdump.h), and must not access its destination key. */
     bool dumps_result;
     /* This server's script cache (script/cache.h). NULL if scripts cannot run. */
-    struct scripts *scripts;
+    struct script_cache *scripts;
     /* The permissions of the client's user (caller.h). NULL for an unrestricted user. */
-    const struct caller *caller;
+    const struct caller_permissions *caller;
     /* Receives published messages. NULL if publishing is not possible. */
-    const struct outbox *outbox;
+    const struct pubsub_outbox *outbox;
     /* Receives keyspace events (event.h). NULL if no events are wanted. */
-    struct events *events;
+    struct event_collector *events;
     /* If memory or the disk is full, the FULL error that a script gets when it calls a
      * command that needs space (CF_DENYOOM). Otherwise ERROR_NONE. */
-    enum error_code full;
+    enum error_code full_error;
     /* If a script made this call, points to a counter of the command's work, which is
-     * charged to the script's limit. The unit is bytes (see eval_spend()). NULL for a
+     * charged to the script's limit. The unit is bytes (see eval_charge_script_work()). NULL for a
      * client's call. */
-    uint64_t *written;
+    uint64_t *work_bytes;
     /* If a script made this call, points to a counter of the elements that the command
      * removes in large numbers, which raises the script's limit. Otherwise NULL. */
-    uint64_t *removed;
+    uint64_t *n_removed;
     /* A command sets *stopped to make the caller roll back the whole request, including a
      * surrounding EXEC. This happens, for example, when sennit aborts a script. */
-    bool *stopped;
+    bool *aborted;
 };
 
 /* Returns the time against which the command compares expiry times. */
-static inline struct wall call_expiry_time(const struct command_call *call)
+static inline struct wall_time call_now_for_expiry(const struct command_call *call)
 {
-    return call->imports ? (struct wall){0} : call->now;
+    return call->is_import ? (struct wall_time){0} : call->now;
 }
 
 /* Returns the current size of the reply in bytes. The size includes a large value that
- * `far` refers to and that is not copied into the reply buffer. */
-static inline uint64_t command_reply_bytes(const struct reply *reply, const struct far *far)
+ * `external` refers to and that is not copied into the reply buffer. */
+static inline uint64_t command_reply_bytes(const struct reply *reply,
+                                           const struct external_section *external)
 {
-    return reply->out->len + (far != NULL ? far->len : 0);
+    return reply->out->len + (external != NULL ? external->len : 0);
 }
 
 /* Evaluates a CF_SHARD, CF_FANOUT or CF_KEYLESS command. The caller must have checked the
@@ -272,7 +274,7 @@ static inline uint64_t command_reply_bytes(const struct reply *reply, const stru
  *
  * For a CF_FANOUT command, the reply covers only this shard, and src/route combines the
  * replies of all shards. Below, a position is a point in the shard's iteration order
- * (struct key_place).
+ * (struct key_position).
  *
  *    DBSIZE     An integer.
  *    FLUSHALL,  +OK. In MODE multi, an unfinished flush returns a position instead,
@@ -283,10 +285,10 @@ static inline uint64_t command_reply_bytes(const struct reply *reply, const stru
  *    KEYS       [key ...], only inside an EXEC. Otherwise the server sends SCAN. */
 void command_run(const struct command_call *call);
 
-/* Creates a script cache (script/cache.h) whose scripts can use the `redis` Lua API. */
-struct scripts *command_scripts(struct mem *mem);
+/* Creates a script cache (script/cache.h) whose scripts can use the `redis_functions` Lua API. */
+struct script_cache *command_new_script_cache(struct mem *mem);
 
 /* Emits the effects that delete `key`, or some of its hash fields, if they have expired
  * at `now`. Background expiry calls this function. As in Redis, a key still exists during
  * the millisecond of its expiry time. Returns the number of keys or fields deleted. */
-uint32_t command_expire(const struct view *view, struct bytes key, struct wall now);
+uint32_t command_delete_if_expired(const struct view *view, struct bytes key, struct wall_time now);

@@ -19,76 +19,77 @@ enum {
     NAMES_MAX = 8,
     /* Maximum number of command names in one request. The reply for a name can be a
      * thousand times longer than the name. */
-    ASKED_MAX = 1024,
+    REQUESTED_NAMES_MAX = 1024,
 };
 
-struct names {
+struct name_list {
     const char *at[NAMES_MAX];
     uint32_t n;
 };
 
-static void name_add(struct names *names, bool when, const char *name)
+static void add_name_if(struct name_list *names, bool when, const char *name)
 {
     if (!when) return;
     check(names->n < NAMES_MAX);
     names->at[names->n++] = name;
 }
 
-static uint32_t tops_count(void)
+static uint32_t count_top_level_commands(void)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 1; i < COMMAND_END; i++)
-        n += !command_is_subcommand(command_row((enum command_id)i));
+        n += !command_is_subcommand(command_by_id((enum command_id)i));
     return n;
 }
 
-static struct names flag_names(const struct command *c)
+static struct name_list flag_names(const struct command *c)
 {
-    struct names names = {.n = 0};
+    struct name_list names = {.n = 0};
 
-    name_add(&names, c->flags & CF_WRITE, "write");
-    name_add(&names, c->flags & CF_READ, "readonly");
-    name_add(&names, c->flags & CF_DENYOOM, "denyoom");
-    name_add(&names, c->flags & CF_ADMIN, "admin");
-    name_add(&names, command_in_category(c, CATEGORY_PUBSUB), "pubsub");
-    name_add(&names, c->flags & CF_BLOCKING, "blocking");
-    name_add(&names, c->flags & CF_LOADING, "loading");
-    name_add(&names, c->flags & CF_FAST, "fast");
-    name_add(&names, c->flags & CF_NOAUTH, "no_auth");
-    name_add(&names, c->flags & CF_NOMULTI, "no_multi");
-    name_add(&names, c->next_key != NULL, "movablekeys");
+    add_name_if(&names, c->flags & CF_WRITE, "write");
+    add_name_if(&names, c->flags & CF_READ, "readonly");
+    add_name_if(&names, c->flags & CF_DENYOOM, "denyoom");
+    add_name_if(&names, c->flags & CF_ADMIN, "admin");
+    add_name_if(&names, command_in_category(c, CATEGORY_PUBSUB), "pubsub");
+    add_name_if(&names, c->flags & CF_BLOCKING, "blocking");
+    add_name_if(&names, c->flags & CF_LOADING, "loading");
+    add_name_if(&names, c->flags & CF_FAST, "fast");
+    add_name_if(&names, c->flags & CF_NOAUTH, "no_auth");
+    add_name_if(&names, c->flags & CF_NOMULTI, "no_multi");
+    add_name_if(&names, c->next_key != NULL, "movablekeys");
     return names;
 }
 
-static struct names category_names(const struct command *c)
+static struct name_list category_names(const struct command *c)
 {
     const uint32_t set = command_categories(c);
-    struct names names = {.n = 0};
+    struct name_list names = {.n = 0};
 
     for (uint32_t i = 0; i < CATEGORY_END; i++)
-        name_add(&names, set >> i & 1, category_name((enum category)i));
+        add_name_if(&names, set >> i & 1, category_name((enum acl_category)i));
     return names;
 }
 
-static void reply_names(struct reply *r, const struct names *names)
+static void reply_name_set(struct reply *r, const struct name_list *names)
 {
     reply_set(r, names->n);
     for (uint32_t i = 0; i < names->n; i++)
         reply_simple(r, names->at[i]);
 }
 
-static bool asks_too_many(struct reply *r, uint32_t n_args)
+static bool reject_too_many_names(struct reply *r, uint32_t n_args)
 {
-    if (n_args - 2 <= ASKED_MAX) return false;
-    reply_errorf(r, "ERR too many command names: at most %d; split the request", ASKED_MAX);
+    if (n_args - 2 <= REQUESTED_NAMES_MAX) return false;
+    reply_errorf(r, "ERR too many command names: at most %d; split the request",
+                 REQUESTED_NAMES_MAX);
     return true;
 }
 
 /* ---- COMMAND INFO ---- */
 
 struct key_spec {
-    struct names flags;
+    struct name_list flags;
     int index, last, step;
 };
 
@@ -96,7 +97,7 @@ static void reply_key_spec(struct reply *r, const struct key_spec *spec)
 {
     reply_map(r, 3);
     reply_bulk_str(r, "flags");
-    reply_names(r, &spec->flags);
+    reply_name_set(r, &spec->flags);
 
     reply_bulk_str(r, "begin_search");
     reply_map(r, 2);
@@ -123,18 +124,18 @@ static void reply_key_spec(struct reply *r, const struct key_spec *spec)
 
 /* Returns the flag names for a key specification. "update" and "insert" are included only
  * if `changes` is set. */
-static struct names key_flag_names(uint32_t flags, bool changes)
+static struct name_list key_flag_names(uint32_t flags, bool changes)
 {
-    struct names names = {.n = 0};
+    struct name_list names = {.n = 0};
 
-    name_add(&names, flags & CF_KEY_RO, "RO");
-    name_add(&names, flags & CF_KEY_RW, "RW");
-    name_add(&names, flags & CF_KEY_OW, "OW");
-    name_add(&names, flags & CF_KEY_RM, "RM");
-    name_add(&names, flags & CF_KEY_ACCESS, "access");
-    name_add(&names, changes && (flags & CF_KEY_UPDATE), "update");
-    name_add(&names, changes && (flags & CF_KEY_INSERT), "insert");
-    name_add(&names, flags & CF_KEY_DELETE, "delete");
+    add_name_if(&names, flags & CF_KEY_RO, "RO");
+    add_name_if(&names, flags & CF_KEY_RW, "RW");
+    add_name_if(&names, flags & CF_KEY_OW, "OW");
+    add_name_if(&names, flags & CF_KEY_RM, "RM");
+    add_name_if(&names, flags & CF_KEY_ACCESS, "access");
+    add_name_if(&names, changes && (flags & CF_KEY_UPDATE), "update");
+    add_name_if(&names, changes && (flags & CF_KEY_INSERT), "insert");
+    add_name_if(&names, flags & CF_KEY_DELETE, "delete");
     return names;
 }
 
@@ -152,7 +153,7 @@ static void reply_key_specs(struct reply *r, const struct command *c)
         .flags = key_flag_names(c->flags, !has_target),
         .index = c->first_key,
         .last = has_target || has_sources ? 0 : last,
-        .step = c->step,
+        .step = c->key_step,
     };
     const uint32_t target_flags = CF_KEY_OW |
                                   (c->flags & (uint32_t)(CF_KEY_UPDATE | CF_KEY_INSERT));
@@ -170,115 +171,115 @@ static void reply_key_specs(struct reply *r, const struct command *c)
 
 /* Writes the first nine of the ten elements of a COMMAND INFO entry. The caller adds the
  * tenth, which lists the subcommands. */
-static void reply_info_head(struct reply *r, const struct command *c)
+static void reply_info_fields(struct reply *r, const struct command *c)
 {
-    const struct names flags = flag_names(c);
-    const struct names categories = category_names(c);
+    const struct name_list flags = flag_names(c);
+    const struct name_list categories = category_names(c);
 
     reply_array(r, 10);
     reply_bulk_str(r, c->name);
     reply_int(r, c->arity);
-    reply_names(r, &flags);
+    reply_name_set(r, &flags);
     reply_int(r, c->first_key);
     reply_int(r, c->last_key);
-    reply_int(r, c->step);
-    reply_names(r, &categories);
+    reply_int(r, c->key_step);
+    reply_name_set(r, &categories);
     reply_set(r, 0);
     reply_key_specs(r, c);
 }
 
-static void reply_info(struct reply *r, const struct command *c)
+static void reply_info_entry(struct reply *r, const struct command *c)
 {
-    const uint32_t subs = command_count_subcommands(c);
+    const uint32_t n_subcommands = command_count_subcommands(c);
 
-    reply_info_head(r, c);
-    if (subs == 0) {
+    reply_info_fields(r, c);
+    if (n_subcommands == 0) {
         reply_set(r, 0);
         return;
     }
-    reply_array(r, subs);
-    for (uint32_t i = 1; i <= subs; i++) {
-        reply_info_head(r, command_row((enum command_id)(c->id + i)));
+    reply_array(r, n_subcommands);
+    for (uint32_t i = 1; i <= n_subcommands; i++) {
+        reply_info_fields(r, command_by_id((enum command_id)(c->id + i)));
         reply_set(r, 0);
     }
 }
 
 static void reply_info_all(struct reply *r)
 {
-    reply_array(r, tops_count());
+    reply_array(r, count_top_level_commands());
     for (uint32_t i = 1; i < COMMAND_END; i++) {
-        const struct command *c = command_row((enum command_id)i);
-        if (!command_is_subcommand(c)) reply_info(r, c);
+        const struct command *c = command_by_id((enum command_id)i);
+        if (!command_is_subcommand(c)) reply_info_entry(r, c);
     }
 }
 
-static void info(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void reply_command_info(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
     if (n_args == 2) {
         reply_info_all(r);
         return;
     }
-    if (asks_too_many(r, n_args)) return;
+    if (reject_too_many_names(r, n_args)) return;
     reply_array(r, n_args - 2);
     for (uint32_t i = 2; i < n_args; i++) {
-        const struct command *c = command_named(args[i]);
+        const struct command *c = command_by_name(args[i]);
         if (c == NULL)
             reply_null(r);
         else
-            reply_info(r, c);
+            reply_info_entry(r, c);
     }
 }
 
 /* ---- COMMAND DOCS ---- */
 
-static void reply_doc_head(struct reply *r, const struct command *c, uint32_t subs)
+static void reply_doc_fields(struct reply *r, const struct command *c, uint32_t n_subcommands)
 {
-    const bool takes = c->arguments[0] != 0;
+    const bool has_arguments = c->arguments[0] != 0;
 
     reply_bulk_str(r, c->name);
-    reply_map(r, 4u + takes + (subs > 0));
-    reply_pair_str(r, "summary", c->summary);
-    reply_pair_str(r, "since", c->since);
-    reply_pair_str(r, "group", c->group);
-    reply_pair_str(r, "complexity", c->complexity);
-    if (takes) {
+    reply_map(r, 4u + has_arguments + (n_subcommands > 0));
+    reply_map_field_str(r, "summary", c->summary);
+    reply_map_field_str(r, "since", c->since);
+    reply_map_field_str(r, "group", c->group);
+    reply_map_field_str(r, "complexity", c->complexity);
+    if (has_arguments) {
         struct synopsis synopsis;
-        synopsis_read(&synopsis, c->arguments);
+        synopsis_parse(&synopsis, c->arguments);
         reply_bulk_str(r, "arguments");
         synopsis_reply(r, &synopsis);
     }
 }
 
-static void reply_doc(struct reply *r, const struct command *c)
+static void reply_doc_entry(struct reply *r, const struct command *c)
 {
-    const uint32_t subs = command_count_subcommands(c);
+    const uint32_t n_subcommands = command_count_subcommands(c);
 
-    reply_doc_head(r, c, subs);
-    if (subs == 0) return;
+    reply_doc_fields(r, c, n_subcommands);
+    if (n_subcommands == 0) return;
     reply_bulk_str(r, "subcommands");
-    reply_map(r, subs);
-    for (uint32_t i = 1; i <= subs; i++)
-        reply_doc_head(r, command_row((enum command_id)(c->id + i)), 0);
+    reply_map(r, n_subcommands);
+    for (uint32_t i = 1; i <= n_subcommands; i++)
+        reply_doc_fields(r, command_by_id((enum command_id)(c->id + i)), 0);
 }
 
-static void docs(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void reply_command_docs(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
     if (n_args == 2) {
-        reply_map(r, tops_count());
+        reply_map(r, count_top_level_commands());
         for (uint32_t i = 1; i < COMMAND_END; i++) {
-            const struct command *c = command_row((enum command_id)i);
-            if (!command_is_subcommand(c)) reply_doc(r, c);
+            const struct command *c = command_by_id((enum command_id)i);
+            if (!command_is_subcommand(c)) reply_doc_entry(r, c);
         }
         return;
     }
-    if (asks_too_many(r, n_args)) return;
+    if (reject_too_many_names(r, n_args)) return;
     uint32_t known = 0;
     for (uint32_t i = 2; i < n_args; i++)
-        known += command_named(args[i]) != NULL;
+        known += command_by_name(args[i]) != NULL;
     reply_map(r, known);
     for (uint32_t i = 2; i < n_args; i++) {
-        const struct command *c = command_named(args[i]);
-        if (c != NULL) reply_doc(r, c);
+        const struct command *c = command_by_name(args[i]);
+        if (c != NULL) reply_doc_entry(r, c);
     }
 }
 
@@ -286,7 +287,7 @@ static void docs(struct reply *r, const struct bytes *args, uint32_t n_args)
 
 enum list_filter { LIST_ALL, LIST_MODULE, LIST_CATEGORY, LIST_PATTERN };
 
-static bool list_wants(const struct command *c, enum list_filter filter, struct bytes by)
+static bool matches_list_filter(const struct command *c, enum list_filter filter, struct bytes by)
 {
     switch (filter) {
     case LIST_ALL: return true;
@@ -297,37 +298,37 @@ static bool list_wants(const struct command *c, enum list_filter filter, struct 
     return command_in_category(c, category_find(by));
 }
 
-static void list(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void reply_command_list(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
     const struct bytes by = n_args == 5 ? args[4] : (struct bytes){NULL, 0};
     enum list_filter filter = LIST_ALL;
-    bool sound = n_args == 2;
+    bool is_valid = n_args == 2;
 
     if (n_args == 5 && bytes_equal_nocase(args[2], "filterby")) {
         if (bytes_equal_nocase(args[3], "module")) filter = LIST_MODULE;
         if (bytes_equal_nocase(args[3], "aclcat")) filter = LIST_CATEGORY;
         if (bytes_equal_nocase(args[3], "pattern")) filter = LIST_PATTERN;
-        sound = filter != LIST_ALL;
+        is_valid = filter != LIST_ALL;
     }
-    if (!sound) {
-        reply_error(r, error_row(ERROR_SYNTAX)->text);
+    if (!is_valid) {
+        reply_error(r, error_by_code(ERROR_SYNTAX)->text);
         return;
     }
 
-    struct glob glob = glob_open(r->out->mem, filter == LIST_PATTERN ? by : BYTES_OF(""));
+    struct glob glob = glob_compile(r->out->mem, filter == LIST_PATTERN ? by : BYTES_OF(""));
     const struct bytes wanted = filter == LIST_PATTERN ? glob.pattern : by;
     uint32_t n = 0;
     for (uint32_t i = 1; i < COMMAND_END; i++)
-        n += list_wants(command_row((enum command_id)i), filter, wanted);
+        n += matches_list_filter(command_by_id((enum command_id)i), filter, wanted);
     reply_array(r, n);
     for (uint32_t i = 1; i < COMMAND_END; i++) {
-        const struct command *c = command_row((enum command_id)i);
-        if (list_wants(c, filter, wanted)) reply_bulk_str(r, c->name);
+        const struct command *c = command_by_id((enum command_id)i);
+        if (matches_list_filter(c, filter, wanted)) reply_bulk_str(r, c->name);
     }
-    glob_close(&glob);
+    glob_free(&glob);
 }
 
-static void getkeys(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void reply_command_getkeys(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
     const struct bytes *call = args + 2;
     const uint32_t n_call = n_args - 2;
@@ -352,7 +353,7 @@ static void getkeys(struct reply *r, const struct bytes *args, uint32_t n_args)
 
 /* ---- HELP ---- */
 
-static void upper_put(struct buf *out, const char *text)
+static void append_uppercase(struct buf *out, const char *text)
 {
     for (; *text != 0; text++)
         buf_put_u8(out, (uint8_t)(*text >= 'a' && *text <= 'z' ? *text - 32 : *text));
@@ -373,18 +374,19 @@ void eval_help(const struct command_call *call)
     struct buf line = buf_new(r->out->mem);
 
     while (command_is_subcommand(container))
-        container = command_row((enum command_id)(container->id - 1));
-    const uint32_t subs = command_count_subcommands(container);
+        container = command_by_id((enum command_id)(container->id - 1));
+    const uint32_t n_subcommands = command_count_subcommands(container);
     const size_t name_len = strlen(container->name) + 1;
 
-    reply_array(r, 1 + 2 * (uint64_t)subs);
-    upper_put(&line, container->name);
+    reply_array(r, 1 + 2 * (uint64_t)n_subcommands);
+    append_uppercase(&line, container->name);
     buf_putf(&line, " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
     reply_line(r, &line);
     /* HELP is the first subcommand in the command table, but is printed last. */
-    for (uint32_t i = 1; i <= subs; i++) {
-        const struct command *c = command_row((enum command_id)(container->id + i % subs + 1));
-        upper_put(&line, c->name + name_len);
+    for (uint32_t i = 1; i <= n_subcommands; i++) {
+        const struct command *c = command_by_id(
+            (enum command_id)(container->id + i % n_subcommands + 1));
+        append_uppercase(&line, c->name + name_len);
         buf_putf(&line, "%s%s", c->arguments[0] != 0 ? " " : "", c->arguments);
         reply_line(r, &line);
         buf_putf(&line, "    %s.", c->summary);
@@ -393,21 +395,21 @@ void eval_help(const struct command_call *call)
     buf_free(&line);
 }
 
-void command_reply(struct reply *r, const struct command *which, const struct bytes *args,
-                   uint32_t n_args)
+void command_table_reply(struct reply *r, const struct command *which, const struct bytes *args,
+                         uint32_t n_args)
 {
     check(command_arity_ok(which, n_args));
 
     if (which->id == COMMAND_COMMAND_COUNT)
-        reply_int(r, tops_count());
+        reply_int(r, count_top_level_commands());
     else if (which->id == COMMAND_COMMAND_LIST)
-        list(r, args, n_args);
+        reply_command_list(r, args, n_args);
     else if (which->id == COMMAND_COMMAND_INFO)
-        info(r, args, n_args);
+        reply_command_info(r, args, n_args);
     else if (which->id == COMMAND_COMMAND_DOCS)
-        docs(r, args, n_args);
+        reply_command_docs(r, args, n_args);
     else if (which->id == COMMAND_COMMAND_GETKEYS)
-        getkeys(r, args, n_args);
+        reply_command_getkeys(r, args, n_args);
     else
         reply_info_all(r);
 }

@@ -6,66 +6,67 @@
 #include "base/check.h"
 #include "data/collection/collection.h"
 
-static bool flags_fit(enum effect_kind kind, uint8_t flags)
+static bool are_flags_valid(enum effect_kind kind, uint8_t flags)
 {
     switch (kind) {
     case EFFECT_PUT:
-        if ((flags & EFFECT_ENDED) != 0) return flags == EFFECT_ENDED;
+        if ((flags & EFFECT_TOMBSTONED) != 0) return flags == EFFECT_TOMBSTONED;
         return (flags & ~(EFFECT_CREATED | EFFECT_SYSTEM)) == 0 ||
                flags == (EFFECT_CREATED | EFFECT_ORDERED);
     case EFFECT_IMPORT:
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
-    case EFFECT_CLEAR:
-        if ((flags & ~EFFECT_ELEMENTS) == EFFECT_EVICTED) return true;
-        if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_ABSENT) != 0) return false;
-        return (flags & ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT | EFFECT_ELEMENTS)) == 0;
-    case EFFECT_SWEEP: return flags == EFFECT_SYSTEM;
-    case EFFECT_CUT:
+    case EFFECT_DELETE:
+        if ((flags & ~EFFECT_WAS_COLLECTION) == EFFECT_EVICTED) return true;
+        if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_WAS_TOMBSTONE) != 0) return false;
+        return (flags & ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_WAS_TOMBSTONE |
+                          EFFECT_WAS_COLLECTION)) == 0;
+    case EFFECT_FREE_PAGES: return flags == EFFECT_SYSTEM;
+    case EFFECT_REMOVE_RANGE:
     case EFFECT_RENAME:
     case EFFECT_REMOVE:
-    case EFFECT_WIPE:
-    case EFFECT_DEADLINE: return flags == 0;
+    case EFFECT_FLUSH:
+    case EFFECT_EXPIRY: return flags == 0;
     case EFFECT_KIND_END: break;
     }
     return false;
 }
 
-static bool system_sound(const struct effect *e)
+static bool is_valid_system_effect(const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) == 0) return true;
     if (e->key.len == 0 || e->key.len > SYSTEM_KEY_MAX) return false;
-    const size_t meta_max = e->key.at[0] == SYSTEM_AGREED ? SYSTEM_META_MAX : 0;
+    const size_t meta_max = e->key.at[0] == SYSTEM_PAXOS_DEDUP ? SYSTEM_META_MAX : 0;
     return e->meta.len <= meta_max && e->field.len == 0 && e->value.len <= SYSTEM_VALUE_MAX &&
-           e->deadline_ms == 0 && (e->flags & EFFECT_EXPIRED) == 0;
+           e->expires_at_ms == 0 && (e->flags & EFFECT_EXPIRED) == 0;
 }
 
-/* The value is not examined, because effect_encode_head() may not have its bytes. */
-static bool import_is_sound(const struct effect *e)
+/* The value is not examined, because effect_encode_header() may not have its bytes. */
+static bool is_valid_import(const struct effect *e)
 {
     if (e->field.len > 0 || e->meta.len > 0 || e->value.len == 0) return false;
-    if (item_has_fields(e->type)) return e->flags == EFFECT_CREATED;
-    return (e->type == ITEM_PAGE || e->type == ITEM_APART) && e->flags == 0 &&
-           e->key.len == PAGE_KEY_BYTES && e->deadline_ms == 0;
+    if (item_is_tree_type(e->type)) return e->flags == EFFECT_CREATED;
+    return (e->type == ITEM_PAGE || e->type == ITEM_EXTERNAL_VALUE) && e->flags == 0 &&
+           e->key.len == PAGE_KEY_BYTES && e->expires_at_ms == 0;
 }
 
 /* effect_encode() asserts that this function returns true, and effect_decode() rejects an
  * effect for which it returns false. */
-bool effect_is_sound(const struct effect *e)
+bool effect_is_valid(const struct effect *e)
 {
     const bool typed = e->kind == EFFECT_PUT || e->kind == EFFECT_ADD;
 
-    if (!flags_fit(e->kind, e->flags)) return false;
+    if (!are_flags_valid(e->kind, e->flags)) return false;
     if (e->key.len > KEY_MAX || e->field.len > KEY_MAX) return false;
     if (e->value.len > VALUE_MAX || e->meta.len > ITEM_META_MAX) return false;
-    if (e->deadline_ms < 0 || !system_sound(e)) return false;
+    if (e->expires_at_ms < 0 || !is_valid_system_effect(e)) return false;
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;
-    if (typed && item_has_fields(e->type) != (e->field.len > 0)) return false;
+    if (typed && item_is_tree_type(e->type) != (e->field.len > 0)) return false;
     if (typed && (e->flags & EFFECT_ORDERED) != 0 && e->type != ITEM_HASH) return false;
-    if (UNLIKELY(e->kind == EFFECT_IMPORT)) return import_is_sound(e);
-    if (e->kind == EFFECT_CUT && e->field.len == 0) return false;
-    if (e->field.len > 0 && !collection_takes(e)) return false;
+    if (UNLIKELY(e->kind == EFFECT_IMPORT)) return is_valid_import(e);
+    if (e->kind == EFFECT_REMOVE_RANGE && e->field.len == 0) return false;
+    if (e->field.len > 0 && !collection_effect_is_valid(e)) return false;
     if (e->kind == EFFECT_RENAME && e->value.len > KEY_MAX) return false;
-    return e->kind != EFFECT_WIPE || e->key.len == 0;
+    return e->kind != EFFECT_FLUSH || e->key.len == 0;
 }
 
 size_t effect_size_max(const struct effect *e)
@@ -73,9 +74,9 @@ size_t effect_size_max(const struct effect *e)
     return e->key.len + e->field.len + e->meta.len + e->value.len + 64;
 }
 
-void effect_encode_head(struct buf *out, const struct effect *e)
+void effect_encode_header(struct buf *out, const struct effect *e)
 {
-    check(effect_is_sound(e));
+    check(effect_is_valid(e));
 
     buf_put_u8(out, (uint8_t)e->kind);
     buf_put_u8(out, e->flags | (e->meta.len > 0 ? EFFECT_META : 0));
@@ -85,32 +86,32 @@ void effect_encode_head(struct buf *out, const struct effect *e)
     switch (e->kind) {
     case EFFECT_PUT:
         buf_put_u8(out, (uint8_t)e->type);
-        buf_put_u64(out, (uint64_t)e->deadline_ms);
+        buf_put_u64(out, (uint64_t)e->expires_at_ms);
         buf_put_blob(out, e->field);
         buf_put_varint(out, e->value.len);
         break;
     case EFFECT_ADD:
         buf_put_u8(out, (uint8_t)e->type);
-        buf_put_u64(out, (uint64_t)e->deadline_ms);
+        buf_put_u64(out, (uint64_t)e->expires_at_ms);
         buf_put_blob(out, e->field);
         buf_put_u64(out, (uint64_t)e->delta);
         buf_put_varint(out, e->value.len);
         break;
     case EFFECT_IMPORT:
         buf_put_u8(out, (uint8_t)e->type);
-        buf_put_u64(out, (uint64_t)e->deadline_ms);
+        buf_put_u64(out, (uint64_t)e->expires_at_ms);
         buf_put_varint(out, e->value.len);
         break;
     case EFFECT_REMOVE: buf_put_blob(out, e->field); break;
-    case EFFECT_CUT:
+    case EFFECT_REMOVE_RANGE:
         buf_put_blob(out, e->field);
         buf_put_blob(out, e->value);
         break;
     case EFFECT_RENAME: buf_put_blob(out, e->value); break;
-    case EFFECT_DEADLINE: buf_put_u64(out, (uint64_t)e->deadline_ms); break;
-    case EFFECT_SWEEP:
-    case EFFECT_CLEAR:
-    case EFFECT_WIPE:
+    case EFFECT_EXPIRY: buf_put_u64(out, (uint64_t)e->expires_at_ms); break;
+    case EFFECT_FREE_PAGES:
+    case EFFECT_DELETE:
+    case EFFECT_FLUSH:
     case EFFECT_KIND_END: break;
     }
 }
@@ -118,7 +119,7 @@ void effect_encode_head(struct buf *out, const struct effect *e)
 void effect_encode(struct buf *out, const struct effect *e)
 {
     buf_reserve(out, effect_size_max(e));
-    effect_encode_head(out, e);
+    effect_encode_header(out, e);
     if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD || e->kind == EFFECT_IMPORT)
         buf_put(out, e->value.at, e->value.len);
 }
@@ -132,19 +133,19 @@ static bool get_i64(struct cursor *in, int64_t *out)
     return true;
 }
 
-static bool get_typed(struct cursor *in, struct effect *e)
+static bool decode_typed_value(struct cursor *in, struct effect *e)
 {
     uint8_t type;
 
     if (!get_u8(in, &type)) return false;
     e->type = (enum item_type)type;
-    if (!get_i64(in, &e->deadline_ms)) return false;
+    if (!get_i64(in, &e->expires_at_ms)) return false;
     if (e->kind != EFFECT_IMPORT && !get_blob(in, &e->field)) return false;
     if (e->kind == EFFECT_ADD && !get_i64(in, &e->delta)) return false;
     return get_blob(in, &e->value);
 }
 
-static bool get_effect(struct cursor *in, struct effect *e)
+static bool decode_effect_fields(struct cursor *in, struct effect *e)
 {
     uint8_t kind;
 
@@ -160,14 +161,14 @@ static bool get_effect(struct cursor *in, struct effect *e)
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_IMPORT:
-    case EFFECT_ADD: return get_typed(in, e);
+    case EFFECT_ADD: return decode_typed_value(in, e);
     case EFFECT_REMOVE: return get_blob(in, &e->field);
-    case EFFECT_DEADLINE: return get_i64(in, &e->deadline_ms);
-    case EFFECT_CUT: return get_blob(in, &e->field) && get_blob(in, &e->value);
+    case EFFECT_EXPIRY: return get_i64(in, &e->expires_at_ms);
+    case EFFECT_REMOVE_RANGE: return get_blob(in, &e->field) && get_blob(in, &e->value);
     case EFFECT_RENAME: return get_blob(in, &e->value);
-    case EFFECT_SWEEP:
-    case EFFECT_CLEAR:
-    case EFFECT_WIPE: return true;
+    case EFFECT_FREE_PAGES:
+    case EFFECT_DELETE:
+    case EFFECT_FLUSH: return true;
     case EFFECT_KIND_END: break;
     }
     return false;
@@ -178,8 +179,8 @@ enum effect_result effect_decode(struct cursor *in, struct effect *out)
     struct cursor at = *in;
     struct effect e = {0};
 
-    if (cursor_left(in) == 0) return EFFECT_END;
-    if (!get_effect(&at, &e) || !effect_is_sound(&e)) return EFFECT_MALFORMED;
+    if (cursor_remaining(in) == 0) return EFFECT_END;
+    if (!decode_effect_fields(&at, &e) || !effect_is_valid(&e)) return EFFECT_MALFORMED;
     *in = at;
     *out = e;
     return EFFECT_OK;
@@ -189,7 +190,7 @@ enum effect_result effect_decode(struct cursor *in, struct effect *out)
  * entry follows. */
 enum { ENTRY_META = 0 };
 
-void entry_put_meta(struct buf *out, struct bytes meta)
+void entry_encode_meta(struct buf *out, struct bytes meta)
 {
     check(meta.len > 0 && meta.len <= ITEM_META_MAX);
 
@@ -197,15 +198,16 @@ void entry_put_meta(struct buf *out, struct bytes meta)
     buf_put_blob(out, meta);
 }
 
-struct cursor entry_effects(struct bytes payload, struct bytes *meta)
+struct cursor entry_effects_cursor(struct bytes payload, struct bytes *meta)
 {
     const struct cursor in = cursor_of(payload);
-    struct cursor behind = in;
+    struct cursor after_meta = in;
     struct bytes found = {NULL, 0};
     uint8_t kind;
-    const bool any = get_u8(&behind, &kind) && kind == ENTRY_META && get_blob(&behind, &found) &&
-                     found.len > 0 && found.len <= ITEM_META_MAX;
+    const bool has_meta = get_u8(&after_meta, &kind) && kind == ENTRY_META &&
+                          get_blob(&after_meta, &found) && found.len > 0 &&
+                          found.len <= ITEM_META_MAX;
 
-    if (meta != NULL) *meta = any ? found : (struct bytes){NULL, 0};
-    return any ? behind : in;
+    if (meta != NULL) *meta = has_meta ? found : (struct bytes){NULL, 0};
+    return has_meta ? after_meta : in;
 }

@@ -14,7 +14,7 @@
  * carries its delta as well as its result, and a TTL change is a separate effect. The
  * dots and timestamps of a value are stored as opaque metadata, called `meta`.
  *
- *     struct cursor in = entry_effects(payload, NULL);
+ *     struct cursor in = entry_effects_cursor(payload, NULL);
  *     while (effect_decode(&in, &effect) == EFFECT_OK) apply(&effect);
  *
  * Encoding (format 1): the payload of a log entry is a sequence of effects. The payload
@@ -29,12 +29,12 @@
  *     CUT       blob field (start of the range), blob value (exclusive end)
  *     RENAME    blob value (the new key)
  *     IMPORT    u8 type, i64 deadline_ms, blob value
- *     SWEEP     nothing; the key names the SYSTEM_DEAD item of the collection
+ *     SWEEP     nothing; the key names the SYSTEM_DELETED_TREE item of the collection
  *     CLEAR     nothing
  *     WIPE      nothing; the key is empty
  *
  * A blob is a varint length followed by the bytes. Integers are little-endian. With the
- * flag SYSTEM, the key names a system item (item.h). Version 0.1.0 rejects ITEM_MARK,
+ * flag SYSTEM, the key names a system item (item.h). Version 0.1.0 rejects ITEM_TOMBSTONE,
  * fields, entry metadata and the flags ABSENT, META, ENDED and ELEMENTS, so they appear
  * only in data that 0.1.0 never reads.
  *
@@ -63,21 +63,21 @@ enum effect_kind {
     EFFECT_ADD,
     EFFECT_REMOVE, /* Removes the one collection element that `field` names. */
     /* Sets the key's expiry time, or removes the TTL if the time is 0. */
-    EFFECT_DEADLINE,
-    EFFECT_CLEAR, /* Deletes the key, with all its elements if the key is a collection. */
-    EFFECT_WIPE,  /* Deletes every key of the shard. */
+    EFFECT_EXPIRY,
+    EFFECT_DELETE, /* Deletes the key, with all its elements if the key is a collection. */
+    EFFECT_FLUSH,  /* Deletes every key of the shard. */
     /* Removes the collection elements whose keys in the collection's tree range from
      * `field` up to, but not including, `value`. The Redis key itself remains. */
-    EFFECT_CUT,
+    EFFECT_REMOVE_RANGE,
     /* Renames the key, with all its elements, to the name in `value`. The new name must
      * be unused. */
     EFFECT_RENAME,
     /* Frees some of the storage pages that a deleted collection still occupies. Large
      * collections are freed in several such steps. */
-    EFFECT_SWEEP,
+    EFFECT_FREE_PAGES,
     /* Creates a collection's record, or one of its pages, from the stored bytes in `value`.
-     * For a page, the type is ITEM_PAGE or ITEM_APART, and `key` is a page_key(). Only a
-     * resharding uses this effect. Since feature level 4. */
+     * For a page, the type is ITEM_PAGE or ITEM_EXTERNAL_VALUE, and `key` is a page_key_encode().
+     * Only a resharding uses this effect. Since feature level 4. */
     EFFECT_IMPORT,
     EFFECT_KIND_END,
 };
@@ -89,13 +89,13 @@ enum effect_flag {
     /* On PUT, CLEAR and SWEEP: the key names an internal record of the shard (a system
      * item, item.h), not a user's key. */
     EFFECT_SYSTEM = 4,
-    /* On CLEAR: the item is only a tombstone (ITEM_MARK), so the shard's key count does
+    /* On CLEAR: the item is only a tombstone (ITEM_TOMBSTONE), so the shard's key count does
      * not change. */
-    EFFECT_ABSENT = 8,
+    EFFECT_WAS_TOMBSTONE = 8,
     EFFECT_META = 16, /* Used only in the encoding: metadata follows the key. */
     /* On a PUT: a tombstone replaces a key, so the shard's key count decreases. */
-    EFFECT_ENDED = 32,
-    EFFECT_ELEMENTS = 64, /* On CLEAR: the key was a collection. */
+    EFFECT_TOMBSTONED = 32,
+    EFFECT_WAS_COLLECTION = 64, /* On CLEAR: the key was a collection. */
     /* On a PUT that creates a hash: store the insertion order (hash_order.h). */
     EFFECT_ORDERED = 128,
     EFFECT_EVICTED = 128, /* On CLEAR: the leader has evicted the key. */
@@ -105,8 +105,8 @@ enum item_type {
     ITEM_NONE = 0,
     ITEM_STRING = 1,
     /* A tombstone, which keeps the replication metadata of a deleted key. */
-    ITEM_MARK = 2,
-    /* The types from ITEM_HASH to ITEM_CHUNKS are stored as a tree of elements
+    ITEM_TOMBSTONE = 2,
+    /* The types from ITEM_HASH to ITEM_CHUNKED_STRING are stored as a tree of elements
      * (collection.h). An effect names one element in its `field`. */
     ITEM_HASH = 3,
     ITEM_SET = 4,
@@ -114,14 +114,14 @@ enum item_type {
     ITEM_LIST = 6,
     ITEM_STREAM = 7,
     /* A long string stored in chunks (chunks.h). Clients see a string. */
-    ITEM_CHUNKS = 8,
+    ITEM_CHUNKED_STRING = 8,
     ITEM_TYPE_END,
     /* Only in storage and in EFFECT_IMPORT: one node (page) of the tree that holds a
      * collection's elements. */
     ITEM_PAGE = 64,
     /* Only in storage and in EFFECT_IMPORT: the value of a collection element that is too
      * large for a page of the collection's tree, and so is stored separately. */
-    ITEM_APART = 65,
+    ITEM_EXTERNAL_VALUE = 65,
 };
 
 struct effect {
@@ -129,16 +129,16 @@ struct effect {
     uint8_t flags;
     enum item_type type;
     struct bytes key, field;
-    int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
+    int64_t expires_at_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
     /* For ADD: the integer increment. For a CLEAR in MODE multi: the maximum number of
      * elements to delete, or 0 for all. That maximum is not written to the log. */
     int64_t delta;
     /* For ADD: a floating-point increment; `delta` is then 0. effect_encode() does not
      * write this field to the log. */
-    double part;
+    double float_delta;
     /* For CUT and CLEAR: the effect deletes hash fields because their TTLs have expired.
      * effect_encode() does not write this field to the log. */
-    bool by_fields;
+    bool is_field_expiry;
     /* For CLEAR: the command removed the collection's last elements, as opposed to
      * deleting the key explicitly. effect_encode() does not write this field to the
      * log. */
@@ -146,12 +146,12 @@ struct effect {
     /* For PUT and CLEAR: the effect comes from VSET or VDEL. Those MODE multi commands
      * replace only the concurrent versions that their context argument names.
      * effect_encode() does not write this field to the log. */
-    bool by_context;
-    /* If `by_context` is set: the context argument of VSET or VDEL, which identifies the
+    bool has_context;
+    /* If `has_context` is set: the context argument of VSET or VDEL, which identifies the
      * concurrent versions that the effect replaces. */
     struct bytes context;
     /* Replication metadata that is stored with the value, such as the ids and timestamps
-     * of writes in MODE multi. An effect that only changes the TTL (EFFECT_DEADLINE)
+     * of writes in MODE multi. An effect that only changes the TTL (EFFECT_EXPIRY)
      * keeps the key's old metadata if this field is empty. */
     struct bytes meta;
     struct bytes value;
@@ -163,7 +163,7 @@ struct effect {
 
 /* Returns whether values of this type are stored as a tree of elements, as collections
  * and long, chunked strings are. */
-static inline bool item_has_fields(enum item_type type)
+static inline bool item_is_tree_type(enum item_type type)
 {
     return type >= ITEM_HASH && type < ITEM_TYPE_END;
 }
@@ -171,28 +171,28 @@ static inline bool item_has_fields(enum item_type type)
 /* Returns whether clients see this type as a string. */
 static inline bool item_is_string(enum item_type type)
 {
-    return type == ITEM_STRING || type == ITEM_CHUNKS;
+    return type == ITEM_STRING || type == ITEM_CHUNKED_STRING;
 }
 
 enum effect_result { EFFECT_OK, EFFECT_END, EFFECT_MALFORMED };
 
 /* Returns whether the effect is valid. Only valid effects are encoded or decoded. */
-bool effect_is_sound(const struct effect *e);
+bool effect_is_valid(const struct effect *e);
 /* Appends the encoded effect to `out`. */
 void effect_encode(struct buf *out, const struct effect *e);
 /* Returns an upper limit for the encoded size of the effect. */
 size_t effect_size_max(const struct effect *e);
 /* Works like effect_encode(), but omits the bytes of the value of a PUT, ADD or IMPORT.
  * Those bytes come last in the encoding. */
-void effect_encode_head(struct buf *out, const struct effect *e);
+void effect_encode_header(struct buf *out, const struct effect *e);
 /* Decodes the next effect of a payload. Returns EFFECT_END if no bytes are left. */
 MUST_USE enum effect_result effect_decode(struct cursor *in, struct effect *out);
 
 /* ---- Log entry payloads ---- */
 
 /* Appends the metadata of a log entry, which must precede the entry's first effect. */
-void entry_put_meta(struct buf *out, struct bytes meta);
+void entry_encode_meta(struct buf *out, struct bytes meta);
 /* Returns a cursor over the effects in a log entry's payload. Unless `meta` is NULL, sets
  * *meta to the entry's metadata. Malformed metadata is not skipped, so effect_decode()
  * then reports EFFECT_MALFORMED. */
-struct cursor entry_effects(struct bytes payload, struct bytes *meta);
+struct cursor entry_effects_cursor(struct bytes payload, struct bytes *meta);

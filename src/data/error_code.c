@@ -7,16 +7,16 @@
 
 #include "base/check.h"
 
-static const struct error_row rows[ERROR_END] = {
+static const struct error_info error_table[ERROR_END] = {
 #define ERROR_CODE(name, code, retry, text) [ERROR_##name] = {code, code " " text, ERROR_##retry},
 #include "data/error_code.def"
 #undef ERROR_CODE
 };
 
-const struct error_row *error_row(enum error_code o)
+const struct error_info *error_by_code(enum error_code code)
 {
-    check(o > ERROR_NONE && o < ERROR_END);
-    return &rows[o];
+    check(code > ERROR_NONE && code < ERROR_END);
+    return &error_table[code];
 }
 
 /* Advances *text past `prefix` and returns true if *text begins with `prefix`. */
@@ -35,7 +35,7 @@ static size_t put_char(char *out, size_t len, char c)
     return len;
 }
 
-static size_t put_name(char *out, size_t len, const char *name)
+static size_t put_name_or_unknown(char *out, size_t len, const char *name)
 {
     for (const char *c = name != NULL ? name : "unknown"; *c != 0; c++)
         len = put_char(out, len, *c);
@@ -43,7 +43,7 @@ static size_t put_name(char *out, size_t len, const char *name)
 }
 
 /* Appends a command's name in upper case, without the subcommand. */
-static size_t put_command(char *out, size_t len, const char *name)
+static size_t put_command_name(char *out, size_t len, const char *name)
 {
     check(name != NULL);
     for (const char *c = name; *c != 0 && *c != '|'; c++)
@@ -51,19 +51,19 @@ static size_t put_command(char *out, size_t len, const char *name)
     return len;
 }
 
-const char *error_format(enum error_code o, const char *command, struct error_keyspace keyspace,
+const char *error_format(enum error_code code, const char *command, struct error_keyspace keyspace,
                          char out[ERROR_FORMAT_MAX])
 {
-    const char *text = error_row(o)->text;
+    const char *text = error_by_code(code)->text;
     size_t len = 0;
 
     while (*text != 0) {
         if (*text == '<' && skip_prefix(&text, "<command>"))
-            len = put_command(out, len, command);
+            len = put_command_name(out, len, command);
         else if (*text == '<' && skip_prefix(&text, "<keyspace>"))
-            len = put_name(out, len, keyspace.name);
+            len = put_name_or_unknown(out, len, keyspace.name);
         else if (*text == '<' && skip_prefix(&text, "<mode>"))
-            len = put_name(out, len, keyspace.mode);
+            len = put_name_or_unknown(out, len, keyspace.mode);
         else
             len = put_char(out, len, *text++);
     }
@@ -80,7 +80,7 @@ static const struct {
      * the text. */
     uint32_t feature;
     const char *text;
-} released[] = {
+} legacy_texts[] = {
     {ERROR_UNCERTAIN, 3,
      "UNCERTAIN the outcome is not known: the server that carried it out was lost, or "
      "had to leave the keys to another one; the command may have been applied"},
@@ -100,7 +100,7 @@ static const struct {
      "TRYAGAIN a keyspace with this key's name is being created or dropped; nothing was "
      "applied, try again"},
 };
-enum { N_RELEASED = sizeof released / sizeof *released };
+enum { N_LEGACY_TEXTS = sizeof legacy_texts / sizeof *legacy_texts };
 
 static bool starts_with_error(struct bytes reply, const char *text)
 {
@@ -109,26 +109,27 @@ static bool starts_with_error(struct bytes reply, const char *text)
     return reply.len > len && reply.at[0] == '-' && memcmp(reply.at + 1, text, len) == 0;
 }
 
-bool error_is_reply(enum error_code o, struct bytes reply)
+bool error_matches_reply(enum error_code code, struct bytes reply)
 {
     if (reply.len == 0 || reply.at[0] != '-') return false;
-    if (starts_with_error(reply, error_row(o)->text)) return true;
-    for (size_t i = 0; i < N_RELEASED; i++)
-        if (released[i].code == o && starts_with_error(reply, released[i].text)) return true;
+    if (starts_with_error(reply, error_by_code(code)->text)) return true;
+    for (size_t i = 0; i < N_LEGACY_TEXTS; i++)
+        if (legacy_texts[i].code == code && starts_with_error(reply, legacy_texts[i].text))
+            return true;
     return false;
 }
 
-bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out)
+bool error_translate_for_old_peer(struct bytes reply, uint32_t feature, struct buf *out)
 {
     if (feature >= ERROR_TEXTS_FEATURE) return false;
-    for (size_t i = 0; i < N_RELEASED; i++) {
-        const char *text = error_row(released[i].code)->text;
+    for (size_t i = 0; i < N_LEGACY_TEXTS; i++) {
+        const char *text = error_by_code(legacy_texts[i].code)->text;
         /* The table has the texts of releases with feature levels 1 and 3. Servers at
          * level 1 never compare error texts, so sending the text of level 3 works for
          * every older server. */
-        if (released[i].feature != 3 || !starts_with_error(reply, text)) continue;
+        if (legacy_texts[i].feature != 3 || !starts_with_error(reply, text)) continue;
         const size_t end = 1 + strlen(text);
-        buf_putf(out, "-%s", released[i].text);
+        buf_putf(out, "-%s", legacy_texts[i].text);
         buf_put(out, reply.at + end, reply.len - end);
         return true;
     }

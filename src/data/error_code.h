@@ -22,7 +22,7 @@ enum error_retry { ERROR_safe, ERROR_not_retryable, ERROR_uncertain };
 /* The cluster feature level from which all servers recognize the current error texts. */
 enum { ERROR_TEXTS_FEATURE = 4 };
 
-struct error_row {
+struct error_info {
     const char *code; /* First word of the reply, such as "ERR". */
     const char *text; /* The whole message, including the code. */
     enum error_retry retry;
@@ -36,17 +36,17 @@ struct error_keyspace {
 
 enum { ERROR_FORMAT_MAX = 512 }; /* Buffer size for error_format(). */
 
-/* Writes the text of the error `o` to `out`, with <command>, <keyspace> and <mode> filled
+/* Writes the text of the error `code` to `out`, with <command>, <keyspace> and <mode> filled
  * in, and returns `out`. `command` is a name from the command table, so "lock|acquire"
  * appears as LOCK. It may be NULL if the text has no <command>. */
-const char *error_format(enum error_code o, const char *command, struct error_keyspace keyspace,
+const char *error_format(enum error_code code, const char *command, struct error_keyspace keyspace,
                          char out[ERROR_FORMAT_MAX]);
-/* Returns the table row for `o`, which must not be ERROR_NONE. */
-const struct error_row *error_row(enum error_code o);
-/* Returns whether the RESP `reply` is the error `o`. Both the current text and the texts
+/* Returns the table row for `code`, which must not be ERROR_NONE. */
+const struct error_info *error_by_code(enum error_code code);
+/* Returns whether the RESP `reply` is the error `code`. Both the current text and the texts
  * that older sennit releases use are recognized. If another server produced the reply,
- * `o` must be marked PROTOCOL in error_code.def. */
-bool error_is_reply(enum error_code o, struct bytes reply);
+ * `code` must be marked PROTOCOL in error_code.def. */
+bool error_matches_reply(enum error_code code, struct bytes reply);
 /* Prepares a RESP `reply` for sending to another server, which may run an older sennit
  * release. Servers recognize some errors by their text, and those texts have changed
  * between releases. `feature` is the cluster's feature level.
@@ -54,4 +54,4 @@ bool error_is_reply(enum error_code o, struct bytes reply);
  * If an older server would not recognize the error in `reply`, appends the same error
  * with the older release's text to `out` and returns true. Otherwise returns false, and
  * the caller can send `reply` unchanged. */
-bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out);
+bool error_translate_for_old_peer(struct bytes reply, uint32_t feature, struct buf *out);

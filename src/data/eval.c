@@ -10,19 +10,19 @@
 #include "data/event.h"
 #include "data/string/edit.h"
 
-static uint8_t clear_flags(enum item_type type)
+static uint8_t delete_effect_flags(enum item_type type)
 {
-    return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
+    return item_is_tree_type(type) ? EFFECT_WAS_COLLECTION : 0;
 }
 
-static void emit_expiry(const struct view *view, struct bytes key, const struct item *item,
-                        struct wall now)
+static void emit_expired_key_delete(const struct view *view, struct bytes key,
+                                    const struct item *item, struct wall_time now)
 {
     const struct effect e = {
-        .kind = EFFECT_CLEAR,
-        .flags = EFFECT_EXPIRED | clear_flags(item->type),
+        .kind = EFFECT_DELETE,
+        .flags = EFFECT_EXPIRED | delete_effect_flags(item->type),
         .key = key,
-        .by_fields = item->deadline_ms == 0 || item->deadline_ms >= now.ms,
+        .is_field_expiry = item->expires_at_ms == 0 || item->expires_at_ms >= now.ms,
     };
 
     view->emit(view->ctx, &e);
@@ -50,212 +50,217 @@ static NOT_INLINED void record_access(const struct command_call *call, struct by
     const bool may_create = (call->command->flags & CF_WRITE) != 0 && id != COMMAND_DEL &&
                             id != COMMAND_UNLINK;
     if (found || may_create)
-        call->view->record(call->view->ctx, key, !found || id == COMMAND_TOUCH);
+        call->view->record_access(call->view->ctx, key, !found || id == COMMAND_TOUCH);
 }
 
-bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out)
+bool eval_lookup_key(const struct command_call *call, struct bytes key, struct item *out)
 {
     const struct view *view = call->view;
 
     if (LIKELY(view->find(view->ctx, key, out))) {
-        if (LIKELY(!item_is_over(out, call_expiry_time(call)))) {
-            if (view->record != NULL) record_access(call, key, true);
+        if (LIKELY(!item_is_fully_expired(out, call_now_for_expiry(call)))) {
+            if (view->record_access != NULL) record_access(call, key, true);
             return true;
         }
-        if (call->may_write) emit_expiry(view, key, out, call->now);
+        if (call->may_write) emit_expired_key_delete(view, key, out, call->now);
     }
-    if (view->record != NULL) record_access(call, key, false);
-    if (UNLIKELY(call->events != NULL)) event_miss(call, key);
+    if (view->record_access != NULL) record_access(call, key, false);
+    if (UNLIKELY(call->events != NULL)) event_record_keymiss(call, key);
     *out = (struct item){0};
     return false;
 }
 
-static uint64_t count_timed(const struct item *hash)
+static uint64_t count_fields_with_ttl(const struct item *hash)
 {
-    struct timed t;
+    struct field_ttl_summary t;
 
-    return collection_timed(hash->value, &t) ? t.count : 0;
+    return collection_read_ttl_summary(hash->value, &t) ? t.count : 0;
 }
 
-struct field_cut {
+struct field_expiry_args {
     const struct view *view;
     struct bytes key;
-    struct wall now;
+    struct wall_time now;
 };
 
-static void cut_fields(const void *arg)
+static void remove_expired_fields(const void *arg)
 {
-    const struct field_cut *cut = arg;
+    const struct field_expiry_args *args = arg;
 
-    field_ttl_emit_cut(cut->view, cut->key, cut->now);
+    field_ttl_emit_removal(args->view, args->key, args->now);
 }
 
-uint32_t command_expire(const struct view *view, struct bytes key, struct wall now)
+uint32_t command_delete_if_expired(const struct view *view, struct bytes key, struct wall_time now)
 {
     struct item item;
 
-    if (!view->find(view->ctx, key, &item) || !item_is_due(&item, now)) return 0;
-    if (item_is_over(&item, now)) {
-        emit_expiry(view, key, &item, now);
+    if (!view->find(view->ctx, key, &item) || !item_has_expired_data(&item, now)) return 0;
+    if (item_is_fully_expired(&item, now)) {
+        emit_expired_key_delete(view, key, &item, now);
         return 1;
     }
-    const uint64_t before = count_timed(&item);
+    const uint64_t before = count_fields_with_ttl(&item);
     /* Either call fails only if a page of the hash is corrupt. */
-    if (!view_run(view, cut_fields, &(struct field_cut){view, key, now}) ||
+    if (!view_run_guarded(view, remove_expired_fields,
+                          &(struct field_expiry_args){view, key, now}) ||
         !view->find(view->ctx, key, &item))
         return 0;
-    return (uint32_t)(before - count_timed(&item));
+    return (uint32_t)(before - count_fields_with_ttl(&item));
 }
 
 const char *eval_type_name(enum item_type type)
 {
     static const char *const names[ITEM_TYPE_END] = {
-        [ITEM_NONE] = "none", [ITEM_STRING] = "string", [ITEM_MARK] = "none",
+        [ITEM_NONE] = "none", [ITEM_STRING] = "string", [ITEM_TOMBSTONE] = "none",
         [ITEM_HASH] = "hash", [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
         [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
     };
     return names[item_is_string(type) ? ITEM_STRING : type];
 }
 
-bool eval_is_string(const struct command_call *call, const struct item *item)
+bool eval_require_string(const struct command_call *call, const struct item *item)
 {
     if (LIKELY(item_is_string(item->type) || item->type == ITEM_NONE)) return true;
-    eval_refuse(call, ERROR_WRONGTYPE);
+    eval_reply_error(call, ERROR_WRONGTYPE);
     return false;
 }
 
-uint64_t eval_value_len(const struct command_call *call, const struct item *item)
+uint64_t eval_string_len(const struct command_call *call, const struct item *item)
 {
-    return UNLIKELY(item->type == ITEM_CHUNKS) ? edit_chunks_len(call, item) : item->value.len;
+    return UNLIKELY(item->type == ITEM_CHUNKED_STRING) ? chunked_string_len(call, item)
+                                                       : item->value.len;
 }
 
-void eval_value_put(const struct command_call *call, struct bytes key, const struct item *item,
-                    uint64_t from, uint64_t len, struct buf *out)
+void eval_read_string_range(const struct command_call *call, struct bytes key,
+                            const struct item *item, uint64_t from, uint64_t len, struct buf *out)
 {
     if (len == 0) return;
-    if (UNLIKELY(item->type == ITEM_CHUNKS)) {
-        edit_chunks_read(call, item, from, len, out);
+    if (UNLIKELY(item->type == ITEM_CHUNKED_STRING)) {
+        chunked_string_read(call, item, from, len, out);
         return;
     }
     check(from <= item->value.len && len <= item->value.len - from);
     if (item->value.at != NULL)
         buf_put(out, item->value.at + from, len);
     else
-        call->view->read(call->view->ctx, key, from, len, out);
+        call->view->read_value(call->view->ctx, key, from, len, out);
 }
 
 static uint64_t reply_len(const struct command_call *call)
 {
-    return command_reply_bytes(call->reply, call->far) - call->reply_from;
+    return command_reply_bytes(call->reply, call->external) - call->reply_start;
 }
 
-static bool reply_too_long(const struct command_call *call, uint64_t bytes)
+static bool would_exceed_reply_limit(const struct command_call *call, uint64_t bytes)
 {
     const uint64_t len = reply_len(call);
 
     return len > REPLY_BYTES_MAX || bytes > REPLY_BYTES_MAX - len;
 }
 
-bool eval_awaits_memory(const struct command_call *call, bool throttled)
+bool eval_retry_when_memory_frees(const struct command_call *call, bool throttled)
 {
     const struct view *view = call->view;
 
-    if (view == NULL || view->await_memory == NULL || call->stopped == NULL ||
+    if (view == NULL || view->await_memory == NULL || call->aborted == NULL ||
         !view->await_memory(view->ctx, throttled))
         return false;
-    *call->stopped = true;
+    *call->aborted = true;
     return true;
 }
 
-enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes)
+enum error_code eval_check_reply_capacity(const struct command_call *call, uint64_t bytes)
 {
-    if (reply_too_long(call, bytes)) return ERROR_REPLY_LONG;
+    if (would_exceed_reply_limit(call, bytes)) return ERROR_REPLY_LONG;
     /* In a script, reply_len() starts above 0 in order to lower the length limit. */
-    const uint64_t len = call->written != NULL ? call->reply->out->len : reply_len(call);
-    if (len + bytes <= REPLY_BYTES_FREE || mem_room(call->reply->out->mem, bytes))
+    const uint64_t len = call->work_bytes != NULL ? call->reply->out->len : reply_len(call);
+    if (len + bytes <= REPLY_UNCHECKED_BYTES || mem_has_space(call->reply->out->mem, bytes))
         return ERROR_NONE;
-    (void)eval_awaits_memory(call, false);
+    (void)eval_retry_when_memory_frees(call, false);
     return ERROR_REPLY_MEMORY;
 }
 
-static bool may_be_far(const struct command_call *call, const struct item *item)
+static bool can_reply_by_reference(const struct command_call *call, const struct item *item)
 {
-    return call->far != NULL && call->far->block == NULL && item->value.len >= BLOCK_BYTES_MIN;
+    return call->external != NULL && call->external->block == NULL &&
+           item->value.len >= BLOCK_BYTES_MIN;
 }
 
 /* Adds a large value to the reply by reference instead of copying it. The value must be
  * in a reference-counted block, or the view must be able to load it into such a block.
  * Returns false if the caller has to copy the value, or to stop because `*waits` is set. */
-static bool reply_far(const struct command_call *call, struct bytes key, const struct item *item,
-                      bool *waits)
+static bool reply_by_reference(const struct command_call *call, struct bytes key,
+                               const struct item *item, bool *waits)
 {
-    struct far f = {.len = item->value.len};
+    struct external_section f = {.len = item->value.len};
 
-    if (!may_be_far(call, item)) return false;
+    if (!can_reply_by_reference(call, item)) return false;
     if (item->block != NULL) {
         f.block = block_ref(item->block);
-        f.from = (uint64_t)(item->value.at - item->block->bytes.at);
+        f.block_offset = (uint64_t)(item->value.at - item->block->bytes.at);
     } else if (item->value.at == NULL) {
-        f.block = call->view->share(call->view->ctx, key, item, waits);
+        f.block = call->view->share_value(call->view->ctx, key, item, waits);
     }
     if (f.block == NULL) return false;
     reply_bulk_begin(call->reply, f.len);
-    f.at = call->reply->out->len;
-    *call->far = f;
+    f.insert_offset = call->reply->out->len;
+    *call->external = f;
     reply_bulk_end(call->reply);
     return true;
 }
 
-enum error_code eval_reply_put(const struct command_call *call, struct bytes key,
-                               const struct item *item)
+enum error_code eval_try_reply_string(const struct command_call *call, struct bytes key,
+                                      const struct item *item)
 {
-    const uint64_t len = eval_value_len(call, item);
+    const uint64_t len = eval_string_len(call, item);
     /* If the value is already in a reference-counted buffer (block) and the reply only
      * refers to that buffer, the reply needs no extra memory. Check only the reply size
      * limit then. */
-    const bool is_there = item->block != NULL && may_be_far(call, item);
-    const enum error_code o = is_there && !reply_too_long(call, len) ? ERROR_NONE
-                                                                     : eval_reply_room(call, len);
+    const bool is_in_memory = item->block != NULL && can_reply_by_reference(call, item);
+    const enum error_code error = is_in_memory && !would_exceed_reply_limit(call, len)
+                                      ? ERROR_NONE
+                                      : eval_check_reply_capacity(call, len);
     bool waits = false;
 
-    if (UNLIKELY(o != ERROR_NONE)) return o;
-    if (reply_far(call, key, item, &waits)) return ERROR_NONE;
+    if (UNLIKELY(error != ERROR_NONE)) return error;
+    if (reply_by_reference(call, key, item, &waits)) return ERROR_NONE;
     if (UNLIKELY(waits)) {
-        *call->stopped = true;
+        *call->aborted = true;
         return ERROR_REPLY_MEMORY; /* Any error ends the command. No client receives it. */
     }
     buf_reserve(call->reply->out, len + 32);
     reply_bulk_begin(call->reply, len);
-    eval_value_put(call, key, item, 0, len, call->reply->out);
+    eval_read_string_range(call, key, item, 0, len, call->reply->out);
     reply_bulk_end(call->reply);
     return ERROR_NONE;
 }
 
-bool eval_reply_value(const struct command_call *call, struct bytes key, const struct item *item)
+bool eval_reply_string(const struct command_call *call, struct bytes key, const struct item *item)
 {
-    const enum error_code o = eval_reply_put(call, key, item);
+    const enum error_code error = eval_try_reply_string(call, key, item);
 
-    if (LIKELY(o == ERROR_NONE)) return true;
-    eval_refuse(call, o);
+    if (LIKELY(error == ERROR_NONE)) return true;
+    eval_reply_error(call, error);
     return false;
 }
 
-struct bytes eval_text(const struct item *item)
+struct bytes eval_string_in_memory(const struct item *item)
 {
     return item->type == ITEM_STRING && item->value.at != NULL ? item->value
                                                                : (struct bytes){NULL, 0};
 }
 
-static void key_put(const struct command_call *call, struct bytes key, const struct item *old,
-                    struct bytes value, struct block *block, int64_t deadline_ms)
+static void emit_string_put(const struct command_call *call, struct bytes key,
+                            const struct item *old, struct bytes value, struct block *block,
+                            int64_t expires_at_ms)
 {
     bool created = old->type == ITEM_NONE;
 
-    if (UNLIKELY(call->written != NULL)) *call->written += value.len;
+    if (UNLIKELY(call->work_bytes != NULL)) *call->work_bytes += value.len;
     /* If the key holds another type, such as a hash, delete the key first, so that none
      * of its elements remain. */
     if (!created && old->type != ITEM_STRING) {
-        eval_key_clear(call, key, old->type);
+        eval_delete_key(call, key, old->type);
         created = true;
     }
     const struct effect e = {
@@ -263,23 +268,23 @@ static void key_put(const struct command_call *call, struct bytes key, const str
         .flags = created ? EFFECT_CREATED : 0,
         .type = ITEM_STRING,
         .key = key,
-        .deadline_ms = deadline_ms,
+        .expires_at_ms = expires_at_ms,
         .value = value,
         .block = block,
     };
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_key_put(const struct command_call *call, struct bytes key, const struct item *old,
-                  struct bytes value, int64_t deadline_ms)
+void eval_set_string(const struct command_call *call, struct bytes key, const struct item *old,
+                     struct bytes value, int64_t expires_at_ms)
 {
-    key_put(call, key, old, value, NULL, deadline_ms);
+    emit_string_put(call, key, old, value, NULL, expires_at_ms);
 }
 
-struct buf eval_value_new(const struct command_call *call, struct bytes key, uint64_t len,
-                          size_t *at)
+struct buf eval_new_value_buffer(const struct command_call *call, struct bytes key, uint64_t len,
+                                 size_t *at)
 {
-    struct buf bytes = scratch_new(call);
+    struct buf bytes = eval_scratch_buf(call);
 
     *at = effect_size_max(&(struct effect){.key = key});
     buf_reserve(&bytes, *at + len);
@@ -287,51 +292,53 @@ struct buf eval_value_new(const struct command_call *call, struct bytes key, uin
     return bytes;
 }
 
-void eval_key_give(const struct command_call *call, struct bytes key, const struct item *old,
-                   struct buf *bytes, size_t at, int64_t deadline_ms)
+void eval_set_string_owned(const struct command_call *call, struct bytes key,
+                           const struct item *old, struct buf *bytes, size_t at,
+                           int64_t expires_at_ms)
 {
     const struct bytes value = {bytes->at + at, bytes->len - at};
 
     if (value.len < BLOCK_BYTES_MIN) {
-        key_put(call, key, old, value, NULL, deadline_ms);
+        emit_string_put(call, key, old, value, NULL, expires_at_ms);
         buf_free(bytes);
         return;
     }
-    temporary_keep(bytes);
-    struct block *block = block_take(bytes);
-    key_put(call, key, old, value, block, deadline_ms);
+    temporary_move_to_parent(bytes);
+    struct block *block = block_from_buf(bytes);
+    emit_string_put(call, key, old, value, block, expires_at_ms);
     block_unref(block);
 }
 
-void eval_key_clear(const struct command_call *call, struct bytes key, enum item_type type)
+void eval_delete_key(const struct command_call *call, struct bytes key, enum item_type type)
 {
-    const struct effect e = {.kind = EFFECT_CLEAR, .flags = clear_flags(type), .key = key};
+    const struct effect e = {.kind = EFFECT_DELETE, .flags = delete_effect_flags(type), .key = key};
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_key_deadline(const struct command_call *call, struct bytes key, int64_t deadline_ms)
+void eval_set_expiry(const struct command_call *call, struct bytes key, int64_t expires_at_ms)
 {
-    const struct effect e = {.kind = EFFECT_DEADLINE, .key = key, .deadline_ms = deadline_ms};
+    const struct effect e = {.kind = EFFECT_EXPIRY, .key = key, .expires_at_ms = expires_at_ms};
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_refuse(const struct command_call *call, enum error_code o)
+void eval_reply_error(const struct command_call *call, enum error_code error)
 {
-    if (o == ERROR_FULL_MEMORY || o == ERROR_REPLY_MEMORY) (void)eval_awaits_memory(call, false);
+    if (error == ERROR_FULL_MEMORY || error == ERROR_REPLY_MEMORY)
+        (void)eval_retry_when_memory_frees(call, false);
     const struct view *view = call->view;
     struct error_keyspace keyspace = {NULL, NULL};
     char text[ERROR_FORMAT_MAX];
 
     if (view != NULL && view->keyspace != NULL) keyspace = view->keyspace(view->ctx);
-    reply_error(call->reply, error_format(o, call->command->name, keyspace, text));
+    reply_error(call->reply, error_format(error, call->command->name, keyspace, text));
 }
 
-void eval_refuse_name(const struct command_call *call, enum error_code o)
+void eval_reply_error_with_command(const struct command_call *call, enum error_code error)
 {
-    reply_errorf(call->reply, error_row(o)->text, call->command->name);
+    reply_errorf(call->reply, error_by_code(error)->text, call->command->name);
 }
 
-uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n)
+uint32_t eval_match_keyword(struct bytes word, const char *const *names, uint32_t n)
 {
     uint32_t i = 0;
 
@@ -340,66 +347,67 @@ uint32_t eval_word(struct bytes word, const char *const *names, uint32_t n)
     return i;
 }
 
-bool eval_arg_i64(const struct command_call *call, uint32_t at, int64_t *out)
+bool eval_parse_int_arg(const struct command_call *call, uint32_t at, int64_t *out)
 {
     if (parse_i64(call->args[at], out)) return true;
-    eval_refuse(call, ERROR_NOT_INT);
+    eval_reply_error(call, ERROR_NOT_INT);
     return false;
 }
 
-bool eval_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
+bool eval_parse_numkeys(const struct command_call *call, uint32_t at, uint32_t *n)
 {
     int64_t keys;
-    enum error_code o = ERROR_NONE;
+    enum error_code error = ERROR_NONE;
 
     if (!parse_i64(call->args[at], &keys) || keys < 1)
-        o = ERROR_NUMKEYS_ZERO;
+        error = ERROR_NUMKEYS_ZERO;
     else if (keys > (int64_t)(call->n_args - at - 1))
-        o = call->command->id == COMMAND_SINTERCARD ? ERROR_NUMKEYS : ERROR_SYNTAX;
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+        error = call->command->id == COMMAND_SINTERCARD ? ERROR_NUMKEYS : ERROR_SYNTAX;
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return false;
     }
     *n = (uint32_t)keys;
     return true;
 }
 
-bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
+bool eval_parse_limit(const struct command_call *call, uint32_t at, uint64_t *max_count)
 {
     int64_t limit = 0;
 
     for (; at < call->n_args; at += 2) {
         if (at + 1 == call->n_args || !bytes_equal_nocase(call->args[at], "limit"))
-            return eval_refused(call, ERROR_SYNTAX);
+            return eval_fail(call, ERROR_SYNTAX);
         if (!parse_i64(call->args[at + 1], &limit) || limit < 0)
-            return eval_refused(call, ERROR_LIMIT_BELOW);
+            return eval_fail(call, ERROR_LIMIT_BELOW);
     }
-    *most = limit > 0 ? (uint64_t)limit : UINT64_MAX;
+    *max_count = limit > 0 ? (uint64_t)limit : UINT64_MAX;
     return true;
 }
 
-enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args, enum item_type type,
-                               struct mpop *out)
+enum error_code eval_parse_mpop_args(const struct bytes *args, uint32_t n_args, enum item_type type,
+                                     struct mpop_args *out)
 {
     int64_t keys, count = 1;
 
     if (!parse_i64(args[1], &keys) || keys < 1) return ERROR_NUMKEYS_ZERO;
     if (keys >= (int64_t)n_args - 2) return ERROR_SYNTAX;
     uint32_t at = 2 + (uint32_t)keys;
-    const bool low = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
-    if (!low && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
+    const bool from_low_end = bytes_equal_nocase(args[at], type == ITEM_LIST ? "left" : "min");
+    if (!from_low_end && !bytes_equal_nocase(args[at], type == ITEM_LIST ? "right" : "max"))
         return ERROR_SYNTAX;
     if (at + 2 < n_args && bytes_equal_nocase(args[at + 1], "count")) {
         at += 2;
         if (!parse_i64(args[at], &count) || count < 1) return ERROR_COUNT_ZERO;
     }
-    *out = (struct mpop){(uint32_t)keys, low, (uint64_t)count};
+    *out = (struct mpop_args){(uint32_t)keys, from_low_end, (uint64_t)count};
     return at + 1 == n_args ? ERROR_NONE : ERROR_SYNTAX;
 }
 
 /* Returns the next key index in "numkeys key [key ...]", where numkeys is argument
  * `at`. */
-static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n_args, uint32_t at)
+static uint32_t next_key_in_numkeys_list(uint32_t after, const struct bytes *args, uint32_t n_args,
+                                         uint32_t at)
 {
     const uint32_t next = after <= at ? at + 1 : after + 1;
     int64_t n;
@@ -408,45 +416,46 @@ static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n
     return next <= at + (uint64_t)n ? next : 0;
 }
 
-uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args)
+uint32_t next_key_after_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    return next_behind(after, args, n_args, 1);
+    return next_key_in_numkeys_list(after, args, n_args, 1);
 }
 
-uint32_t eval_next_timed(uint32_t after, const struct bytes *args, uint32_t n_args)
+uint32_t next_key_after_timeout_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    return next_behind(after, args, n_args, 2);
+    return next_key_in_numkeys_list(after, args, n_args, 2);
 }
 
-uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args)
+uint32_t next_key_after_dest_numkeys(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    return after == 0 ? 1 : next_behind(after, args, n_args, 2);
+    return after == 0 ? 1 : next_key_in_numkeys_list(after, args, n_args, 2);
 }
 
-bool eval_knows_absence(const struct command_call *call)
+bool eval_check_set_if_absent(const struct command_call *call)
 {
-    if (call->strict) eval_refuse(call, ERROR_STRICT);
+    if (call->strict) eval_reply_error(call, ERROR_STRICT);
     return !call->strict;
 }
 
-bool eval_room(const struct command_call *call, uint64_t bytes)
+bool eval_require_memory(const struct command_call *call, uint64_t bytes)
 {
     const struct mem *mem = call->reply->out->mem;
 
     /* The write throttle has already allowed for a small amount. */
-    if (mem_room(mem, bytes) || (bytes <= REPLY_BYTES_FREE && bytes < mem_limit(mem) / 16))
+    if (mem_has_space(mem, bytes) ||
+        (bytes <= REPLY_UNCHECKED_BYTES && bytes < mem_limit(mem) / 16))
         return true;
-    eval_refuse(call, ERROR_FULL_MEMORY);
+    eval_reply_error(call, ERROR_FULL_MEMORY);
     return false;
 }
 
-void eval_none(const struct command_call *call)
+void eval_unreachable(const struct command_call *call)
 {
     (void)call;
     check(false);
 }
 
-static bool keys_fit(const struct command_call *call)
+static bool are_key_lengths_valid(const struct command_call *call)
 {
     uint32_t at = 0;
 
@@ -455,14 +464,14 @@ static bool keys_fit(const struct command_call *call)
     return true;
 }
 
-static bool is_admitted(const struct command_call *call)
+static bool admit_multi_master_write(const struct command_call *call)
 {
     const struct view *view = call->view;
 
-    if ((call->command->flags & CF_WRITE) == 0 || view->many == NULL) return true;
-    const enum error_code o = view->many->admit(view->ctx, call);
-    if (o != ERROR_NONE) eval_refuse(call, o);
-    return o == ERROR_NONE;
+    if ((call->command->flags & CF_WRITE) == 0 || view->multi_master == NULL) return true;
+    const enum error_code error = view->multi_master->admit_write(view->ctx, call);
+    if (error != ERROR_NONE) eval_reply_error(call, error);
+    return error == ERROR_NONE;
 }
 
 static void run_command(const void *arg)
@@ -473,13 +482,13 @@ static void run_command(const void *arg)
     check(call->may_write || !(c->flags & CF_WRITE) || command_is_script(c));
 
     check(command_arity_ok(c, call->n_args) || (c->flags & CF_FANOUT));
-    if (!keys_fit(call)) {
-        eval_refuse(call, ERROR_KEY_LONG);
+    if (!are_key_lengths_valid(call)) {
+        eval_reply_error(call, ERROR_KEY_LONG);
         return;
     }
-    if (UNLIKELY(call->many_write) && !is_admitted(call)) return;
+    if (UNLIKELY(call->is_multi_master) && !admit_multi_master_write(call)) return;
     if (UNLIKELY(call->events != NULL))
-        event_run(call);
+        event_run_command(call);
     else
         c->eval(call);
 }
@@ -488,7 +497,7 @@ void command_run(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;
 
-    if (LIKELY(view_run(call->view, run_command, call))) return;
+    if (LIKELY(view_run_guarded(call->view, run_command, call))) return;
     call->reply->out->len = start;
-    eval_refuse(call, ERROR_CORRUPT);
+    eval_reply_error(call, ERROR_CORRUPT);
 }

@@ -11,32 +11,33 @@
 
 /* A summary of a command's consecutive effects (logged state changes) on one key. The
  * key's keyspace events are derived from this summary. */
-struct change {
-    /* Offset and length of the key's name in the buffer `keys` of struct events. */
+struct key_change {
+    /* Offset and length of the key's name in the buffer `keys` of struct event_collector. */
     size_t key_at, key_len;
-    bool is_new;       /* The command created the key. */
-    bool is_gone;      /* The command's last effect on the key deleted the key. */
-    bool has_deadline; /* The command's last effect on the key carried an expiry time. */
+    bool is_new;     /* The command created the key. */
+    bool is_deleted; /* The command's last effect on the key deleted the key. */
+    bool has_expiry; /* The command's last effect on the key carried an expiry time. */
     /* The command's last effect on the key removed an element or the whole key. */
     bool has_shrunk;
-    /* `is_cut`: stream entries were trimmed. `has_new_consumer`: a stream consumer was
+    /* `is_trimmed`: stream entries were trimmed. `has_new_consumer`: a stream consumer was
      * created. */
-    bool is_cut, has_new_consumer;
+    bool is_trimmed, has_new_consumer;
     bool is_source; /* The key is the command's first argument. */
     /* MSET or MSETNX has set the key. If the command sets the same key again, that write
-     * gets its own struct change and so its own event. */
-    bool is_whole;
+     * gets its own struct key_change and so its own event. */
+    bool is_final;
 };
 
-struct row {
+struct event_spec {
     enum event_flag class;
     const char *name;
-    void (*rule)(struct events *all, const struct row *row, const struct change *c);
+    void (*emit_events)(struct event_collector *collector, const struct event_spec *row,
+                        const struct key_change *c);
 };
 
 /* ---- The notify-keyspace-events setting ---- */
 
-bool event_flags_read(struct bytes letters, uint64_t *flags)
+bool event_flags_parse(struct bytes letters, uint64_t *flags)
 {
     static const char known[] = EVENT_LETTERS;
     uint64_t sum = 0;
@@ -50,7 +51,7 @@ bool event_flags_read(struct bytes letters, uint64_t *flags)
     return true;
 }
 
-void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS])
+void event_flags_format(uint64_t flags, char out[sizeof EVENT_LETTERS])
 {
     if ((flags & EVENT_ALL) == EVENT_ALL) {
         *out++ = 'A';
@@ -63,77 +64,83 @@ void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS])
 
 /* ---- Collecting changes ---- */
 
-struct events events_new(struct mem *mem)
+struct event_collector event_collector_new(struct mem *mem)
 {
-    return (struct events){.out = buf_new(mem), .changes = buf_new(mem), .keys = buf_new(mem)};
+    return (struct event_collector){
+        .out = buf_new(mem), .changes = buf_new(mem), .keys = buf_new(mem)};
 }
 
-void events_free(struct events *all)
+void event_collector_free(struct event_collector *collector)
 {
-    buf_free(&all->out);
-    buf_free(&all->changes);
-    buf_free(&all->keys);
+    buf_free(&collector->out);
+    buf_free(&collector->changes);
+    buf_free(&collector->keys);
 }
 
-static size_t n_changes(const struct events *all)
+static size_t count_changes(const struct event_collector *collector)
 {
-    return all->changes.len / sizeof(struct change);
+    return collector->changes.len / sizeof(struct key_change);
 }
 
-static struct change *change_at(const struct events *all, size_t i)
+static struct key_change *change_at(const struct event_collector *collector, size_t i)
 {
-    return (struct change *)(void *)all->changes.at + i;
+    return (struct key_change *)(void *)collector->changes.at + i;
 }
 
-static struct bytes key_of(const struct events *all, const struct change *c)
+static struct bytes changed_key_name(const struct event_collector *collector,
+                                     const struct key_change *c)
 {
     if (c->key_len == 0) return BYTES_OF("");
-    return (struct bytes){all->keys.at + c->key_at, c->key_len};
+    return (struct bytes){collector->keys.at + c->key_at, c->key_len};
 }
 
 /* Returns the summary of this command's changes to `key`, creating the summary if needed.
  * The key's name is copied, because logging a large value without a copy overwrites the
  * arguments that precede the value in the request buffer. */
-static struct change *change_of(struct events *all, struct bytes key, bool is_new)
+static struct key_change *find_or_add_change(struct event_collector *collector, struct bytes key,
+                                             bool is_new)
 {
-    const size_t n = n_changes(all);
+    const size_t n = count_changes(collector);
 
     /* A command on two keys may write to them alternately, so look for this key in the
      * last two summaries, and not only in the last. */
     for (size_t back = 1; back <= 2 && back <= n; back++) {
-        struct change *c = change_at(all, n - back);
-        if (!c->is_whole && bytes_equal(key_of(all, c), key)) return c;
+        struct key_change *c = change_at(collector, n - back);
+        if (!c->is_final && bytes_equal(changed_key_name(collector, c), key)) return c;
     }
-    const struct change c = {.key_at = all->keys.len,
-                             .key_len = key.len,
-                             .is_new = is_new,
-                             .is_source = bytes_equal(key, all->call->args[1])};
-    buf_put(&all->keys, key.at, key.len);
-    buf_put(&all->changes, &c, sizeof c);
-    return change_at(all, n);
+    const struct key_change c = {.key_at = collector->keys.len,
+                                 .key_len = key.len,
+                                 .is_new = is_new,
+                                 .is_source = bytes_equal(key, collector->call->args[1])};
+    buf_put(&collector->keys, key.at, key.len);
+    buf_put(&collector->changes, &c, sizeof c);
+    return change_at(collector, n);
 }
 
 /* `c` summarizes the command's changes to one key. If the command changed exactly two
  * keys, returns the summary for the other key. Otherwise returns NULL. */
-static const struct change *other_change(const struct events *all, const struct change *c)
+static const struct key_change *change_of_other_key(const struct event_collector *collector,
+                                                    const struct key_change *c)
 {
-    return n_changes(all) == 2 ? change_at(all, c == change_at(all, 0)) : NULL;
+    return count_changes(collector) == 2 ? change_at(collector, c == change_at(collector, 0))
+                                         : NULL;
 }
 
-static void put(struct events *all, enum event_flag class, const char *name, struct bytes key)
+static void append_event(struct event_collector *collector, enum event_flag class, const char *name,
+                         struct bytes key)
 {
-    if ((all->flags & class) == 0) return;
-    buf_put_blob(&all->out, bytes_of_str(name));
-    buf_put_blob(&all->out, key);
+    if ((collector->flags & class) == 0) return;
+    buf_put_blob(&collector->out, bytes_of_str(name));
+    buf_put_blob(&collector->out, key);
 }
 
 /* Returns whether the effect creates a consumer in a stream's consumer group. An effect
  * that updates an existing consumer looks the same, so this function checks whether the
  * stream already has the consumer. */
-static bool makes_consumer(const struct command_call *call, const struct effect *e)
+static bool creates_stream_consumer(const struct command_call *call, const struct effect *e)
 {
     struct elements stream;
-    struct element element;
+    struct tree_element element;
 
     if (e->type != ITEM_STREAM || e->field.len == 0 || e->field.at[0] != PART_CONSUMERS)
         return false;
@@ -143,216 +150,238 @@ static bool makes_consumer(const struct command_call *call, const struct effect 
     return !known;
 }
 
-void event_effect(struct events *all, const struct effect *e)
+void event_record_effect(struct event_collector *collector, const struct effect *e)
 {
-    if (e->by_fields) {
-        put(all, EVENT_HASH, "hexpired", e->key);
-        if (e->kind == EFFECT_CLEAR) put(all, EVENT_GENERIC, "del", e->key);
+    if (e->is_field_expiry) {
+        append_event(collector, EVENT_HASH, "hexpired", e->key);
+        if (e->kind == EFFECT_DELETE) append_event(collector, EVENT_GENERIC, "del", e->key);
         return;
     }
     if ((e->flags & EFFECT_EXPIRED) != 0) {
-        put(all, EVENT_EXPIRED, "expired", e->key);
+        append_event(collector, EVENT_EXPIRED, "expired", e->key);
         return;
     }
-    if (e->kind == EFFECT_CLEAR && (e->flags & EFFECT_EVICTED) != 0) {
-        put(all, EVENT_EVICTED, "evicted", e->key);
+    if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_EVICTED) != 0) {
+        append_event(collector, EVENT_EVICTED, "evicted", e->key);
         return;
     }
-    if (all->call == NULL || (e->flags & EFFECT_SYSTEM) != 0) return;
-    struct change *c = change_of(all, e->key, (e->flags & EFFECT_CREATED) != 0);
-    const enum command_id id = all->call->command->id;
+    if (collector->call == NULL || (e->flags & EFFECT_SYSTEM) != 0) return;
+    struct key_change *c = find_or_add_change(collector, e->key, (e->flags & EFFECT_CREATED) != 0);
+    const enum command_id id = collector->call->command->id;
 
-    c->is_gone = e->kind == EFFECT_CLEAR;
-    c->has_deadline = e->deadline_ms != 0;
-    c->has_shrunk = c->is_gone || e->kind == EFFECT_REMOVE;
-    c->is_cut |= e->kind == EFFECT_CUT;
+    c->is_deleted = e->kind == EFFECT_DELETE;
+    c->has_expiry = e->expires_at_ms != 0;
+    c->has_shrunk = c->is_deleted || e->kind == EFFECT_REMOVE;
+    c->is_trimmed |= e->kind == EFFECT_REMOVE_RANGE;
     if (id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM || id == COMMAND_XAUTOCLAIM)
-        c->has_new_consumer |= makes_consumer(all->call, e);
-    c->is_whole = e->kind == EFFECT_PUT && (id == COMMAND_MSET || id == COMMAND_MSETNX);
-    if (e->kind == EFFECT_RENAME) change_of(all, e->value, true)->is_gone = false;
+        c->has_new_consumer |= creates_stream_consumer(collector->call, e);
+    c->is_final = e->kind == EFFECT_PUT && (id == COMMAND_MSET || id == COMMAND_MSETNX);
+    if (e->kind == EFFECT_RENAME) find_or_add_change(collector, e->value, true)->is_deleted = false;
 }
 
-void event_miss(const struct command_call *call, struct bytes key)
+void event_record_keymiss(const struct command_call *call, struct bytes key)
 {
     const struct command *origin = call->events->origin;
 
     if (((origin != NULL ? origin : call->command)->flags & CF_WRITE) == 0)
-        put(call->events, EVENT_MISS, "keymiss", key);
+        append_event(call->events, EVENT_MISS, "keymiss", key);
 }
 
 /* ---- Rules named in event.def ---- */
 
 /* Records the event `name`, preceded by "new" if the key was created and followed by
  * "del" if the key was deleted. */
-static void tell(struct events *all, enum event_flag class, const char *name,
-                 const struct change *c)
+static void emit_with_new_and_del(struct event_collector *collector, enum event_flag class,
+                                  const char *name, const struct key_change *c)
 {
-    if (c->is_new) put(all, EVENT_NEW, "new", key_of(all, c));
-    put(all, class, name, key_of(all, c));
-    if (c->is_gone) put(all, EVENT_GENERIC, "del", key_of(all, c));
+    if (c->is_new) append_event(collector, EVENT_NEW, "new", changed_key_name(collector, c));
+    append_event(collector, class, name, changed_key_name(collector, c));
+    if (c->is_deleted)
+        append_event(collector, EVENT_GENERIC, "del", changed_key_name(collector, c));
 }
 
 /* Produces the keyspace events of a command that modifies a value in place. If the
  * command removed the last element, the key is gone, and a "del" event follows. */
-static void edited(struct events *all, const struct row *row, const struct change *c)
+static void events_for_edit(struct event_collector *collector, const struct event_spec *row,
+                            const struct key_change *c)
 {
-    tell(all, row->class, row->name, c);
+    emit_with_new_and_del(collector, row->class, row->name, c);
 }
 
 /* Produces the keyspace events of a command that overwrites a key with its result, such
  * as SINTERSTORE. An empty result deletes the key and produces only "del". */
-static void stored(struct events *all, const struct row *row, const struct change *c)
+static void events_for_store(struct event_collector *collector, const struct event_spec *row,
+                             const struct key_change *c)
 {
-    if (c->is_gone)
-        put(all, EVENT_GENERIC, "del", key_of(all, c));
+    if (c->is_deleted)
+        append_event(collector, EVENT_GENERIC, "del", changed_key_name(collector, c));
     else
-        edited(all, row, c);
+        events_for_edit(collector, row, c);
 }
 
-/* Produces the keyspace events of a command that replaces a key. Works like stored(), but
+/* Produces the keyspace events of a command that replaces a key. Works like events_for_store(), but
  * produces the event "new" even if the key existed before. */
-static void replaced(struct events *all, const struct row *row, const struct change *c)
+static void events_for_replace(struct event_collector *collector, const struct event_spec *row,
+                               const struct key_change *c)
 {
-    struct change anew = *c;
+    struct key_change as_new = *c;
 
-    anew.is_new = true;
-    stored(all, row, &anew);
+    as_new.is_new = true;
+    events_for_store(collector, row, &as_new);
 }
 
-static void timed(struct events *all, const struct row *row, const struct change *c)
+static void events_for_expire(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
 {
-    const char *name = c->has_deadline ? row->name : "persist";
+    const char *name = c->has_expiry ? row->name : "persist";
 
-    put(all, row->class, c->is_gone ? "del" : name, key_of(all, c));
+    append_event(collector, row->class, c->is_deleted ? "del" : name,
+                 changed_key_name(collector, c));
 }
 
 /* Produces the keyspace events of HEXPIRE and its variants. An expiry time in the past
  * deletes the fields, and the event is then "hdel". */
-static void fields_timed(struct events *all, const struct row *row, const struct change *c)
+static void events_for_hexpire(struct event_collector *collector, const struct event_spec *row,
+                               const struct key_change *c)
 {
-    tell(all, row->class, c->has_shrunk ? "hdel" : row->name, c);
+    emit_with_new_and_del(collector, row->class, c->has_shrunk ? "hdel" : row->name, c);
 }
 
 /* HGETEX publishes the event of HPERSIST or of HEXPIRE. */
-static void fields_read(struct events *all, const struct row *row, const struct change *c)
+static void events_for_hgetex(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
 {
-    if (hash_ex_ttl_option(all->call) == FIELD_TTL_PERSIST)
-        tell(all, row->class, "hpersist", c);
+    if (hash_ex_ttl_option(collector->call) == FIELD_TTL_PERSIST)
+        emit_with_new_and_del(collector, row->class, "hpersist", c);
     else
-        fields_timed(all, row, c);
+        events_for_hexpire(collector, row, c);
 }
 
 /* HSETEX publishes the events of HSET, followed by those of HEXPIRE if it sets a TTL. */
-static void fields_set(struct events *all, const struct row *row, const struct change *c)
+static void events_for_hsetex(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
 {
-    struct change set = *c, expired = *c;
+    struct key_change set = *c, expired = *c;
 
-    set.is_gone = expired.is_new = false;
-    tell(all, row->class, "hset", &set);
-    if (hash_ex_ttl_option(all->call) == FIELD_TTL_SET) fields_timed(all, row, &expired);
+    set.is_deleted = expired.is_new = false;
+    emit_with_new_and_del(collector, row->class, "hset", &set);
+    if (hash_ex_ttl_option(collector->call) == FIELD_TTL_SET)
+        events_for_hexpire(collector, row, &expired);
 }
 
-static void assigned(struct events *all, const struct row *row, const struct change *c)
+static void events_for_set(struct event_collector *collector, const struct event_spec *row,
+                           const struct key_change *c)
 {
-    const struct command_call *call = all->call;
-    bool expires = c->has_deadline;
+    const struct command_call *call = collector->call;
+    bool expires = c->has_expiry;
 
     for (uint32_t i = 3; call->command->id == COMMAND_SET && i < call->n_args; i++)
         if (bytes_equal_nocase(call->args[i], "keepttl")) expires = false;
-    stored(all, row, c);
-    if (expires) put(all, EVENT_GENERIC, "expire", key_of(all, c));
+    events_for_store(collector, row, c);
+    if (expires) append_event(collector, EVENT_GENERIC, "expire", changed_key_name(collector, c));
 }
 
-static void renamed(struct events *all, const struct row *row, const struct change *c)
+static void events_for_rename(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
 {
-    const struct change *target = other_change(all, c);
+    const struct key_change *target = change_of_other_key(collector, c);
 
     if (!c->is_source || target == NULL) return;
-    put(all, EVENT_NEW, "new", key_of(all, target));
-    put(all, row->class, "rename_from", key_of(all, c));
-    put(all, row->class, row->name, key_of(all, target));
+    append_event(collector, EVENT_NEW, "new", changed_key_name(collector, target));
+    append_event(collector, row->class, "rename_from", changed_key_name(collector, c));
+    append_event(collector, row->class, row->name, changed_key_name(collector, target));
 }
 
 /* Produces the events for one shard's half of a cross-shard command such as RENAME or
  * MOVE. The target's shard executes the command as a RESTORE, and the source's shard as a
  * DEL. */
-static void carried(struct events *all, const struct row *row, const struct change *c)
+static void events_for_cross_shard_move(struct event_collector *collector,
+                                        const struct event_spec *row, const struct key_change *c)
 {
-    const bool moves = row->rule == carried;
+    const bool moves = row->emit_events == events_for_cross_shard_move;
 
-    if (c->is_gone && (moves || row->rule == renamed))
-        put(all, row->class, moves ? "move_from" : "rename_from", key_of(all, c));
+    if (c->is_deleted && (moves || row->emit_events == events_for_rename))
+        append_event(collector, row->class, moves ? "move_from" : "rename_from",
+                     changed_key_name(collector, c));
     else if (row->class == EVENT_GENERIC)
-        replaced(all, row, c);
+        events_for_replace(collector, row, c);
     else
-        stored(all, row, c);
+        events_for_store(collector, row, c);
 }
 
 /* Produces the keyspace event of ZADD, which is "zincr" if the call has the INCR option.
  * To find INCR, it is enough to skip the two-letter options after the key, because all
  * options precede the score and member. */
-static void scored(struct events *all, const struct row *row, const struct change *c)
+static void events_for_zadd(struct event_collector *collector, const struct event_spec *row,
+                            const struct key_change *c)
 {
-    const struct bytes *word = all->call->args + 2;
+    const struct bytes *word = collector->call->args + 2;
 
     while (word->len == 2 && word->at[0] > '9') /* Skip NX, XX, GT, LT and CH. */
         word++;
-    tell(all, row->class, bytes_equal_nocase(*word, "incr") ? "zincr" : row->name, c);
+    emit_with_new_and_del(collector, row->class,
+                          bytes_equal_nocase(*word, "incr") ? "zincr" : row->name, c);
 }
 
 /* Produces the keyspace event of LMPOP, ZMPOP and their blocking forms. The event's name
  * depends on which end was popped. That argument comes last, or just before "COUNT
  * count". */
-static void popped(struct events *all, const struct row *row, const struct change *c)
+static void events_for_mpop(struct event_collector *collector, const struct event_spec *row,
+                            const struct key_change *c)
 {
-    const struct bytes *side = all->call->args + all->call->n_args - 1;
+    const struct bytes *side = collector->call->args + collector->call->n_args - 1;
     const char *name = row->name;
 
     if (side->at[0] <= '9') side -= 2;
     if (bytes_equal_nocase(*side, "right")) name = "rpop";
     if (bytes_equal_nocase(*side, "max")) name = "zpopmax";
-    tell(all, row->class, name, c);
+    emit_with_new_and_del(collector, row->class, name, c);
 }
 
-static void member_moved(struct events *all, const struct row *row, const struct change *c)
+static void events_for_smove(struct event_collector *collector, const struct event_spec *row,
+                             const struct key_change *c)
 {
-    const struct change *target = other_change(all, c);
+    const struct key_change *target = change_of_other_key(collector, c);
 
     if (!c->is_source) return;
-    tell(all, row->class, "srem", c);
-    if (target != NULL) edited(all, row, target);
+    emit_with_new_and_del(collector, row->class, "srem", c);
+    if (target != NULL) events_for_edit(collector, row, target);
 }
 
 /* Produces the push and pop keyspace events of LMOVE, RPOPLPUSH and their blocking forms,
  * which take "source destination [<LEFT | RIGHT> <LEFT | RIGHT>]". Source and destination
  * may be the same list. */
-static void element_moved(struct events *all, const struct row *row, const struct change *c)
+static void events_for_lmove(struct event_collector *collector, const struct event_spec *row,
+                             const struct key_change *c)
 {
-    const struct command_call *call = all->call;
-    const struct change *target = other_change(all, c);
+    const struct command_call *call = collector->call;
+    const struct key_change *target = change_of_other_key(collector, c);
     const bool has_sides = call->n_args >= 5;
     const bool from_left = has_sides && bytes_equal_nocase(call->args[3], "left");
     const bool to_right = has_sides && bytes_equal_nocase(call->args[4], "right");
 
     if (!c->is_source) return;
-    tell(all, row->class, to_right ? "rpush" : row->name, target != NULL ? target : c);
-    tell(all, row->class, from_left ? "lpop" : "rpop", c);
+    emit_with_new_and_del(collector, row->class, to_right ? "rpush" : row->name,
+                          target != NULL ? target : c);
+    emit_with_new_and_del(collector, row->class, from_left ? "lpop" : "rpop", c);
 }
 
-static void appended(struct events *all, const struct row *row, const struct change *c)
+static void events_for_xadd(struct event_collector *collector, const struct event_spec *row,
+                            const struct key_change *c)
 {
-    edited(all, row, c);
-    if (c->is_cut) put(all, row->class, "xtrim", key_of(all, c));
+    events_for_edit(collector, row, c);
+    if (c->is_trimmed) append_event(collector, row->class, "xtrim", changed_key_name(collector, c));
 }
 
-static void delivered(struct events *all, const struct row *row, const struct change *c)
+static void events_for_stream_delivery(struct event_collector *collector,
+                                       const struct event_spec *row, const struct key_change *c)
 {
-    if (c->has_new_consumer) edited(all, row, c);
+    if (c->has_new_consumer) events_for_edit(collector, row, c);
 }
 
 /* ---- Running a command ---- */
 
-static const struct row rows[COMMAND_END] = {
+static const struct event_spec event_specs[COMMAND_END] = {
 #define EVENT(id, class, name, rule) [COMMAND_##id] = {EVENT_##class, name, rule},
 #include "data/event.def"
 #undef EVENT
@@ -360,7 +389,7 @@ static const struct row rows[COMMAND_END] = {
 
 /* Returns whether the command produces an event although it emitted no effect. Redis does
  * that when LTRIM, APPEND or PFMERGE succeeds on an existing key. */
-static bool is_announced_anyway(const struct command_call *call, size_t reply_at)
+static bool has_event_without_effect(const struct command_call *call, size_t reply_at)
 {
     const enum command_id id = call->command->id;
     struct item item;
@@ -370,41 +399,43 @@ static bool is_announced_anyway(const struct command_call *call, size_t reply_at
            call->view->find(call->view->ctx, call->args[1], &item);
 }
 
-void event_next_command(struct events *all)
+void event_begin_command(struct event_collector *collector)
 {
     const struct command *container;
     struct bytes name;
 
-    all->origin = get_blob(&all->origins, &name) ? command_find(&name, 1, &container) : NULL;
+    collector->origin = get_blob(&collector->origins, &name) ? command_find(&name, 1, &container)
+                                                             : NULL;
 }
 
-static void tell_change(struct events *all, const struct change *c)
+static void emit_events_for_change(struct event_collector *collector, const struct key_change *c)
 {
-    const enum command_id id = all->call->command->id;
-    const struct row *origin = &rows[all->origin != NULL ? all->origin->id : COMMAND_NONE];
+    const enum command_id id = collector->call->command->id;
+    const struct event_spec *origin =
+        &event_specs[collector->origin != NULL ? collector->origin->id : COMMAND_NONE];
 
-    if (origin->rule != NULL && (id == COMMAND_RESTORE || id == COMMAND_DEL))
-        carried(all, origin, c);
+    if (origin->emit_events != NULL && (id == COMMAND_RESTORE || id == COMMAND_DEL))
+        events_for_cross_shard_move(collector, origin, c);
     else
-        rows[id].rule(all, &rows[id], c);
+        event_specs[id].emit_events(collector, &event_specs[id], c);
 }
 
-void event_run(const struct command_call *call)
+void event_run_command(const struct command_call *call)
 {
-    struct events *all = call->events;
-    const struct row *row = &rows[call->command->id];
+    struct event_collector *collector = call->events;
+    const struct event_spec *row = &event_specs[call->command->id];
     const size_t reply_at = call->reply->out->len;
 
-    if (row->rule == NULL || all->call != NULL) {
+    if (row->emit_events == NULL || collector->call != NULL) {
         call->command->eval(call);
         return;
     }
-    all->call = call;
-    all->changes.len = all->keys.len = 0;
+    collector->call = call;
+    collector->changes.len = collector->keys.len = 0;
     call->command->eval(call);
-    if (n_changes(all) == 0 && is_announced_anyway(call, reply_at))
-        (void)change_of(all, call->args[1], false);
-    for (size_t i = 0; i < n_changes(all); i++)
-        tell_change(all, change_at(all, i));
-    all->call = NULL;
+    if (count_changes(collector) == 0 && has_event_without_effect(call, reply_at))
+        (void)find_or_add_change(collector, call->args[1], false);
+    for (size_t i = 0; i < count_changes(collector); i++)
+        emit_events_for_change(collector, change_at(collector, i));
+    collector->call = NULL;
 }

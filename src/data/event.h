@@ -7,8 +7,8 @@
  * events.
  *
  *     call.events = &events;
- *     command_run(&call);              the view calls event_effect() before each effect
- *     while (event_next(&in, &event))  `in` is a cursor over events.out */
+ *     command_run(&call);              the view calls event_record_effect() before each effect
+ *     while (event_decode_next(&in, &event))  `in` is a cursor over events.out */
 #pragma once
 
 #include "data/command.h"
@@ -28,18 +28,18 @@ enum event_flag {
     EVENT_STREAM = 1 << 8,
     /* Bit 9 stands for the letter d (module), which is accepted but has no effect. */
     EVENT_NEW = 1 << 10,
-    EVENT_BY_KEY = 1 << 11,  /* Publish on __keyspace@N__:key. */
-    EVENT_BY_NAME = 1 << 12, /* Publish on __keyevent@N__:name. */
+    EVENT_KEYSPACE_CHANNEL = 1 << 11, /* Publish on __keyspace@N__:key. */
+    EVENT_KEYEVENT_CHANNEL = 1 << 12, /* Publish on __keyevent@N__:name. */
     EVENT_MISS = 1 << 13,
     EVENT_ALL = EVENT_NEW - 1, /* The classes that the letter A selects. */
 };
 
 /* Parses a value of notify-keyspace-events. Returns false if a letter is unknown. */
-MUST_USE bool event_flags_read(struct bytes letters, uint64_t *flags);
+MUST_USE bool event_flags_parse(struct bytes letters, uint64_t *flags);
 /* Formats flags as a NUL-terminated value of notify-keyspace-events. */
-void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS]);
+void event_flags_format(uint64_t flags, char out[sizeof EVENT_LETTERS]);
 
-struct events {
+struct event_collector {
     uint32_t flags; /* The enabled event classes (enum event_flag). */
     struct buf out; /* The events produced, each as blob name, blob key. */
 
@@ -60,28 +60,28 @@ struct events {
     struct buf changes, keys;
 };
 
-struct event {
+struct keyspace_event {
     struct bytes name, key;
 };
 
 /* Returns an empty event collector. */
-struct events events_new(struct mem *mem);
+struct event_collector event_collector_new(struct mem *mem);
 /* Frees the buffers. The collector is then empty and can be used again. */
-void events_free(struct events *all);
+void event_collector_free(struct event_collector *collector);
 /* Sets all->origin for the request's next command. The origin is the client's command
  * (such as a cross-shard RENAME) from which that command was generated, or NULL. Call
  * this before each command. */
-void event_next_command(struct events *all);
+void event_begin_command(struct event_collector *collector);
 /* Evaluates a command and records its events. Called by command_run(). */
-void event_run(const struct command_call *call);
+void event_run_command(const struct command_call *call);
 /* Records an effect of the current command. The view calls this before it applies the
  * effect. */
-void event_effect(struct events *all, const struct effect *e);
+void event_record_effect(struct event_collector *collector, const struct effect *e);
 /* Records a keymiss event for an absent key, unless the command is a write. */
-void event_miss(const struct command_call *call, struct bytes key);
+void event_record_keymiss(const struct command_call *call, struct bytes key);
 
 /* Decodes the next event from `events.out`. Returns false at the end. */
-static inline bool event_next(struct cursor *in, struct event *out)
+static inline bool event_decode_next(struct cursor *in, struct keyspace_event *out)
 {
     return get_blob(in, &out->name) && get_blob(in, &out->key);
 }

@@ -36,7 +36,7 @@ static struct float80 round_to_64_bits(bool is_negative, wide_t v, int32_t expon
     return out.significand != 0 ? out : (struct float80){is_negative, out.exponent + 1, half};
 }
 
-struct float80 float80_from_integer(whole_t v)
+struct float80 float80_from_integer(counter_int_t v)
 {
     return round_to_64_bits(v < 0, v < 0 ? -(wide_t)v : (wide_t)v, 0);
 }
@@ -66,7 +66,7 @@ struct float80 float80_add(struct float80 a, struct float80 b)
                             large.exponent - 63);
 }
 
-long double float80_value(struct float80 v)
+long double float80_to_long_double(struct float80 v)
 {
     const long double magnitude = ldexpl((long double)v.significand, v.exponent);
 
@@ -76,13 +76,13 @@ long double float80_value(struct float80 v)
 /* ---- parsing ---- */
 
 /* The number limbs * 2^twos * 10^tens. The least significant limb comes first. */
-struct long_number {
+struct bignum {
     uint32_t limbs[LIMBS_MAX], n;
-    int32_t twos, tens;
+    int32_t exp2, exp10;
     bool is_inexact; /* A division has left a remainder. */
 };
 
-static void multiply_add(struct long_number *v, uint32_t factor, uint32_t addend)
+static void multiply_add(struct bignum *v, uint32_t factor, uint32_t addend)
 {
     uint64_t carry = addend;
 
@@ -97,7 +97,7 @@ static void multiply_add(struct long_number *v, uint32_t factor, uint32_t addend
 }
 
 /* Divides by 10^9. The compiler replaces a division by a constant with a multiplication. */
-static void divide(struct long_number *v)
+static void divide_by_billion(struct bignum *v)
 {
     const uint32_t divisor = 1000000000;
     uint64_t rest = 0;
@@ -120,10 +120,10 @@ static bool read_sign(struct cursor *in)
 }
 
 /* Reads a decimal or hexadecimal number without its sign. */
-static void read_number(struct cursor in, struct long_number *v)
+static void read_number(struct cursor in, struct bignum *v)
 {
-    const bool is_hex = cursor_left(&in) > 2 && (in.at[1] | 0x20) == 'x';
-    int32_t *scale = is_hex ? &v->twos : &v->tens, exponent = 0;
+    const bool is_hex = cursor_remaining(&in) > 2 && (in.at[1] | 0x20) == 'x';
+    int32_t *scale = is_hex ? &v->exp2 : &v->exp10, exponent = 0;
     const uint32_t radix = is_hex ? 16 : 10, exponent_mark = is_hex ? 'p' : 'e';
     uint32_t digits = 0, factor = 1; /* The digits that are not in `v` yet. */
     bool is_fraction = false;
@@ -150,11 +150,11 @@ static void read_number(struct cursor in, struct long_number *v)
     *scale += is_negative ? -exponent : exponent;
 }
 
-/* Makes v->tens zero. The number must not be zero. */
-static void remove_tens(struct long_number *v)
+/* Makes v->exp10 zero. The number must not be zero. */
+static void apply_decimal_exponent(struct bignum *v)
 {
     /* A factor of ten has less than 3.33 bits. */
-    const uint32_t divisor_bits = v->tens < 0 ? (uint32_t)-v->tens * 333 / 100 + 1 : 0;
+    const uint32_t divisor_bits = v->exp10 < 0 ? (uint32_t)-v->exp10 * 333 / 100 + 1 : 0;
     const uint32_t n_needed = (divisor_bits + QUOTIENT_BITS) / 32 + 2;
 
     if (v->n < n_needed) {
@@ -163,32 +163,32 @@ static void remove_tens(struct long_number *v)
         memmove(v->limbs + n_added, v->limbs, v->n * sizeof *v->limbs);
         memset(v->limbs, 0, n_added * sizeof *v->limbs);
         v->n = n_needed;
-        v->twos -= 32 * (int32_t)n_added;
+        v->exp2 -= 32 * (int32_t)n_added;
     }
-    for (; v->tens >= 9; v->tens -= 9)
+    for (; v->exp10 >= 9; v->exp10 -= 9)
         multiply_add(v, 1000000000, 0);
-    for (; v->tens % 9 != 0; v->tens--)
+    for (; v->exp10 % 9 != 0; v->exp10--)
         multiply_add(v, 10, 0);
-    for (; v->tens < 0; v->tens += 9)
-        divide(v);
+    for (; v->exp10 < 0; v->exp10 += 9)
+        divide_by_billion(v);
 }
 
 bool float80_parse(struct bytes text, struct float80 *out)
 {
     struct cursor in = cursor_of(text);
     const bool is_negative = read_sign(&in);
-    struct long_number v = {.n = 0};
+    struct bignum v = {.n = 0};
     wide_t top = 0;
 
     read_number(in, &v);
     *out = (struct float80){0};
     if (v.n == 0) return true;
-    remove_tens(&v);
+    apply_decimal_exponent(&v);
     while (v.n > 0 && top >> 96 == 0)
         top = top << 32 | v.limbs[--v.n];
     for (uint32_t i = 0; i < v.n; i++)
         v.is_inexact |= v.limbs[i] != 0;
-    *out = round_to_64_bits(is_negative, top | v.is_inexact, v.twos + 32 * (int32_t)v.n);
+    *out = round_to_64_bits(is_negative, top | v.is_inexact, v.exp2 + 32 * (int32_t)v.n);
     return out->exponent <= EXPONENT_MAX &&
            (out->exponent > EXPONENT_MIN ||
             (out->exponent == EXPONENT_MIN && out->significand > UINT64_C(1) << 63));

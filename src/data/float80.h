@@ -15,11 +15,11 @@ struct float80 {
 };
 
 /* These functions round to the nearest number, and in a tie to an even significand. */
-struct float80 float80_from_integer(whole_t v);
+struct float80 float80_from_integer(counter_int_t v);
 struct float80 float80_from_double(double finite);
 struct float80 float80_add(struct float80 a, struct float80 b);
-/* Converts a finite number that number_parse() has accepted. Returns false if the number would
- * overflow or underflow on x86-64. */
+/* Converts a finite number that number_parse_long_double() has accepted. Returns false if the
+ * number would overflow or underflow on x86-64. */
 MUST_USE bool float80_parse(struct bytes text, struct float80 *out);
 /* Returns the number as a long double, which is exact above 2^-16382. */
-long double float80_value(struct float80 v);
+long double float80_to_long_double(struct float80 v);

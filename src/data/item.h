@@ -6,12 +6,12 @@
  * effects (effect.h) into the view, and the next find() sees them immediately.
  *
  *     if (view->find(view->ctx, key, &item)) ...
- *     view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR, .key = key});
+ *     view->emit(view->ctx, &(struct effect){.kind = EFFECT_DELETE, .key = key});
  *
  * An item is one stored record: a user's key, a system item, or a page of a collection. A
- * place is an item's position in the shard's iteration order (struct key_place).
+ * place is an item's position in the shard's iteration order (struct key_position).
  *
- * The results of find() and walk() are valid until the next call on the view. A
+ * The results of find() and next_key() are valid until the next call on the view. A
  * collection and its pages are valid until the next effect on that collection. */
 #pragma once
 
@@ -22,14 +22,14 @@
 
 struct item {
     enum item_type type;
-    int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
+    int64_t expires_at_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
     /* Log index of the last change to the key. WATCH compares this index. */
-    struct log_index change;
+    struct log_index changed_at_index;
     /* Replication metadata, such as the ids and timestamps of writes in MODE multi; see
      * effect.h. */
     struct bytes meta;
     /* The stored value. If a large value is not loaded, `value.at` is NULL and the view's
-     * read() provides the bytes. */
+     * read_value() provides the bytes. */
     struct bytes value;
     /* The reference-counted block that contains a large value, or NULL. */
     struct block *block;
@@ -38,11 +38,11 @@ struct item {
 /* The position of a key in the shard's iteration order, called its place: the hash slot
  * (14 bits), then 48 bits of the key's hash. Scans, snapshots and SCAN cursors follow
  * this order. Several keys can have the same position. */
-struct key_place {
+struct key_position {
     uint64_t v;
 };
 /* Returns the position (place) of a user's key in the shard's iteration order. */
-struct key_place key_place_of(struct bytes key);
+struct key_position key_position_of(struct bytes key);
 
 /* Identifies a collection (collection.h) permanently within its shard. `entry` is the
  * index of the log entry that created the collection, and `nth` distinguishes the
@@ -53,37 +53,37 @@ struct tree_id {
 };
 
 /* A SCAN cursor is a position in the shard's iteration order (a place) without its low
- * KEY_PLACE_CURSOR_CUT bits, plus 12 bits that identify the keyspace. That makes 53 bits,
+ * SCAN_CURSOR_DROPPED_BITS bits, plus 12 bits that identify the keyspace. That makes 53 bits,
  * the most that JavaScript clients can hold exactly in a double. */
-enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
+enum { KEY_POSITION_BITS = 62, SCAN_CURSOR_DROPPED_BITS = 21 };
 
 /* System items are records that hold a shard's internal state. Like keys, they are
  * logged, replicated, checkpointed and included in the checksums (digests) of a replica's
  * data, but they have no TTL. They come after all user keys in the shard's iteration
  * order, so commands do not see or count them and a flush keeps them. The first byte of a
  * system item's key is its kind. The items of one kind are between
- * system_kind_place(kind) and system_kind_place(kind + 1). */
+ * system_kind_start(kind) and system_kind_start(kind + 1). */
 enum system_kind {
     SYSTEM_NONE = 0,
     /* The record of an executed request, kept so that a retry of the request is not
      * executed again (src/shard/txn/dedup.c). */
-    SYSTEM_REQUEST = 1,
+    SYSTEM_DEDUP = 1,
     /* A key prefix that the shard refuses to serve, because the keys with that prefix are
      * moving to another keyspace (src/shard/close.c). */
-    SYSTEM_CLOSED = 2,
+    SYSTEM_CLOSED_PREFIX = 2,
     /* The shard's state in a cross-shard transaction (src/shard/txn/txn.h). */
     SYSTEM_TXN = 3,
-    SYSTEM_LOCK = 4,  /* A held lock (src/shard/txn/lock.c). */
-    SYSTEM_TOKEN = 5, /* The last fencing token that the shard issued. */
+    SYSTEM_LOCK = 4,          /* A held lock (src/shard/txn/lock.c). */
+    SYSTEM_FENCING_TOKEN = 5, /* The last fencing token that the shard issued. */
     /* The Paxos acceptor state of one hash slot (bucket); see
      * src/shard/paxos/acceptor.h. */
-    SYSTEM_BUCKET = 6,
+    SYSTEM_ACCEPTOR = 6,
     /* The deduplication record of an executed request in MODE paxos. Unlike for
-     * SYSTEM_REQUEST, the record's key has the hash slot after the kind byte, and the
+     * SYSTEM_DEDUP, the record's key has the hash slot after the kind byte, and the
      * record carries replication metadata. */
-    SYSTEM_AGREED = 7,
+    SYSTEM_PAXOS_DEDUP = 7,
     /* Marks a deleted collection whose storage pages are not all freed yet. */
-    SYSTEM_DEAD = 8,
+    SYSTEM_DELETED_TREE = 8,
     SYSTEM_SIZE = 9,    /* The shard's data size (src/shard/evict/size.h). */
     SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror.h). */
     /* The seal of a source, or what a destination has received from one source
@@ -97,13 +97,13 @@ enum system_kind {
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
 /* Returns the position in the shard's iteration order of the system item (internal
  * record) with this key. `key` must not be empty. */
-struct key_place system_place_of(struct bytes key);
+struct key_position system_item_position(struct bytes key);
 /* Returns the position in the shard's iteration order at which the system items of this
  * kind begin. */
-struct key_place system_kind_place(uint8_t kind);
+struct key_position system_kind_start(uint8_t kind);
 /* Returns the position in the shard's iteration order at which the deduplication records
- * (SYSTEM_AGREED) of this hash slot begin. */
-struct key_place system_agreed_place(uint32_t bucket);
+ * (SYSTEM_PAXOS_DEDUP) of this hash slot begin. */
+struct key_position system_paxos_dedup_start(uint32_t slot);
 
 /* A collection is stored as a tree, and each node of that tree (a page) is a separate
  * stored item. Pages come after the user keys and the internal records (system items) in
@@ -111,50 +111,50 @@ struct key_place system_agreed_place(uint32_t bucket);
  * deletes them. The key of a page consists of the tree_id and the page number. */
 enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
 /* Writes to `out` the key under which page `number` of collection `id` is stored. */
-void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
+void page_key_encode(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 enum { PAGE_NUMBER_BITS = 28 };
 /* Returns whether `key` is the key of this page. */
-bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
+bool page_key_matches(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 /* Returns the position in the shard's iteration order of the collection page with this
  * key. */
-struct key_place page_place_of(struct bytes key);
+struct key_position page_position_of(struct bytes key);
 /* Returns the position in the shard's iteration order of a collection's page `number`.
  * `first` is the position of the same collection's page 0. */
-static inline uint64_t page_place_at(uint64_t first, uint64_t number)
+static inline uint64_t page_position_at(uint64_t first, uint64_t number)
 {
     return first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
 }
 /* Returns whether the positions (places) of two collection pages differ only in the page
  * number. The pages then belong to the same collection, except in a rare hash
  * collision. */
-static inline bool page_place_is_same(uint64_t a, uint64_t b)
+static inline bool page_positions_share_tree(uint64_t a, uint64_t b)
 {
     return a >> PAGE_NUMBER_BITS == b >> PAGE_NUMBER_BITS;
 }
 
-enum place_kind { PLACE_KEY = 0, PLACE_SYSTEM, PLACE_PAGE };
+enum position_kind { POSITION_KEY = 0, POSITION_SYSTEM, POSITION_PAGE };
 /* Returns whether a position in the shard's iteration order belongs to a user's key, a
  * system item or a collection page. */
-static inline enum place_kind key_place_kind(struct key_place place)
+static inline enum position_kind key_position_kind(struct key_position position)
 {
-    return (enum place_kind)(place.v >> KEY_PLACE_BITS);
+    return (enum position_kind)(position.v >> KEY_POSITION_BITS);
 }
 /* Returns whether a position in the shard's iteration order belongs to a system item. */
-static inline bool key_place_is_system(struct key_place place)
+static inline bool key_position_is_system(struct key_position position)
 {
-    return key_place_kind(place) == PLACE_SYSTEM;
+    return key_position_kind(position) == POSITION_SYSTEM;
 }
 
-enum { DATABASES = 16 }; /* Number of databases that SELECT can choose from. */
+enum { N_DATABASES = 16 }; /* Number of databases that SELECT can choose from. */
 
 struct reply;
-struct tree_finger;
+struct tree_search_cache;
 struct command_call;
 
 /* Maximum number of elements that one command in MODE multi may remove implicitly, as DEL
  * or LTRIM do, below feature level 4. Older servers apply all removals in one event loop
  * iteration. The text of ERROR_MANY_LARGE repeats this number. */
-enum { MANY_REMOVED_MAX = 50000 };
+enum { MULTI_MASTER_REMOVED_MAX = 50000 };
 
 /* The limits of one collection in MODE paxos, where a replica that has missed a write
  * receives the whole collection in one log entry. The size in bytes counts the name and
@@ -163,10 +163,10 @@ enum { MANY_REMOVED_MAX = 50000 };
 enum { PAXOS_ELEMENTS_MAX = 10000, PAXOS_COLLECTION_BYTES_MAX = 8 << 20 };
 
 /* The additional view operations of a MODE multi shard (src/shard/multi/site.h). */
-struct view_many {
+struct multi_master_view {
     /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
      * and a context that identifies them in a later VSET or VDEL. */
-    void (*versions)(void *ctx, struct bytes key, struct reply *reply);
+    void (*reply_siblings)(void *ctx, struct bytes key, struct reply *reply);
     /* Returns whether VSET (if `adds`) or VDEL has anything to write to `key`. `context`
      * is the client's argument that names the concurrent versions to replace. If the
      * result is false, the callback has already written the reply. */
@@ -174,71 +174,71 @@ struct view_many {
                         struct reply *reply);
     /* Writes this shard's part of the reply to the CONFLICTS command: the newest `count`
      * conflicts between concurrent writes that the shard has recorded. */
-    void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
+    void (*reply_conflicts)(void *ctx, uint64_t count, struct reply *reply);
     /* Called before each write command. Returns ERROR_NONE, or the reason for refusing
      * the command. */
-    enum error_code (*admit)(void *ctx, const struct command_call *call);
+    enum error_code (*admit_write)(void *ctx, const struct command_call *call);
     /* Chooses how the values that the current command writes are merged with concurrent
      * writes on other replicas. With MERGE_BITS, the command calls this function once for
      * each changed range of bits. For other rules, `bits` is NULL. */
-    void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
+    void (*set_merge_rule)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
     /* Returns whether all servers can remove a whole collection with one effect
-     * (crdt/mass.h). MANY_REMOVED_MAX then does not apply. */
-    bool (*has_mass_writes)(void *ctx);
+     * (crdt/mass.h). MULTI_MASTER_REMOVED_MAX then does not apply. */
+    bool (*has_bulk_writes)(void *ctx);
 };
 
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).
  * All are false in a real server. */
-struct data_bugs {
-    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered, member_kept;
+struct data_mutants {
+    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered, member_not_removed;
     bool script_stays, script_undone, script_halves;
 };
 
 struct view {
     void *ctx;
-    const struct view_many *many; /* NULL unless the shard is in MODE multi. */
+    const struct multi_master_view *multi_master; /* NULL unless the shard is in MODE multi. */
     /* Looks up a key and returns whether it is stored. Expired keys are found too. */
     bool (*find)(void *ctx, struct bytes key, struct item *out);
     /* Records an effect (a state change to be logged). Later reads through this struct
      * view see the change immediately. */
     void (*emit)(void *ctx, const struct effect *effect);
-    /* Iterates over the keys in the order of their places (struct key_place). Several
+    /* Iterates over the keys in the order of their places (struct key_position). Several
      * keys can share a place, so the iterator's state is a place and a count. Finds the
      * first place at or after `from` that has keys, and skips `skip` keys from there. To
      * visit all keys, increase `skip` until *place changes, then continue from the new
      * place. Returns false at the end. */
-    bool (*walk)(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
-                 struct bytes *key, struct item *out);
+    bool (*next_key)(void *ctx, struct key_position from, uint32_t skip,
+                     struct key_position *position, struct bytes *key, struct item *out);
     /* Returns the number of keys, including expired keys that are still stored. */
-    uint64_t (*count)(void *ctx);
+    uint64_t (*count_keys)(void *ctx);
     /* Appends `len` bytes, starting at offset `from`, of a large value that the last
      * find() of this key did not load. */
-    void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out);
+    void (*read_value)(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out);
     /* Returns node (page) `number` of the tree `id`, which stores a collection that
      * find() has returned. If `number` instead names a large element value that is stored
      * outside the tree (tree/tree.h), the bytes may be left unloaded; read_page() then
      * provides them. This callback is NULL if the shard does not support collections. */
-    struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
-    /* Works like page(), for the tree of a long string that is stored in chunks. This is
-     * a separate callback because page() is NULL until the server knows that all servers
+    struct bytes (*get_page)(void *ctx, struct tree_id id, uint64_t number);
+    /* Works like get_page(), for the tree of a long string that is stored in chunks. This is
+     * a separate callback because get_page() is NULL until the server knows that all servers
      * support collections, and the server must be able to read such strings before
      * then. */
-    struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
-    /* Appends to `out` the value of a collection element that was too large for page() to
+    struct bytes (*get_string_page)(void *ctx, struct tree_id id, uint64_t number);
+    /* Appends to `out` the value of a collection element that was too large for get_page() to
      * load. */
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
     /* Optional callbacks that speed up searches in the trees of collections; both may be
-     * NULL. finger() returns the cache of recent search positions that all trees share.
+     * NULL. search_cache() returns the cache of recent search positions that all trees share.
      * peek_page() returns a tree page only if the page is already in memory. See struct
      * tree_pages. */
-    struct tree_finger *(*finger)(void *ctx);
+    struct tree_search_cache *(*search_cache)(void *ctx);
     struct bytes (*peek_page)(void *ctx, struct tree_id id, uint64_t number);
     /* Returns a reference to a reference-counted buffer (block) for a large value that
      * find() did not load, so that a reply can use the value without a copy. The buffer
      * may be filled later, with the value as it is now. Returns NULL if the caller has to
-     * use read() instead. Also returns NULL, and sets `*waits`, if the command must stop and
+     * use read_value() instead. Also returns NULL, and sets `*waits`, if the command must stop and
      * will be evaluated again. */
-    struct block *(*share)(void *ctx, struct bytes key, const struct item *item, bool *waits);
+    struct block *(*share_value)(void *ctx, struct bytes key, const struct item *item, bool *waits);
     /* Returns the number of the shard's database. If this callback is NULL, the database
      * is 0. */
     uint8_t (*database)(void *ctx);
@@ -250,7 +250,7 @@ struct view {
     void (*mirror)(void *ctx, const struct command_call *call);
     /* Called when a script or SORT accesses a key that is not among the request's
      * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
-    enum error_code (*touch)(void *ctx, struct bytes key, bool writes);
+    enum error_code (*check_undeclared_key)(void *ctx, struct bytes key, bool writes);
     /* Called when a command lacks memory, or with `throttled` when a script would add
      * data. Returns true if the request will be undone and retried. May be NULL. */
     bool (*await_memory)(void *ctx, bool throttled);
@@ -258,31 +258,31 @@ struct view {
      * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. Sets [*begin, *end)
      * to the range of the shard's iteration order that holds all matching keys. If this
      * callback is NULL, listing is always allowed. */
-    enum error_code (*may_list)(void *ctx, const struct bytes *glob, struct key_place *begin,
-                                struct key_place *end);
+    enum error_code (*check_key_listing)(void *ctx, const struct bytes *glob,
+                                         struct key_position *begin, struct key_position *end);
     /* Returns whether a resharding is moving the two keys to different shards. RENAME must
      * then copy a collection's elements. May be NULL. */
-    bool (*will_separate)(void *ctx, struct bytes a, struct bytes b);
+    bool (*reshard_separates)(void *ctx, struct bytes a, struct bytes b);
     /* Returns whether a stored key has moved to another keyspace and awaits its deletion.
      * Scans skip such a key. May be NULL. */
-    bool (*has_left)(void *ctx, struct bytes key);
+    bool (*is_moved_out)(void *ctx, struct bytes key);
     /* Returns the size in bytes of the effects emitted so far for the log entry that is
      * being built. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
     /* Calls run(arg). Returns false if the call was cut short because it needed a corrupt
      * page or large value (base/unwind.h). NULL if the view has no stored data. */
-    bool (*guard)(void *ctx, void (*run)(const void *arg), const void *arg);
-    /* Records an access to a key, for eviction. This callback and access() are NULL unless
+    bool (*run_guarded)(void *ctx, void (*run)(const void *arg), const void *arg);
+    /* Records an access to a key, for eviction. This callback and access_stats() are NULL unless
      * the keyspace has an lru or lfu policy. */
-    void (*record)(void *ctx, struct bytes key, bool despite_no_touch);
+    void (*record_access)(void *ctx, struct bytes key, bool despite_no_touch);
     /* Gets a key's access frequency or idle time in seconds, or with `sets` replaces it.
      * Returns false if the keyspace's policy does not record that value. */
-    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
+    bool (*access_stats)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;
     bool orders_hashes;  /* New hashes store the order of their fields (hash_order.h). */
-    bool batches;        /* Commands may emit batch effects (collection/batch.h). */
-    struct mem *scratch; /* A temporary allocator. Required if `batches` is set. */
-    struct data_bugs bugs;
+    bool allows_batches; /* Commands may emit batch effects (collection/batch.h). */
+    struct mem *scratch; /* A temporary allocator. Required if `allows_batches` is set. */
+    struct data_mutants mutants;
 };

@@ -10,12 +10,13 @@ void eval_ping(const struct command_call *call)
         reply_simple(call->reply, "PONG");
         return;
     }
-    const enum error_code o = call->n_args > 2 ? ERROR_ARITY
-                                               : eval_reply_room(call, call->args[1].len);
-    if (o == ERROR_NONE)
+    const enum error_code error = call->n_args > 2
+                                      ? ERROR_ARITY
+                                      : eval_check_reply_capacity(call, call->args[1].len);
+    if (error == ERROR_NONE)
         reply_bulk(call->reply, call->args[1]);
     else
-        eval_refuse_name(call, o);
+        eval_reply_error_with_command(call, error);
 }
 
 void eval_time(const struct command_call *call)
@@ -34,23 +35,25 @@ void eval_unwatch(const struct command_call *call)
 
 /* ---- PUBLISH, SPUBLISH ---- */
 
-void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name, struct bytes message)
+void outbox_append_message(struct buf *messages, enum subscription_kind kind, struct bytes name,
+                           struct bytes message)
 {
-    buf_put_u8(said, (uint8_t)kind);
-    buf_put_blob(said, name);
-    buf_put_blob(said, message);
+    buf_put_u8(messages, (uint8_t)kind);
+    buf_put_blob(messages, name);
+    buf_put_blob(messages, message);
 }
 
 void eval_publish(const struct command_call *call)
 {
-    const struct outbox *out = call->outbox;
-    const enum channel_kind kind = call->command->id == COMMAND_PUBLISH ? CHANNEL_NAME
-                                                                        : CHANNEL_SHARD;
+    const struct pubsub_outbox *out = call->outbox;
+    const enum subscription_kind kind = call->command->id == COMMAND_PUBLISH ? CHANNEL_NAME
+                                                                             : CHANNEL_SHARD;
 
     if (out == NULL || call->args[2].len > CHANNEL_MESSAGE_MAX) {
-        eval_refuse(call, out == NULL ? ERROR_PUBLISH_APART : ERROR_PUBLISH_LONG);
+        eval_reply_error(call, out == NULL ? ERROR_PUBLISH_APART : ERROR_PUBLISH_LONG);
         return;
     }
-    reply_int(call->reply, (int64_t)out->listeners(out->ctx, kind, call->args[1]));
-    if (out->said != NULL) outbox_put(out->said, kind, call->args[1], call->args[2]);
+    reply_int(call->reply, (int64_t)out->count_subscribers(out->ctx, kind, call->args[1]));
+    if (out->messages != NULL)
+        outbox_append_message(out->messages, kind, call->args[1], call->args[2]);
 }

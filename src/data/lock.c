@@ -8,5 +8,5 @@ void eval_lock(const struct command_call *call)
     if (call->view->lock != NULL)
         call->view->lock(call->view->ctx, call);
     else
-        eval_refuse(call, ERROR_NEEDS_RAFT);
+        eval_reply_error(call, ERROR_NEEDS_RAFT);
 }

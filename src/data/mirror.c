@@ -8,5 +8,5 @@ void eval_mirror(const struct command_call *call)
     if (call->view->mirror != NULL)
         call->view->mirror(call->view->ctx, call);
     else
-        eval_refuse(call, ERROR_NOT_MIRROR);
+        eval_reply_error(call, ERROR_NOT_MIRROR);
 }

@@ -12,7 +12,7 @@
 
 /* Every hash slot is the slot of some number below 110,000, so the search ends. It takes
  * about as many steps as the keyspace has shards. */
-static uint32_t tag_for(uint32_t first_slot, uint32_t last_slot)
+static uint32_t find_hash_tag_in_slots(uint32_t first_slot, uint32_t last_slot)
 {
     char text[I64_TEXT_MAX];
 
@@ -28,12 +28,12 @@ struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace
                                 uint32_t first_slot, uint32_t last_slot)
 {
     snprintf(out, MIRROR_NAME_MAX, "%.*s:{%u" NAME_MIDDLE "%u", (int)keyspace.len,
-             (const char *)keyspace.at, tag_for(first_slot, last_slot), n_shards);
+             (const char *)keyspace.at, find_hash_tag_in_slots(first_slot, last_slot), n_shards);
     return bytes_of_str(out);
 }
 
 /* Returns the part of `text` after the last `separator`, or all of `text`. */
-static struct bytes after_last(struct bytes text, char separator)
+static struct bytes suffix_after_last(struct bytes text, char separator)
 {
     size_t at = text.len;
 
@@ -42,9 +42,9 @@ static struct bytes after_last(struct bytes text, char separator)
     return at == 0 ? text : (struct bytes){text.at + at, text.len - at};
 }
 
-uint32_t mirror_cursor_name_shards(struct bytes name)
+uint32_t mirror_cursor_name_shard_count(struct bytes name)
 {
-    const struct bytes number = after_last(name, '/'), middle = BYTES_OF(NAME_MIDDLE);
+    const struct bytes number = suffix_after_last(name, '/'), middle = BYTES_OF(NAME_MIDDLE);
     int64_t n;
 
     if (name.len < number.len + middle.len ||
@@ -55,7 +55,7 @@ uint32_t mirror_cursor_name_shards(struct bytes name)
 
 bool mirror_cursor_is_partial(struct bytes cursor)
 {
-    const struct bytes id = after_last(cursor, ' ');
+    const struct bytes id = suffix_after_last(cursor, ' ');
 
     return id.len > 0 && id.at[0] == '0' && (id.len == 1 || id.at[1] == '-');
 }

@@ -16,7 +16,7 @@ enum { MIRROR_NAME_MAX = 96, MIRROR_CURSOR_MAX = 255 };
 struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace, uint32_t n_shards,
                                 uint32_t first_slot, uint32_t last_slot);
 /* Returns the number of shards in a cursor name, or 0 if `name` is not a cursor name. */
-uint32_t mirror_cursor_name_shards(struct bytes name);
+uint32_t mirror_cursor_name_shard_count(struct bytes name);
 /* Returns whether the cursor is inside a snapshot, so that the shard may lack keys. The last
  * word of such a cursor is the feed id "0" or "0-n". */
 bool mirror_cursor_is_partial(struct bytes cursor);

@@ -17,14 +17,14 @@
 /* LINSERT renumbers the elements long before a list position has LIST_FIELD_MAX bytes. */
 enum { LIST_FIELD_MIN = 1 + sizeof(uint64_t), LIST_FIELD_MAX = 1024 };
 
-struct checker {
+struct effect_validator {
     struct mirror_effects *m;
     const struct view *view;
     bool in_run;
     struct bytes run_key;
     /* A sum of hashes over the members that the run's batch effects have changed. The two
      * indexes count with opposite signs, so the sum is 0 when they agree. */
-    uint64_t balance, seed;
+    uint64_t index_checksum, seed;
     /* The collection of the current effect, which is empty if the key is absent. */
     enum item_type type;
     struct collection c;
@@ -33,28 +33,28 @@ struct checker {
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct checker *k = ctx;
+    const struct effect_validator *k = ctx;
 
-    return k->view->page(k->view->ctx, k->c.id, number);
+    return k->view->get_page(k->view->ctx, k->c.id, number);
 }
 
-static void open_collection(struct checker *k, const struct item *item)
+static void open_collection(struct effect_validator *k, const struct item *item)
 {
     k->type = item->type;
-    collection_open(&k->c, item->value, &k->pages, scratch_mem(k->m->call));
+    collection_open(&k->c, item->value, &k->pages, eval_scratch_allocator(k->m->call));
 }
 
 /* ---- single elements ---- */
 
-static bool is_part(struct bytes field, enum part part)
+static bool is_in_tree_part(struct bytes field, enum tree_part part)
 {
     return field.at[0] == part;
 }
 
-static bool has_field_of_ttl(const struct checker *k, struct bytes ttl_key)
+static bool field_exists_for_ttl(const struct effect_validator *k, struct bytes ttl_key)
 {
-    struct buf field = scratch_new(k->m->call);
-    struct element element;
+    struct buf field = eval_scratch_buf(k->m->call);
+    struct tree_element element;
 
     buf_put(&field, ttl_key.at, ttl_key.len);
     field.at[0] = PART_FIELDS;
@@ -67,48 +67,50 @@ static bool is_valid_score(const uint8_t *score)
 {
     uint8_t canonical[SCORE_BYTES];
 
-    score_store(canonical, score_load(score));
-    return !isnan(score_load(score)) && memcmp(canonical, score, SCORE_BYTES) == 0;
+    score_encode(canonical, score_decode(score));
+    return !isnan(score_decode(score)) && memcmp(canonical, score, SCORE_BYTES) == 0;
 }
 
-static bool fits_stream(const struct effect *e)
+static bool is_valid_stream_effect(const struct effect *e)
 {
     struct stream_fields fields;
 
-    if (!part_is_of_stream(e->field.at[0])) return false;
+    if (!tree_part_is_stream(e->field.at[0])) return false;
     if (e->kind != EFFECT_PUT) return true;
-    if (is_part(e->field, PART_PENDING))
+    if (is_in_tree_part(e->field, PART_PENDING))
         return stream_pending_decode(e->value).consumer.len <= STREAM_NAME_MAX;
-    if (!is_part(e->field, PART_ENTRIES)) return true;
+    if (!is_in_tree_part(e->field, PART_ENTRIES)) return true;
     stream_fields_open(&fields, BYTES_OF(""), e->value);
     return fields.n > 0;
 }
 
 /* Checks a PUT or REMOVE of one element. effect_decode() has checked the element's format,
  * but does not know the type of the stored collection. */
-static bool fits_element(const struct checker *k, const struct effect *e)
+static bool is_valid_element_effect(const struct effect_validator *k, const struct effect *e)
 {
-    const bool puts = e->kind == EFFECT_PUT;
-    const bool is_named = is_part(e->field, PART_FIELDS) && e->field.len <= PART_NAME_AT + NAME_MAX;
+    const bool is_put = e->kind == EFFECT_PUT;
+    const bool is_named = is_in_tree_part(e->field, PART_FIELDS) &&
+                          e->field.len <= PART_NAME_OFFSET + ELEMENT_NAME_MAX;
 
     switch ((int)k->type) {
     case ITEM_HASH:
-        if (is_part(e->field, PART_TIMES)) return !puts || has_field_of_ttl(k, e->field);
+        if (is_in_tree_part(e->field, PART_TTLS))
+            return !is_put || field_exists_for_ttl(k, e->field);
         return is_named;
     case ITEM_SET: return is_named;
-    case ITEM_ZSET: return is_named && (!puts || is_valid_score(e->value.at));
+    case ITEM_ZSET: return is_named && (!is_put || is_valid_score(e->value.at));
     case ITEM_LIST:
-        return is_part(e->field, PART_LIST) && e->field.len >= LIST_FIELD_MIN &&
+        return is_in_tree_part(e->field, PART_LIST) && e->field.len >= LIST_FIELD_MIN &&
                e->field.len <= LIST_FIELD_MAX;
-    case ITEM_STREAM: return fits_stream(e);
-    default: return puts;
+    case ITEM_STREAM: return is_valid_stream_effect(e);
+    default: return is_put;
     }
 }
 
 /* Checks the removal of a range, which must stay inside one part of the tree. */
-static bool fits_cut(const struct checker *k, const struct effect *e)
+static bool is_valid_range_removal(const struct effect_validator *k, const struct effect *e)
 {
-    static const uint8_t parts[ITEM_TYPE_END] = {[ITEM_HASH] = PART_DUE,
+    static const uint8_t parts[ITEM_TYPE_END] = {[ITEM_HASH] = PART_EXPIRY,
                                                  [ITEM_SET] = PART_FIELDS,
                                                  [ITEM_ZSET] = PART_SCORES,
                                                  [ITEM_LIST] = PART_LIST,
@@ -121,122 +123,129 @@ static bool fits_cut(const struct checker *k, const struct effect *e)
 
 /* ---- batch effects ---- */
 
-static const uint8_t *score_of(struct bytes key, struct bytes value)
+static const uint8_t *zset_element_score(struct bytes key, struct bytes value)
 {
-    return is_part(key, PART_SCORES) ? key.at + 1 : value.at;
+    return is_in_tree_part(key, PART_SCORES) ? key.at + 1 : value.at;
 }
 
 /* Returns the amount by which an added element of a sorted set changes the balance. */
-static uint64_t weight_of(const struct checker *k, struct bytes key, struct bytes value)
+static uint64_t index_checksum_delta(const struct effect_validator *k, struct bytes key,
+                                     struct bytes value)
 {
-    const uint64_t score = hash64_seed((struct bytes){score_of(key, value), SCORE_BYTES}, k->seed);
-    const uint64_t hash = hash64_seed(part_member(key), score);
+    const uint64_t score = hash64_seed((struct bytes){zset_element_score(key, value), SCORE_BYTES},
+                                       k->seed);
+    const uint64_t hash = hash64_seed(tree_key_member(key), score);
 
-    return is_part(key, PART_SCORES) ? hash : 0 - hash;
+    return is_in_tree_part(key, PART_SCORES) ? hash : 0 - hash;
 }
 
 /* The balance proves that the indexes agree only if no element replaces another one. */
-static bool fits_members(struct checker *k, const struct effect *batch)
+static bool check_zset_batch(struct effect_validator *k, const struct effect *batch)
 {
     struct cursor in = cursor_of(batch->value);
     struct bytes previous = BYTES_OF("");
-    struct effect one = {0};
-    struct element old;
+    struct effect element_effect = {0};
+    struct tree_element old;
 
-    if (k->c.tree.count > 0 && !k->c.both) return false;
-    for (; batch_next(batch, &in, &one); previous = one.field) {
-        if (!is_part(one.field, PART_SCORES) && !is_part(one.field, PART_FIELDS)) return false;
-        if (bytes_compare(previous, one.field) >= 0 || part_member(one.field).len > NAME_MAX ||
-            !is_valid_score(score_of(one.field, one.value)) ||
-            tree_find(&k->c.tree, one.field, &old))
+    if (k->c.tree.count > 0 && !k->c.has_name_index) return false;
+    for (; batch_next_put(batch, &in, &element_effect); previous = element_effect.field) {
+        if (!is_in_tree_part(element_effect.field, PART_SCORES) &&
+            !is_in_tree_part(element_effect.field, PART_FIELDS))
             return false;
-        k->balance += weight_of(k, one.field, one.value);
+        if (bytes_compare(previous, element_effect.field) >= 0 ||
+            tree_key_member(element_effect.field).len > ELEMENT_NAME_MAX ||
+            !is_valid_score(zset_element_score(element_effect.field, element_effect.value)) ||
+            tree_find(&k->c.tree, element_effect.field, &old))
+            return false;
+        k->index_checksum += index_checksum_delta(k, element_effect.field, element_effect.value);
     }
     return true;
 }
 
-static bool fits_batch(struct checker *k, const struct effect *batch)
+static bool check_put_batch(struct effect_validator *k, const struct effect *batch)
 {
     struct cursor in = cursor_of(batch->value);
-    struct effect one = {0};
+    struct effect element_effect = {0};
 
-    if (k->type == ITEM_ZSET) return fits_members(k, batch);
-    while (batch_next(batch, &in, &one))
-        if (!fits_element(k, &one)) return false;
+    if (k->type == ITEM_ZSET) return check_zset_batch(k, batch);
+    while (batch_next_put(batch, &in, &element_effect))
+        if (!is_valid_element_effect(k, &element_effect)) return false;
     return true;
 }
 
 /* A sorted set without the index by name is always consistent. */
-static bool has_two_indexes(const struct checker *k)
+static bool has_two_indexes(const struct effect_validator *k)
 {
-    return k->type == ITEM_ZSET && k->c.both;
+    return k->type == ITEM_ZSET && k->c.has_name_index;
 }
 
-static bool fits_marks(struct checker *k, const struct effect *e)
+static bool check_removal_by_bitmap(struct effect_validator *k, const struct effect *e)
 {
     const uint64_t first = load_u64be(e->field.at + 1);
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     if (first > INT64_MAX || e->value.len == 0) return false;
     if (!has_two_indexes(k)) return true;
     tree_seek_rank(&w, &k->c.tree, first);
     for (uint64_t bit = 0; bit / 8 < e->value.len && tree_next(&w, &element); bit++)
         if ((e->value.at[bit / 8] >> bit % 8 & 1) != 0)
-            k->balance -= weight_of(k, element.key, element.value);
-    tree_walk_end(&w);
+            k->index_checksum -= index_checksum_delta(k, element.key, element.value);
+    tree_iter_close(&w);
     return true;
 }
 
-static bool fits_names(struct checker *k, const struct effect *e)
+static bool check_removal_by_names(struct effect_validator *k, const struct effect *e)
 {
     struct bytes previous = BYTES_OF(""), key;
-    struct element element;
+    struct tree_element element;
 
     for (struct cursor in = cursor_of(e->value); get_blob(&in, &key); previous = key) {
         if (bytes_compare(previous, key) >= 0) return false;
         if (has_two_indexes(k) && tree_find(&k->c.tree, key, &element))
-            k->balance -= weight_of(k, key, element.value);
+            k->index_checksum -= index_checksum_delta(k, key, element.value);
     }
     return true;
 }
 
-static bool fits_range(struct checker *k, const struct effect *e)
+static bool check_removal_by_range(struct effect_validator *k, const struct effect *e)
 {
     const struct effect cut = {.field = {e->field.at + 1, e->field.len - 1}, .value = e->value};
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
-    if (!fits_cut(k, &cut)) return false;
+    if (!is_valid_range_removal(k, &cut)) return false;
     if (!has_two_indexes(k)) return true;
     tree_seek(&w, &k->c.tree, cut.field);
     while (tree_next(&w, &element) && bytes_compare(element.key, cut.value) < 0)
-        k->balance -= weight_of(k, element.key, element.value);
-    tree_walk_end(&w);
+        k->index_checksum -= index_checksum_delta(k, element.key, element.value);
+    tree_iter_close(&w);
     return true;
 }
 
-static bool fits_removal(struct checker *k, const struct effect *e)
+static bool check_removal_batch(struct effect_validator *k, const struct effect *e)
 {
     if (k->type != ITEM_LIST && k->type != ITEM_SET && k->type != ITEM_ZSET) return false;
     switch (e->field.at[0]) {
-    case PART_MARKS: return fits_marks(k, e);
-    case PART_NAMED: return fits_names(k, e);
-    case PART_RANGE: return fits_range(k, e);
+    case PART_BITMAP: return check_removal_by_bitmap(k, e);
+    case PART_KEY_LIST: return check_removal_by_names(k, e);
+    case PART_RANGE: return check_removal_by_range(k, e);
     default: return false;
     }
 }
 
 /* ---- collections ---- */
 
-static bool fits_collection(struct checker *k, const struct effect *e)
+static bool check_collection_effect(struct effect_validator *k, const struct effect *e)
 {
-    if (batch_is(e)) return e->kind == EFFECT_PUT ? fits_batch(k, e) : fits_removal(k, e);
-    if (k->balance != 0) return false;
-    return e->kind == EFFECT_CUT ? fits_cut(k, e) : fits_element(k, e);
+    if (effect_is_batch(e))
+        return e->kind == EFFECT_PUT ? check_put_batch(k, e) : check_removal_batch(k, e);
+    if (k->index_checksum != 0) return false;
+    return e->kind == EFFECT_REMOVE_RANGE ? is_valid_range_removal(k, e)
+                                          : is_valid_element_effect(k, e);
 }
 
-static enum error_code emit_element(struct checker *k, const struct effect *e)
+static enum error_code emit_element_effect(struct effect_validator *k, const struct effect *e)
 {
     const bool creates = (e->flags & EFFECT_CREATED) != 0;
     struct item item;
@@ -244,12 +253,12 @@ static enum error_code emit_element(struct checker *k, const struct effect *e)
     if (e->kind == EFFECT_ADD) return ERROR_EFFECTS_INVALID;
     if (k->view->find(k->view->ctx, e->key, &item) == creates) return ERROR_EFFECTS_CONFLICT;
     if (creates) item = (struct item){.type = e->type};
-    if (!item_has_fields(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))
+    if (!item_is_tree_type(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))
         return ERROR_EFFECTS_CONFLICT;
     open_collection(k, &item);
-    const bool fits = fits_collection(k, e);
+    const bool is_valid = check_collection_effect(k, e);
     collection_close(&k->c);
-    if (!fits) return ERROR_EFFECTS_INVALID;
+    if (!is_valid) return ERROR_EFFECTS_INVALID;
     k->view->emit(k->view->ctx, e);
     k->in_run = true;
     k->run_key = e->key;
@@ -257,13 +266,13 @@ static enum error_code emit_element(struct checker *k, const struct effect *e)
 }
 
 /* Returns whether the run has left a collection that commands can use. */
-static bool end_run(struct checker *k)
+static bool finish_collection_run(struct effect_validator *k)
 {
     struct item item;
 
     if (!k->in_run) return true;
     k->in_run = false;
-    if (k->balance != 0 || !k->view->find(k->view->ctx, k->run_key, &item)) return false;
+    if (k->index_checksum != 0 || !k->view->find(k->view->ctx, k->run_key, &item)) return false;
     open_collection(k, &item);
     const bool is_usable = item.type == ITEM_STREAM || k->c.tree.count > 0;
     collection_close(&k->c);
@@ -272,26 +281,26 @@ static bool end_run(struct checker *k)
 
 /* ---- whole keys ---- */
 
-static enum error_code emit_whole_key(struct checker *k, struct effect e)
+static enum error_code emit_key_effect(struct effect_validator *k, struct effect e)
 {
     const struct view *view = k->view;
     struct item item;
     const bool found = view->find(view->ctx, e.key, &item);
-    const bool is_collection = found && item_has_fields(item.type);
+    const bool is_collection = found && item_is_tree_type(item.type);
 
     switch ((int)e.kind) {
     case EFFECT_PUT:
     case EFFECT_ADD:
         if (e.type != ITEM_STRING) return ERROR_EFFECTS_INVALID;
-        if (is_collection) eval_key_clear(k->m->call, e.key, item.type);
+        if (is_collection) eval_delete_key(k->m->call, e.key, item.type);
         e.flags = found && !is_collection ? 0 : EFFECT_CREATED;
         break;
-    case EFFECT_CLEAR:
+    case EFFECT_DELETE:
         if (!found) return ERROR_NONE;
         e.flags = (uint8_t)((e.flags & (EFFECT_EXPIRED | EFFECT_EVICTED)) |
-                            (is_collection ? EFFECT_ELEMENTS : 0));
+                            (is_collection ? EFFECT_WAS_COLLECTION : 0));
         break;
-    case EFFECT_DEADLINE:
+    case EFFECT_EXPIRY:
         if (!found) return ERROR_EFFECTS_CONFLICT;
         break;
     case EFFECT_RENAME:
@@ -303,60 +312,62 @@ static enum error_code emit_whole_key(struct checker *k, struct effect e)
     return ERROR_NONE;
 }
 
-static enum error_code emit_effect(struct checker *k, const struct effect *e)
+static enum error_code check_and_emit_effect(struct effect_validator *k, const struct effect *e)
 {
     const struct view *view = k->view;
-    const bool is_same_key = k->in_run && e->kind != EFFECT_WIPE && bytes_equal(k->run_key, e->key);
+    const bool is_same_key = k->in_run && e->kind != EFFECT_FLUSH &&
+                             bytes_equal(k->run_key, e->key);
 
-    if ((e->flags & (EFFECT_SYSTEM | EFFECT_ENDED)) != 0 || e->meta.len > 0 ||
+    if ((e->flags & (EFFECT_SYSTEM | EFFECT_TOMBSTONED)) != 0 || e->meta.len > 0 ||
         e->kind == EFFECT_IMPORT)
         return ERROR_EFFECTS_INVALID;
-    if (!(is_same_key && e->field.len > 0) && !end_run(k)) return ERROR_EFFECTS_INVALID;
-    const enum error_code refusal = is_same_key && e->kind != EFFECT_RENAME
-                                        ? ERROR_NONE
-                                        : k->m->key_refusal(view->ctx, e);
-    if (refusal != ERROR_NONE) return refusal;
-    if (e->field.len > 0) return emit_element(k, e);
-    if (e->kind != EFFECT_WIPE) return emit_whole_key(k, *e);
+    if (!(is_same_key && e->field.len > 0) && !finish_collection_run(k))
+        return ERROR_EFFECTS_INVALID;
+    const enum error_code error = is_same_key && e->kind != EFFECT_RENAME
+                                      ? ERROR_NONE
+                                      : k->m->check_key(view->ctx, e);
+    if (error != ERROR_NONE) return error;
+    if (e->field.len > 0) return emit_element_effect(k, e);
+    if (e->kind != EFFECT_FLUSH) return emit_key_effect(k, *e);
     view->emit(view->ctx, e);
-    k->m->has_wiped = true;
+    k->m->has_flushed = true;
     return ERROR_NONE;
 }
 
 /* Emits the conflicting effect `e` with the result that a follower's store would give. */
-static enum error_code resolve_conflict(struct checker *k, struct effect e)
+static enum error_code resolve_conflict(struct effect_validator *k, struct effect e)
 {
     const struct view *view = k->view;
     struct item item;
 
-    if (!end_run(k)) return ERROR_EFFECTS_INVALID;
+    if (!finish_collection_run(k)) return ERROR_EFFECTS_INVALID;
     k->m->n_conflicts++;
     const bool found = view->find(view->ctx, e.key, &item);
     if (e.kind == EFFECT_PUT) {
         const bool merges = found && item.type == e.type && e.type != ITEM_ZSET;
-        if (found && !merges) eval_key_clear(k->m->call, e.key, item.type);
+        if (found && !merges) eval_delete_key(k->m->call, e.key, item.type);
         e.flags = merges ? 0 : e.flags | EFFECT_CREATED;
     } else if (e.kind == EFFECT_RENAME && found) {
-        if (view->find(view->ctx, e.value, &item)) eval_key_clear(k->m->call, e.value, item.type);
+        if (view->find(view->ctx, e.value, &item)) eval_delete_key(k->m->call, e.value, item.type);
     } else {
         return ERROR_NONE;
     }
-    return effect_is_sound(&e) ? emit_effect(k, &e) : ERROR_EFFECTS_INVALID;
+    return effect_is_valid(&e) ? check_and_emit_effect(k, &e) : ERROR_EFFECTS_INVALID;
 }
 
 enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effects)
 {
-    struct checker k = {.m = m, .view = m->call->view, .seed = prng_next(m->call->prng)};
+    struct effect_validator k = {.m = m, .view = m->call->view, .seed = prng_next(m->call->prng)};
     struct cursor in = cursor_of(effects);
-    enum effect_result got;
+    enum effect_result result;
     struct effect e;
 
     k.pages = (struct tree_pages){.find = find_page, .ctx = &k};
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        enum error_code refusal = emit_effect(&k, &e);
-        if (refusal == ERROR_EFFECTS_CONFLICT && m->resolves_conflicts)
-            refusal = resolve_conflict(&k, e);
-        if (refusal != ERROR_NONE) return refusal;
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
+        enum error_code error = check_and_emit_effect(&k, &e);
+        if (error == ERROR_EFFECTS_CONFLICT && m->resolves_conflicts)
+            error = resolve_conflict(&k, e);
+        if (error != ERROR_NONE) return error;
     }
-    return got == EFFECT_END && end_run(&k) ? ERROR_NONE : ERROR_EFFECTS_INVALID;
+    return result == EFFECT_END && finish_collection_run(&k) ? ERROR_NONE : ERROR_EFFECTS_INVALID;
 }

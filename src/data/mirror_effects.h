@@ -14,13 +14,13 @@ struct mirror_effects {
     const struct command_call *call;
     /* Returns the reason why the effect may not change its key in this shard, or
      * ERROR_NONE. The argument is call->view->ctx. */
-    enum error_code (*key_refusal)(void *ctx, const struct effect *e);
+    enum error_code (*check_key)(void *ctx, const struct effect *e);
     /* An effect "conflicts" if its key is missing, has another type, or exists although the
      * effect creates it. A leader logs such effects after its storage engine has lost a key.
      * They are refused, unless this flag is set: they then change the key as in a follower. */
     bool resolves_conflicts;
     uint64_t n_conflicts; /* The number of conflicts that were resolved. */
-    bool has_wiped;       /* Set if the effects have deleted all earlier keys. */
+    bool has_flushed;     /* Set if the effects have deleted all earlier keys. */
 };
 
 /* Emits the encoded `effects` into the call's view. On an error, some effects may already

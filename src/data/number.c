@@ -12,7 +12,7 @@
 #include "data/float80.h"
 
 /* Returns whether a valid number has a non-zero digit before its exponent. */
-static bool mantissa_nonzero(const char *text)
+static bool has_nonzero_mantissa(const char *text)
 {
     if (*text == '-' || *text == '+') text++;
     const bool hex = text[0] == '0' && (text[1] | 0x20) == 'x';
@@ -26,7 +26,7 @@ static bool mantissa_nonzero(const char *text)
 }
 
 /* Copies the bytes into a C string. Returns false if they cannot be a number. */
-static bool copy_text(struct bytes b, char text[NUMBER_TEXT_MAX])
+static bool copy_to_c_string(struct bytes b, char text[NUMBER_TEXT_MAX])
 {
     if (b.len == 0 || b.len >= NUMBER_TEXT_MAX) return false;
     if (b.at[0] == ' ' || (b.at[0] >= '\t' && b.at[0] <= '\r')) return false;
@@ -42,20 +42,20 @@ static bool is_out_of_range(const char *text, int float_class)
     const char first = text[0] == '-' || text[0] == '+' ? text[1] : text[0];
 
     if (float_class == FP_INFINITE) return (first | 0x20) != 'i';
-    return float_class == FP_ZERO && mantissa_nonzero(text);
+    return float_class == FP_ZERO && has_nonzero_mantissa(text);
 }
 
-bool number_parse(struct bytes b, long double *out)
+bool number_parse_long_double(struct bytes b, long double *out)
 {
     char text[NUMBER_TEXT_MAX], *end;
-    int64_t whole;
+    int64_t integer;
 
     /* Integers are common, and parse_i64() is ten times as fast as strtold(). */
-    if (parse_i64(b, &whole)) {
-        *out = (long double)whole;
+    if (parse_i64(b, &integer)) {
+        *out = (long double)integer;
         return true;
     }
-    if (!copy_text(b, text)) return false;
+    if (!copy_to_c_string(b, text)) return false;
     const long double v = strtold(text, &end);
     if (end != text + b.len || isnan(v) || is_out_of_range(text, fpclassify(v))) return false;
     *out = v;
@@ -65,13 +65,13 @@ bool number_parse(struct bytes b, long double *out)
 bool number_parse_double(struct bytes b, enum number_range range, double *out)
 {
     char text[NUMBER_TEXT_MAX], *end;
-    int64_t whole;
+    int64_t integer;
 
-    if (parse_i64(b, &whole)) {
-        *out = (double)whole;
+    if (parse_i64(b, &integer)) {
+        *out = (double)integer;
         return true;
     }
-    if (!copy_text(b, text)) return false;
+    if (!copy_to_c_string(b, text)) return false;
     const double v = strtod(text, &end);
     if (end != text + b.len || isnan(v)) return false;
     if (range == NUMBER_IN_RANGE && is_out_of_range(text, fpclassify(v))) return false;
@@ -79,7 +79,7 @@ bool number_parse_double(struct bytes b, enum number_range range, double *out)
     return true;
 }
 
-struct bytes number_loose(struct bytes b)
+struct bytes number_trim_for_strtod(struct bytes b)
 {
     const uint8_t *nul = b.len > 0 ? memchr(b.at, 0, b.len) : NULL;
 
@@ -105,26 +105,27 @@ size_t number_format(char text[NUMBER_TEXT_MAX], long double v)
     return len;
 }
 
-bool number_put_sum(struct buf *out, struct bytes base, struct amount sum)
+bool number_format_counter(struct buf *out, struct bytes base, struct amount sum)
 {
-    char whole[I64_TEXT_MAX], parts[NUMBER_TEXT_MAX];
+    char int_text[I64_TEXT_MAX], float_text[NUMBER_TEXT_MAX];
     long double v = 0;
     int64_t n = 0;
-    bool bounded;
+    bool was_clamped;
 
-    if (sum.part == 0 && (base.len == 0 || parse_i64(base, &n))) {
-        sum.whole += n;
-        const size_t len = format_i64(whole, amount_bound(sum, &bounded));
-        buf_put(out, whole, len);
+    if (sum.floating == 0 && (base.len == 0 || parse_i64(base, &n))) {
+        sum.integer += n;
+        const size_t len = format_i64(int_text, amount_clamp_i64(sum, &was_clamped));
+        buf_put(out, int_text, len);
         return true;
     }
-    if (base.len > 0 && !number_parse(base, &v)) return false;
+    if (base.len > 0 && !number_parse_long_double(base, &v)) return false;
     if (!isinf(v)) {
         struct float80 start = {0};
         if (base.len > 0 && !float80_parse(base, &start)) return false;
-        v = float80_value(float80_add(
-            start, float80_add(float80_from_integer(sum.whole), float80_from_double(sum.part))));
+        v = float80_to_long_double(
+            float80_add(start, float80_add(float80_from_integer(sum.integer),
+                                           float80_from_double(sum.floating))));
     }
-    buf_put(out, parts, number_format(parts, v));
+    buf_put(out, float_text, number_format(float_text, v));
     return true;
 }

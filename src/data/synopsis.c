@@ -11,16 +11,16 @@ enum { DEPTH_MAX = 8, TOKEN_TEXT_MAX = 32 };
 /* A bracketed group in a command's synopsis, such as "[NX | XX]", whose closing bracket
  * has not been parsed yet. `alternative` is the index of the first node after the latest
  * "|" or the opening bracket. */
-struct frame {
+struct open_group {
     uint32_t from, alternative, alternatives;
     struct bytes token;
     bool repeats;
 };
 
-struct reader {
+struct synopsis_parser {
     struct synopsis *s;
     const char *at;
-    struct frame frames[DEPTH_MAX];
+    struct open_group frames[DEPTH_MAX];
     uint32_t depth;
 };
 
@@ -29,29 +29,29 @@ static bool is_upper(char c)
     return c >= 'A' && c <= 'Z';
 }
 
-static bool is_mark(char c)
+static bool is_delimiter(char c)
 {
     return c == 0 || c == ' ' || c == '[' || c == ']' || c == '<' || c == '>' || c == '|';
 }
 
-static void skip_spaces(struct reader *r)
+static void skip_spaces(struct synopsis_parser *r)
 {
     while (*r->at == ' ')
         r->at++;
 }
 
-static struct bytes word_read(struct reader *r)
+static struct bytes read_word(struct synopsis_parser *r)
 {
     const char *start = r->at;
 
-    while (!is_mark(*r->at))
+    while (!is_delimiter(*r->at))
         r->at++;
     const struct bytes word = {(const uint8_t *)start, (size_t)(r->at - start)};
     skip_spaces(r);
     return word;
 }
 
-static void node_add(struct synopsis *s, uint32_t at, const struct synopsis_node *node)
+static void insert_node(struct synopsis *s, uint32_t at, const struct synopsis_node *node)
 {
     check(s->n < SYNOPSIS_NODES_MAX);
     memmove(&s->nodes[at + 1], &s->nodes[at], (s->n - at) * sizeof *s->nodes);
@@ -61,7 +61,7 @@ static void node_add(struct synopsis *s, uint32_t at, const struct synopsis_node
 
 /* Returns the number of top-level items from node `from` to the end, not counting their
  * children. */
-static uint32_t items_count(const struct synopsis *s, uint32_t from)
+static uint32_t count_top_level_items(const struct synopsis *s, uint32_t from)
 {
     uint32_t n = 0;
 
@@ -72,25 +72,26 @@ static uint32_t items_count(const struct synopsis *s, uint32_t from)
 
 /* Returns the node index at which the last `k` top-level items start, counting items from
  * node `from`. */
-static uint32_t items_last(const struct synopsis *s, uint32_t from, uint32_t k)
+static uint32_t index_of_last_items(const struct synopsis *s, uint32_t from, uint32_t k)
 {
-    for (uint32_t skip = items_count(s, from) - k; skip > 0; skip--)
+    for (uint32_t skip = count_top_level_items(s, from) - k; skip > 0; skip--)
         from += s->nodes[from].size;
     return from;
 }
 
-static void items_wrap(struct synopsis *s, uint32_t from, enum synopsis_kind kind)
+static void wrap_items_in_parent(struct synopsis *s, uint32_t from, enum synopsis_kind kind)
 {
     const struct synopsis_node parent = {
-        .kind = kind, .children = items_count(s, from), .size = s->n - from + 1};
-    node_add(s, from, &parent);
+        .kind = kind, .n_children = count_top_level_items(s, from), .size = s->n - from + 1};
+    insert_node(s, from, &parent);
 }
 
-static void alternative_end(struct reader *r)
+static void end_alternative(struct synopsis_parser *r)
 {
-    struct frame *f = &r->frames[r->depth];
+    struct open_group *f = &r->frames[r->depth];
 
-    if (items_count(r->s, f->alternative) > 1) items_wrap(r->s, f->alternative, SYNOPSIS_BLOCK);
+    if (count_top_level_items(r->s, f->alternative) > 1)
+        wrap_items_in_parent(r->s, f->alternative, SYNOPSIS_BLOCK);
     f->alternatives++;
     f->alternative = r->s->n;
 }
@@ -98,11 +99,11 @@ static void alternative_end(struct reader *r)
 /* Recognizes repetition in a synopsis, as in "x y [x y ...]". If the bracketed group at
  * node index `group` repeats the arguments before it, removes the group, marks those
  * arguments as repeatable and returns true. */
-static bool repeat_fold(struct synopsis *s, uint32_t from, uint32_t group)
+static bool fold_repeated_group(struct synopsis *s, uint32_t from, uint32_t group)
 {
     const struct synopsis_node *g = &s->nodes[group];
     const bool block = g->kind == SYNOPSIS_BLOCK;
-    const uint32_t k = block ? g->children : 1, first = group + block;
+    const uint32_t k = block ? g->n_children : 1, first = group + block;
     const uint32_t n_group = s->n - first;
 
     if (n_group > group - from) return false;
@@ -111,27 +112,28 @@ static bool repeat_fold(struct synopsis *s, uint32_t from, uint32_t group)
         if (!bytes_equal(s->nodes[start + i].name, s->nodes[first + i].name)) return false;
 
     s->n = group;
-    if (k > 1) items_wrap(s, start, SYNOPSIS_BLOCK);
+    if (k > 1) wrap_items_in_parent(s, start, SYNOPSIS_BLOCK);
     s->nodes[start].multiple = true;
     return true;
 }
 
-static void group_open(struct reader *r, struct bytes token)
+static void begin_bracket_group(struct synopsis_parser *r, struct bytes token)
 {
     check(r->depth + 1 < DEPTH_MAX);
     r->at++;
     skip_spaces(r);
-    r->frames[++r->depth] = (struct frame){.from = r->s->n, .alternative = r->s->n, .token = token};
+    r->frames[++r->depth] = (struct open_group){
+        .from = r->s->n, .alternative = r->s->n, .token = token};
 }
 
-static void group_close(struct reader *r, bool optional)
+static void end_bracket_group(struct synopsis_parser *r, bool optional)
 {
-    const struct frame *f = &r->frames[r->depth];
+    const struct open_group *f = &r->frames[r->depth];
     struct synopsis *s = r->s;
 
     check(r->depth > 0);
-    alternative_end(r);
-    if (f->alternatives > 1) items_wrap(s, f->from, SYNOPSIS_ONEOF);
+    end_alternative(r);
+    if (f->alternatives > 1) wrap_items_in_parent(s, f->from, SYNOPSIS_ONEOF);
     check(f->from < s->n);
 
     struct synopsis_node *node = &s->nodes[f->from];
@@ -141,64 +143,64 @@ static void group_close(struct reader *r, bool optional)
     r->at++;
     skip_spaces(r);
     r->depth--;
-    if (repeats && repeat_fold(s, r->frames[r->depth].alternative, from)) return;
+    if (repeats && fold_repeated_group(s, r->frames[r->depth].alternative, from)) return;
     node->multiple |= repeats;
     node->optional |= optional;
 }
 
-static void word_add(struct reader *r)
+static void parse_argument_or_token(struct synopsis_parser *r)
 {
     const bool token = is_upper(*r->at) || strspn(r->at, "=~*$") > 0;
     struct synopsis_node node = {
-        .kind = token ? SYNOPSIS_TOKEN : SYNOPSIS_ARG, .name = word_read(r), .size = 1};
+        .kind = token ? SYNOPSIS_TOKEN : SYNOPSIS_ARG, .name = read_word(r), .size = 1};
 
     if (token) {
         node.token = node.name;
         node.name = (struct bytes){NULL, 0};
         if (*r->at == '<') {
-            group_open(r, node.token);
+            begin_bracket_group(r, node.token);
             return;
         }
-        if (!is_mark(*r->at) && !is_upper(*r->at) && *r->at != '.') {
+        if (!is_delimiter(*r->at) && !is_upper(*r->at) && *r->at != '.') {
             node.kind = SYNOPSIS_ARG;
-            node.name = word_read(r);
+            node.name = read_word(r);
         }
     }
-    node_add(r->s, r->s->n, &node);
+    insert_node(r->s, r->s->n, &node);
 }
 
-static void dots_read(struct reader *r)
+static void parse_ellipsis(struct synopsis_parser *r)
 {
-    struct frame *f = &r->frames[r->depth];
+    struct open_group *f = &r->frames[r->depth];
 
-    word_read(r);
+    read_word(r);
     if (*r->at == ']') {
         f->repeats = true;
         return;
     }
     check(f->alternative < r->s->n);
-    r->s->nodes[items_last(r->s, f->alternative, 1)].multiple = true;
+    r->s->nodes[index_of_last_items(r->s, f->alternative, 1)].multiple = true;
 }
 
-void synopsis_read(struct synopsis *s, const char *text)
+void synopsis_parse(struct synopsis *s, const char *text)
 {
-    struct reader r = {.s = s, .at = text};
+    struct synopsis_parser r = {.s = s, .at = text};
 
     s->n = 0;
     skip_spaces(&r);
     while (*r.at != 0) {
         switch (*r.at) {
         case '[':
-        case '<': group_open(&r, (struct bytes){NULL, 0}); break;
-        case ']': group_close(&r, true); break;
-        case '>': group_close(&r, false); break;
-        case '.': dots_read(&r); break;
+        case '<': begin_bracket_group(&r, (struct bytes){NULL, 0}); break;
+        case ']': end_bracket_group(&r, true); break;
+        case '>': end_bracket_group(&r, false); break;
+        case '.': parse_ellipsis(&r); break;
         case '|':
-            alternative_end(&r);
+            end_alternative(&r);
             r.at++;
             skip_spaces(&r);
             break;
-        default: word_add(&r); break;
+        default: parse_argument_or_token(&r); break;
         }
     }
     check(r.depth == 0);
@@ -236,7 +238,7 @@ static const struct arg_type arg_types[] = {
     {"decrement", "integer"},
 };
 
-static const char *type_of(const struct synopsis_node *node)
+static const char *argument_type_name(const struct synopsis_node *node)
 {
     if (node->kind == SYNOPSIS_TOKEN) return "pure-token";
     if (node->kind == SYNOPSIS_ONEOF) return "oneof";
@@ -249,7 +251,7 @@ static const char *type_of(const struct synopsis_node *node)
     return "string";
 }
 
-static void reply_name(struct reply *r, const struct synopsis_node *node)
+static void reply_argument_name(struct reply *r, const struct synopsis_node *node)
 {
     /* A bracketed group of arguments has no name of its own. Use the group's keyword
      * (token), or else the name of its first child. */
@@ -268,16 +270,16 @@ static void reply_name(struct reply *r, const struct synopsis_node *node)
     reply_bulk(r, (struct bytes){text, node->token.len});
 }
 
-static void reply_node(struct reply *r, const struct synopsis_node *node)
+static void reply_argument_node(struct reply *r, const struct synopsis_node *node)
 {
-    const char *type = type_of(node);
+    const char *type = argument_type_name(node);
     const bool key = strcmp(type, "key") == 0;
     const bool second = key && node->name.at[0] != 'k' && node->name.at[0] != 's';
-    const bool marked = node->optional || node->multiple;
+    const bool has_flags = node->optional || node->multiple;
 
-    reply_map(r, 2u + key + (node->token.len > 0) + marked + (node->children > 0));
+    reply_map(r, 2u + key + (node->token.len > 0) + has_flags + (node->n_children > 0));
     reply_bulk_str(r, "name");
-    reply_name(r, node);
+    reply_argument_name(r, node);
     reply_bulk_str(r, "type");
     reply_bulk_str(r, type);
     if (key) {
@@ -288,15 +290,15 @@ static void reply_node(struct reply *r, const struct synopsis_node *node)
         reply_bulk_str(r, "token");
         reply_bulk(r, node->token);
     }
-    if (marked) {
+    if (has_flags) {
         reply_bulk_str(r, "flags");
         reply_set(r, (uint64_t)node->optional + node->multiple);
         if (node->optional) reply_simple(r, "optional");
         if (node->multiple) reply_simple(r, "multiple");
     }
-    if (node->children > 0) {
+    if (node->n_children > 0) {
         reply_bulk_str(r, "arguments");
-        reply_array(r, node->children);
+        reply_array(r, node->n_children);
     }
 }
 
@@ -304,7 +306,7 @@ static void reply_node(struct reply *r, const struct synopsis_node *node)
  * are the last field of each map. */
 void synopsis_reply(struct reply *r, const struct synopsis *s)
 {
-    reply_array(r, items_count(s, 0));
+    reply_array(r, count_top_level_items(s, 0));
     for (uint32_t i = 0; i < s->n; i++)
-        reply_node(r, &s->nodes[i]);
+        reply_argument_node(r, &s->nodes[i]);
 }

@@ -27,7 +27,7 @@ struct synopsis_node {
      * none. */
     struct bytes token;
     bool optional, multiple;
-    uint32_t children;
+    uint32_t n_children;
     uint32_t size; /* Number of nodes in the subtree, including this node. */
 };
 
@@ -38,6 +38,6 @@ struct synopsis {
 };
 
 /* Parses a synopsis, which must be well-formed. */
-void synopsis_read(struct synopsis *s, const char *text);
+void synopsis_parse(struct synopsis *s, const char *text);
 /* Writes the arguments as an array of maps, in the format of COMMAND DOCS. */
 void synopsis_reply(struct reply *r, const struct synopsis *s);

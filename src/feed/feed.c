@@ -5,7 +5,7 @@
 #include "feed/snapshot.h"
 
 bool feed_send(struct server *s, struct server_id to, struct group_id group,
-               const struct feed_message *m, const struct far *far)
+               const struct feed_message *m, const struct external_section *far)
 {
     size_t start;
     struct buf *body = peer_say(s, to, group, MESSAGE_FEED, &start);
@@ -16,8 +16,8 @@ bool feed_send(struct server *s, struct server_id to, struct group_id group,
         peer_said(s, to, start);
         return true;
     }
-    struct far placed = *far;
-    placed.at += body->len - m->outcome.bytes.len;
+    struct external_section placed = *far;
+    placed.insert_offset += body->len - m->outcome.bytes.len;
     peer_said_around(s, to, start, &placed);
     return true;
 }
@@ -25,16 +25,17 @@ bool feed_send(struct server *s, struct server_id to, struct group_id group,
 static void on_result(struct server *s, const struct heard *heard, struct feed_message *m)
 {
     struct bytes *bytes = &m->outcome.bytes;
-    struct far far = {0};
+    struct external_section far = {0};
 
     if (heard->block != NULL && m->outcome.status == FEED_ENTRIES &&
         bytes->len >= BLOCK_BYTES_MIN) {
-        far = (struct far){.block = heard->block,
-                           .from = (uint64_t)(bytes->at - heard->block->bytes.at),
-                           .len = bytes->len};
+        far = (struct external_section){
+            .block = heard->block,
+            .block_offset = (uint64_t)(bytes->at - heard->block->bytes.at),
+            .len = bytes->len};
         bytes->len = 0;
     }
-    feed_read_on_outcome(s, m->serial, &m->outcome, &far);
+    feed_read_on_outcome(s, m->query_id, &m->outcome, &far);
 }
 
 static bool on_message(struct server *s, const struct heard *heard)
@@ -44,11 +45,11 @@ static bool on_message(struct server *s, const struct heard *heard)
     if (!feed_message_decode(heard->body, &m)) return false;
     switch (m.kind) {
     case FEED_MESSAGE_QUERY:
-        feed_job_start(s, heard->from, m.serial, heard->group, &m.query);
+        feed_job_start(s, heard->from, m.query_id, heard->group, &m.query);
         break;
     case FEED_MESSAGE_RESULT: on_result(s, heard, &m); break;
-    case FEED_MESSAGE_CANCEL: feed_job_cancel(s, heard->from, m.serial, heard->group); break;
-    case FEED_MESSAGE_WORKING: feed_read_on_working(s, m.serial); break;
+    case FEED_MESSAGE_CANCEL: feed_job_cancel(s, heard->from, m.query_id, heard->group); break;
+    case FEED_MESSAGE_WORKING: feed_read_on_working(s, m.query_id); break;
     case FEED_MESSAGE_END: check(false);
     }
     return true;
@@ -56,7 +57,7 @@ static bool on_message(struct server *s, const struct heard *heard)
 
 void feed_prepare(struct server *s)
 {
-    struct feed *f = s->feed = mem_zero(s->mem, sizeof *f);
+    struct feed *f = s->feed = mem_alloc_zeroed(s->mem, sizeof *f);
 
     f->queries = hmap_new(s->mem);
     f->jobs = hmap_new(s->mem);

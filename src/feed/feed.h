@@ -21,7 +21,7 @@ void feed_sweep(struct server *s);
 /* Schedules the jobs that wait for the group's replica to make progress. */
 void feed_on_progress(struct server *s, struct group_id group);
 /* Takes the result of a wal_read() whose tag includes FEED_READ_TAG. */
-void feed_on_load(struct server *s, const struct wal_read_done *done);
+void feed_on_load(struct server *s, const struct wal_read_result *done);
 /* Runs the jobs that are due, within a budget. */
 void feed_on_iteration(struct server *s);
 /* Returns when feed_on_iteration() must run next, or 0. */

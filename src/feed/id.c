@@ -21,7 +21,7 @@ bool feed_id_parse(struct bytes text, struct feed_id *out)
     *out = (struct feed_id){0};
     if (!read_number(&in, &out->term.v)) return false;
     if (!get_u8(&in, &dash)) return out->term.v == 0;
-    return dash == '-' && read_number(&in, &out->index.v) && cursor_left(&in) == 0;
+    return dash == '-' && read_number(&in, &out->index.v) && cursor_remaining(&in) == 0;
 }
 
 /* Writes `v` so that it ends before `end`, and returns the first digit. */

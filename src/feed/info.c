@@ -16,7 +16,7 @@ static void put_text(struct feed_job *job, const char *name, struct bytes value)
 
 static void put_number(struct feed_job *job, const char *name, uint64_t value)
 {
-    reply_pair_uint(&(struct reply){&job->out, 2}, name, value);
+    reply_map_field_uint(&(struct reply){&job->out, 2}, name, value);
     job->n++;
 }
 

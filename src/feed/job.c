@@ -69,7 +69,7 @@ static void job_free(struct server *s, struct feed_job *job)
     heap_remove(&f->timers, &job->timer);
     feed_log_end(s, job);
     feed_multi_end(s, job);
-    far_drop(&job->far);
+    external_section_release(&job->far);
     buf_free(&job->out);
     buf_free(&job->texts);
     mem_free(s->mem, job, sizeof *job);
@@ -100,7 +100,7 @@ static void deliver(struct server *s, struct feed_job *job)
 {
     const struct feed_message m = {
         .kind = FEED_MESSAGE_RESULT,
-        .serial = job->asker_serial,
+        .query_id = job->asker_serial,
         .outcome = {.status = job->status,
                     .leader = {job->shard != NULL ? shard_leader(job->shard).v : 0},
                     .n = job->n,
@@ -108,7 +108,7 @@ static void deliver(struct server *s, struct feed_job *job)
     };
 
     if (is_local(s, job))
-        feed_read_on_outcome(s, m.serial, &m.outcome, &job->far);
+        feed_read_on_outcome(s, m.query_id, &m.outcome, &job->far);
     else
         feed_send(s, job->asker, job->group, &m, &job->far);
     job_free(s, job);
@@ -134,7 +134,7 @@ bool feed_job_is_confirmed(struct server *s, struct feed_job *job)
 
 static bool shows_key(void *ctx, struct bytes key)
 {
-    return caller_may_see(ctx, command_row(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
+    return caller_may_see_key(ctx, command_by_id(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
 }
 
 /* Sets the fields that are valid during a step. Returns false if the local replica cannot
@@ -165,7 +165,7 @@ static enum feed_step step_content(struct server *s, struct feed_job *job)
 
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
-    return job->started.ns + job->query.wait_ms * MS_NS;
+    return job->started.ns + job->query.wait_ms * NS_PER_MS;
 }
 
 /* Only a confirmed leader reports that there are no changes. Otherwise a client could mistake
@@ -185,9 +185,9 @@ static enum feed_step step(struct server *s, struct feed_job *job)
 
 static void report_working(struct server *s, struct feed_job *job)
 {
-    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING, .serial = job->asker_serial};
+    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING, .query_id = job->asker_serial};
 
-    if (is_local(s, job) || s->now.ns < job->working_at.ns + WORKING_MS * MS_NS) return;
+    if (is_local(s, job) || s->now.ns < job->working_at.ns + WORKING_MS * NS_PER_MS) return;
     job->working_at = s->now;
     feed_send(s, job->asker, job->group, &m, NULL);
 }
@@ -195,7 +195,7 @@ static void report_working(struct server *s, struct feed_job *job)
 static void run(struct server *s, struct feed_job *job)
 {
     const enum feed_step result = step(s, job);
-    uint64_t next_ns = s->now.ns + IDLE_CHECK_MS * MS_NS;
+    uint64_t next_ns = s->now.ns + IDLE_CHECK_MS * NS_PER_MS;
 
     if (result == FEED_STEP_DONE) {
         deliver(s, job);
@@ -204,7 +204,7 @@ static void run(struct server *s, struct feed_job *job)
     if (result != FEED_STEP_IDLE) {
         report_working(s, job);
         const uint64_t retry_ms = feed_multi_awaits_sync(job) ? SYNC_RETRY_MS : RETRY_MS;
-        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? retry_ms * MS_NS : 0);
+        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? retry_ms * NS_PER_MS : 0);
     } else if (wait_end_ns(job) < next_ns) {
         next_ns = wait_end_ns(job);
     }
@@ -238,7 +238,7 @@ void feed_on_progress(struct server *s, struct group_id group)
         make_due(s, job);
 }
 
-void feed_on_load(struct server *s, const struct wal_read_done *done)
+void feed_on_load(struct server *s, const struct wal_read_result *done)
 {
     struct feed_job *job = hmap_find(&s->feed->jobs, done->tag & ~FEED_READ_TAG);
 

@@ -48,7 +48,7 @@ struct feed_job {
     enum feed_status status;
     uint32_t n;
     struct buf out;
-    struct far far;
+    struct external_section far;
 
     struct shard_watermark watermark; /* For XINFO STREAM. */
     struct feed_multi *multi;         /* The state of multi.c, or NULL. */

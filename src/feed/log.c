@@ -53,7 +53,7 @@ void feed_log_end(struct server *s, struct feed_job *job)
     mem_free(s->mem, t, sizeof *t);
 }
 
-void feed_log_on_load(struct feed_job *job, const struct wal_read_done *done)
+void feed_log_on_load(struct feed_job *job, const struct wal_read_result *done)
 {
     if (job->tail != NULL) log_reader_loaded(&job->tail->reader, done);
 }
@@ -78,7 +78,7 @@ static void hold_payload(struct server *s, struct feed_job *job)
     t->held = block_ref(entry.block);
     if (t->held != NULL) return;
     buf_put(&copy, t->payload.at, t->payload.len);
-    t->held = block_take(&copy);
+    t->held = block_from_buf(&copy);
     t->payload = buf_bytes(&t->held->bytes);
 }
 
@@ -141,7 +141,7 @@ static void put_entry(struct feed_job *job)
     add_number(&fields, "prepared", t->time.prepared_ms, numbers[1]);
     add_number(&fields, "prepared-index", (int64_t)t->time.prepared_index.v, numbers[2]);
     const struct bytes changes = buf_bytes(&t->changes);
-    struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_take(&t->changes) : NULL;
+    struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_from_buf(&t->changes) : NULL;
     feed_job_put_entry(job, feed_id_format(t->id, id),
                        block != NULL ? buf_bytes(&block->bytes) : changes, block, &fields);
     block_unref(block);
@@ -211,8 +211,8 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
 
 static enum feed_step start_reading(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
-    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
-    struct feed_tail *t = job->tail = mem_zero(s->mem, sizeof *t);
+    if (!mem_has_space(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
+    struct feed_tail *t = job->tail = mem_alloc_zeroed(s->mem, sizeof *t);
 
     t->cursor = cursor;
     t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});

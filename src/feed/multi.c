@@ -17,7 +17,7 @@ struct feed_multi {
 static struct feed_multi *state_of(struct server *s, struct feed_job *job)
 {
     if (job->multi == NULL) {
-        job->multi = mem_zero(s->mem, sizeof *job->multi);
+        job->multi = mem_alloc_zeroed(s->mem, sizeof *job->multi);
         job->multi->entry.id = job->multi->entry.changes = buf_new(s->mem);
     }
     return job->multi;
@@ -51,8 +51,8 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     struct site_feed_entry *entry = &job->multi->entry;
     struct feed_entry_fields fields = {0};
 
-    if (!site_feed_is_durable(job->shard, &entry->hold, wal_durable(s->wal))) {
-        wal_sync_soon(s->wal, entry->hold.end);
+    if (!site_feed_is_durable(job->shard, &entry->hold, wal_durable_lsn(s->wal))) {
+        wal_request_sync(s->wal, entry->hold.end);
         return wait_for_replica(s, job);
     }
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));

@@ -24,10 +24,11 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
     reply_bulk_str(&r, feed_job_form(job) == FEED_RAW ? "effects" : "changes");
     if (block != NULL && changes.len >= BLOCK_BYTES_MIN && job->far.block == NULL) {
         reply_bulk_begin(&r, changes.len);
-        job->far = (struct far){.block = block_ref(block),
-                                .from = (uint64_t)(changes.at - block->bytes.at),
-                                .len = changes.len,
-                                .at = job->out.len};
+        job->far = (struct external_section){
+            .block = block_ref(block),
+            .block_offset = (uint64_t)(changes.at - block->bytes.at),
+            .len = changes.len,
+            .insert_offset = job->out.len};
         reply_bulk_end(&r);
     } else {
         reply_bulk(&r, changes);
@@ -53,7 +54,7 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
     if (changes->len > REPLY_BYTES_MAX) return ERROR_FEED_LONG;
     /* A large buffer grows by a quarter, or by the output of one step. */
     if (changes->len >= FEED_REPLY_BYTES &&
-        !mem_room(s->mem, changes->cap / 4 + 4 * FEED_REPLY_BYTES))
+        !mem_has_space(s->mem, changes->cap / 4 + 4 * FEED_REPLY_BYTES))
         return ERROR_FEED_MEMORY;
     return ERROR_NONE;
 }
@@ -61,7 +62,7 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o)
 {
     if (job->n > 0) return FEED_STEP_DONE;
-    reply_error(&(struct reply){&job->out, 2}, error_row(o)->text);
+    reply_error(&(struct reply){&job->out, 2}, error_by_code(o)->text);
     job->status = FEED_FAILED;
     return FEED_STEP_DONE;
 }

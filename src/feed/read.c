@@ -135,7 +135,7 @@ static void forget_query(struct server *s, struct feed_read *r)
 
 static void cancel_query(struct server *s, struct feed_read *r)
 {
-    const struct feed_message m = {.kind = FEED_MESSAGE_CANCEL, .serial = r->serial};
+    const struct feed_message m = {.kind = FEED_MESSAGE_CANCEL, .query_id = r->serial};
 
     if (r->serial == 0) return;
     if (r->target.v == s->identity.server.v)
@@ -152,16 +152,16 @@ static struct feed_query query_of(struct server *s, struct feed_read *r, bool is
     const bool is_filtered = !is_raw && c->restricted &&
                              !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
 
-    r->renews = left_ns > WAIT_MS_MAX * MS_NS;
+    r->renews = left_ns > WAIT_MS_MAX * NS_PER_MS;
     return (struct feed_query){
         .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_info(r) ? FEED_QUERY_INFO : 0) |
                            (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
                            (r->renews ? FEED_QUERY_RENEWS : 0)),
         .count = r->count,
-        .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + MS_NS - 1) / MS_NS),
+        .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + NS_PER_MS - 1) / NS_PER_MS),
         .id = current_stream(r).id,
         .caller = is_filtered
-                      ? caller_encode_keys(s, c, r->command, command_row(COMMAND_KEYSPACE_FEED))
+                      ? caller_encode_keys(s, c, r->command, command_by_id(COMMAND_KEYSPACE_FEED))
                       : BYTES_OF(""),
     };
 }
@@ -170,19 +170,19 @@ static struct feed_query query_of(struct server *s, struct feed_read *r, bool is
 static bool send_query(struct server *s, struct feed_read *r, const struct feed_name *name)
 {
     const struct feed_message m = {.kind = FEED_MESSAGE_QUERY,
-                                   .serial = ++s->feed->serial,
+                                   .query_id = ++s->feed->serial,
                                    .query = query_of(s, r, name->is_raw)};
 
     if (r->target.v == s->identity.server.v)
-        feed_job_start(s, r->target, m.serial, name->group, &m.query);
+        feed_job_start(s, r->target, m.query_id, name->group, &m.query);
     else if (r->target.v == 0 || !feed_send(s, r->target, name->group, &m, NULL))
         return false;
-    r->serial = m.serial;
+    r->serial = m.query_id;
     r->group = name->group;
     r->way = peer_way(s, r->target);
     r->term = local_term(s, r->group);
     r->asked_at = s->now;
-    r->deadline.ns = s->now.ns + m.query.wait_ms * MS_NS + 2 * server_request_timeout_ns(s);
+    r->deadline.ns = s->now.ns + m.query.wait_ms * NS_PER_MS + 2 * server_request_timeout_ns(s);
     hmap_put(&s->feed->queries, r->serial, r);
     return true;
 }
@@ -195,7 +195,7 @@ static void retry(struct server *s, struct feed_read *r, struct server_id hint)
     if (r->give_up.ns == 0) r->give_up.ns = s->now.ns + server_request_timeout_ns(s);
     r->hint = is_news ? hint : (struct server_id){0};
     r->tries += !is_news;
-    r->retry_at.ns = is_news ? 0 : s->now.ns + RETRY_MS * MS_NS;
+    r->retry_at.ns = is_news ? 0 : s->now.ns + RETRY_MS * NS_PER_MS;
 }
 
 /* ---- the reply ---- */
@@ -203,7 +203,7 @@ static void retry(struct server *s, struct feed_read *r, struct server_id hint)
 static void clear_reply(struct feed_read *r)
 {
     r->task.answer->bytes.len = 0;
-    far_drop(&r->task.answer->far);
+    external_section_release(&r->task.answer->far);
 }
 
 static bool fail(struct feed_read *r, enum error_code o)
@@ -212,25 +212,26 @@ static bool fail(struct feed_read *r, enum error_code o)
     return task_fail(&r->task, o);
 }
 
-static void append_outcome(struct pending_reply *a, struct bytes bytes, const struct far *far)
+static void append_outcome(struct pending_reply *a, struct bytes bytes,
+                           const struct external_section *far)
 {
     const size_t start = a->bytes.len;
 
     if (far->block != NULL && a->far.block != NULL) {
-        buf_put(&a->bytes, bytes.at, far->at);
-        buf_put(&a->bytes, far->block->bytes.at + far->from, far->len);
-        buf_put(&a->bytes, bytes.at + far->at, bytes.len - far->at);
+        buf_put(&a->bytes, bytes.at, far->insert_offset);
+        buf_put(&a->bytes, far->block->bytes.at + far->block_offset, far->len);
+        buf_put(&a->bytes, bytes.at + far->insert_offset, bytes.len - far->insert_offset);
         return;
     }
     buf_put(&a->bytes, bytes.at, bytes.len);
     if (far->block == NULL) return;
     a->far = *far;
-    a->far.at += start;
+    a->far.insert_offset += start;
     block_ref(far->block);
 }
 
 static void take_entries(struct feed_read *r, const struct feed_outcome *outcome,
-                         const struct far *far)
+                         const struct external_section *far)
 {
     struct pending_reply *a = r->task.answer;
     struct reply reply = {&a->bytes, r->task.resp};
@@ -278,7 +279,7 @@ static bool finish(struct feed_read *r)
     memcpy(head, a->bytes.at + len, head_len);
     memmove(a->bytes.at + head_len, a->bytes.at, len);
     memcpy(a->bytes.at, head, head_len);
-    if (a->far.block != NULL) a->far.at += head_len;
+    if (a->far.block != NULL) a->far.insert_offset += head_len;
     return true;
 }
 
@@ -290,7 +291,7 @@ static void next_stream(struct feed_read *r)
 }
 
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
-                          const struct far *far)
+                          const struct external_section *far)
 {
     struct feed_read *r = hmap_find(&s->feed->queries, serial);
 
@@ -391,9 +392,9 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_c
     r->count = call->count;
     r->blocks = call->block_ms != FEED_BLOCK_NOT;
     if (r->blocks)
-        r->block_end.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / MS_NS
+        r->block_end.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / NS_PER_MS
                               ? UINT64_MAX
-                              : s->now.ns + ms * MS_NS;
+                              : s->now.ns + ms * NS_PER_MS;
     r->streams = buf_new(s->mem);
     for (uint32_t i = 0; i < call->n_streams; i++) {
         buf_put_blob(&r->streams, call->names[i]);

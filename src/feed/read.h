@@ -22,7 +22,7 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_c
 /* Takes the outcome of the query `serial`. far->block is NULL, or holds a section of the
  * outcome's bytes. */
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
-                          const struct far *far);
+                          const struct external_section *far);
 /* Extends the timeout of the query `serial`. */
 void feed_read_on_working(struct server *s, uint64_t serial);
 /* Schedules the reads whose query will get no outcome. */

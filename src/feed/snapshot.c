@@ -81,7 +81,7 @@ static void close_source(struct server *s, struct feed_snapshot *p)
     p->source = NULL;
     s->n_backups--;
     buf_free(&p->piece);
-    p->expires.ns = s->now.ns + (s->now.ns - p->opened.ns) + BACKUP_GRACE_MS * MS_NS;
+    p->expires.ns = s->now.ns + (s->now.ns - p->opened.ns) + BACKUP_GRACE_MS * NS_PER_MS;
 }
 
 static void snapshot_free(struct server *s, struct feed_snapshot *p)
@@ -179,9 +179,11 @@ static bool has_checkpoint(struct server *s, struct feed_job *job)
     struct store *store = shard_store(job->shard);
     struct term term;
 
-    if (store_base(store).index.v >= job->barrier.index.v && store_mixed(store, &term).v == 0)
+    if (store_checkpoint_base(store).index.v >= job->barrier.index.v &&
+        store_partial_checkpoint_index(store, &term).v == 0)
         return true;
-    if (shard_busy(job->shard) || s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * MS_NS)
+    if (shard_busy(job->shard) ||
+        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * NS_PER_MS)
         return false;
     job->checkpoint_at = s->now;
     shard_want_checkpoint(job->shard);
@@ -202,8 +204,8 @@ static enum feed_step start(struct server *s, struct feed_job *job)
         return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAITS
                                                         : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
     if (!has_checkpoint(s, job))
-        return waited_ns < BACKUP_GRACE_MS * MS_NS ? FEED_STEP_WAITS
-                                                   : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
+        return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAITS
+                                                       : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
     struct store_export *source = shard_export(job->shard);
     if (source == NULL) return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
     snapshot_new(s, job, source);
@@ -214,7 +216,7 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 
 static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
 {
-    const enum export_effects result = store_export_effects(
+    const enum export_effects_result result = store_export_read_effects(
         p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget,
         &p->piece);
 
@@ -231,7 +233,7 @@ static void end_chunk(struct server *s, struct feed_snapshot *p)
 {
     feed_encoder_end(&p->encoder, &p->changes);
     block_unref(p->last);
-    p->last = block_take(&p->changes);
+    p->last = block_from_buf(&p->changes);
     p->n_chunks++;
     p->n_pieces = 0;
     p->phase = CHUNK_NEW;
@@ -332,7 +334,7 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
     if (!can_continue(p, job, after)) return start(s, job);
     p->used = s->now;
     if (after == p->n_chunks && p->source != NULL) {
-        if (p->phase == CHUNK_NEW && !mem_room(s->mem, 2 * FEED_REPLY_BYTES))
+        if (p->phase == CHUNK_NEW && !mem_has_space(s->mem, 2 * FEED_REPLY_BYTES))
             return feed_job_fail(job, ERROR_FEED_MEMORY);
         const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG : encode_chunk(s, job, p);
         if (o != ERROR_NONE) return abandon(s, job, p, o);
@@ -376,9 +378,10 @@ void feed_snapshots_follow(struct server *s, const struct feed_job *job, struct 
 
 static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
 {
-    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
+    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * NS_PER_SEC +
+                            BACKUP_GRACE_MS * NS_PER_MS;
 
-    if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * MS_NS) return true;
+    if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * NS_PER_MS) return true;
     return p->source != NULL ? s->now.ns - p->opened.ns > due_ns : s->now.ns > p->expires.ns;
 }
 
@@ -392,7 +395,7 @@ void feed_snapshots_sweep(struct server *s)
         /* On a full disk, a snapshot ends as soon as it keeps the log from shrinking. */
         struct shard *leader = leader_of(s, p);
         const bool blocks_log = lacks_space && leader != NULL && !p->has_caught_up &&
-                                store_base(shard_store(leader)).index.v > p->floor.v;
+                                store_checkpoint_base(shard_store(leader)).index.v > p->floor.v;
         if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
         if (leader != NULL && p->source != NULL)
             server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,

@@ -29,4 +29,4 @@ struct feed {
  * a section of the outcome's bytes that is sent by reference, or NULL. Returns whether the
  * message was sent. */
 bool feed_send(struct server *s, struct server_id to, struct group_id group,
-               const struct feed_message *m, const struct far *far);
+               const struct feed_message *m, const struct external_section *far);

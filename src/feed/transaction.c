@@ -17,7 +17,7 @@ void feed_transaction_free(struct feed_transaction *t)
 
 void feed_transaction_begin(struct feed_transaction *t, struct bytes payload)
 {
-    t->effects = entry_effects(payload, NULL);
+    t->effects = entry_effects_cursor(payload, NULL);
     t->record.len = 0;
     t->is_found = false;
 }

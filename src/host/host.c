@@ -369,7 +369,7 @@ static int run_server(struct host *h, const char *version)
         .is_exposed = !c->insecure && !endpoint_is_loopback(&c->client),
         .seed = entropy_u64(),
         .boot = boot_id_or_warn(h),
-        .claim_ns = CLAIM_MS * MS_NS,
+        .claim_ns = CLAIM_MS * NS_PER_MS,
         .limits = server_limits_default(),
         .kv = kv_rocksdb_kv(h->engine),
         .wal_files = h->dir.wal_files,

@@ -81,7 +81,7 @@ bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
     /* The loop may have slept long before the iteration's first event. A later event may
      * have arrived during a long command, and must not see the time before that command:
      * a lease would look valid after its end. */
-    if (!loop->iteration_open || coarse_ns - loop->time_passed_ns >= TIME_AGAIN_MS * MS_NS)
+    if (!loop->iteration_open || coarse_ns - loop->time_passed_ns >= TIME_AGAIN_MS * NS_PER_MS)
         pass_time(loop, coarse_ns);
     loop->iteration_open = loop->soon = true;
     stopwatch_step(&loop->watch, what, coarse_ns);
@@ -111,7 +111,7 @@ static void arm_fine(struct loop *loop, struct instant wake)
     const uint64_t soonest = loop_now(loop).ns + FINE_NS;
     const uint64_t at = loop->start_ns + (wake.ns < soonest ? soonest : wake.ns);
     const struct itimerspec spec = {
-        .it_value = {(time_t)(at / SEC_NS), (long)(at % SEC_NS)},
+        .it_value = {(time_t)(at / NS_PER_SEC), (long)(at % NS_PER_SEC)},
     };
 
     if (loop->fine_ns != 0 && loop->fine_ns <= at) return;
@@ -127,12 +127,12 @@ static void arm_wake(struct loop *loop, struct instant wake)
         uv_timer_stop(&loop->wake);
     } else if (wake.ns <= now.ns) {
         loop->soon = true;
-    } else if (wake.ns < now.ns + MS_NS) {
+    } else if (wake.ns < now.ns + NS_PER_MS) {
         uv_timer_stop(&loop->wake);
         arm_fine(loop, wake);
     } else {
         uv_update_time(&loop->uv);
-        uv_timer_start(&loop->wake, on_wake, (wake.ns - now.ns + MS_NS - 1) / MS_NS, 0);
+        uv_timer_start(&loop->wake, on_wake, (wake.ns - now.ns + NS_PER_MS - 1) / NS_PER_MS, 0);
     }
 }
 
@@ -148,8 +148,8 @@ static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
         snprintf(others, sizeof others, "; the worst of %u since last logged", stall.count);
     log_linef(loop->log, LOG_INFO,
               "slow event loop iteration: %llu ms (slowest step: %s, about %llu ms)%s",
-              (unsigned long long)(stall.took_ns / MS_NS), stall.step,
-              (unsigned long long)(stall.step_ns / MS_NS), others);
+              (unsigned long long)(stall.took_ns / NS_PER_MS), stall.step,
+              (unsigned long long)(stall.step_ns / NS_PER_MS), others);
 }
 
 /* Starts the shutdown. Connections get a moment to write their last replies, and the loop
@@ -294,7 +294,7 @@ static void send_all(struct loop *loop, const struct server_actions *actions)
 static struct wal_thread *log_thread(struct loop *loop, const struct wal_op *op)
 {
     if (op->kind == WAL_OP_CREATE) return loop->maker;
-    return op->beside ? loop->syncer : loop->wal;
+    return op->is_background ? loop->syncer : loop->wal;
 }
 
 /* Passes the WAL operations to their threads. This precedes all other actions, because
@@ -317,7 +317,7 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
     const size_t n = wal_thread_take(thread, &done);
 
     for (size_t i = 0; i < n; i++) {
-        const uint64_t took_ms = done[i].took_ns / MS_NS;
+        const uint64_t took_ms = done[i].took_ns / NS_PER_MS;
         /* Do not warn about a slow WAL_OP_CREATE. Creating a WAL segment writes the whole
          * file, which is slow on any disk. */
         if (took_ms >= SLOW_DISK_MS && done[i].kind != WAL_OP_CREATE)
@@ -437,7 +437,7 @@ static void on_stop_signal(uv_signal_t *handle, int number)
     const uint64_t now_ns = clock_monotonic_ns();
 
     if (loop->stopping) {
-        if (now_ns - loop->stop_ns < SECOND_SIGNAL_MS * MS_NS || loop->exiting) return;
+        if (now_ns - loop->stop_ns < SECOND_SIGNAL_MS * NS_PER_MS || loop->exiting) return;
         begin_exit(loop,
                    &(struct server_action){
                        .code = 1,

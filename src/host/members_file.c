@@ -140,7 +140,7 @@ static void retry_later(struct members_file *f, uint64_t now_ns)
               f->path, strerror(f->error));
     f->error = 0;
     f->list[0] = 0;
-    f->check_at_ns = now_ns + RETRY_MS * MS_NS;
+    f->check_at_ns = now_ns + RETRY_MS * NS_PER_MS;
 }
 
 void members_file_update(struct members_file *f, const struct server *server)
@@ -149,7 +149,7 @@ void members_file_update(struct members_file *f, const struct server *server)
     char list[LIST_MAX];
 
     if (now_ns < f->check_at_ns || atomic_load(&f->is_writing)) return;
-    f->check_at_ns = now_ns + CHECK_MS * MS_NS;
+    f->check_at_ns = now_ns + CHECK_MS * NS_PER_MS;
     join_thread(f);
     if (f->error != 0) {
         retry_later(f, now_ns);

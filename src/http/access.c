@@ -70,9 +70,9 @@ static bool may_view(const struct acl_user *user)
     const struct bytes slowlog[] = {BYTES_OF("SLOWLOG"), BYTES_OF("GET")};
     struct acl_denial denial;
 
-    return acl_check(user, command_row(COMMAND_INFO), info, 1, &denial) &&
-           acl_check(user, command_row(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
-           acl_all_keys(user, command_row(COMMAND_SLOWLOG_GET), ACL_READ);
+    return acl_check_command(user, command_by_id(COMMAND_INFO), info, 1, &denial) &&
+           acl_check_command(user, command_by_id(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
+           acl_all_keys_allowed(user, command_by_id(COMMAND_SLOWLOG_GET), ACL_READ);
 }
 
 /* Returns the user that the request's Authorization field logs in, or NULL. An empty user

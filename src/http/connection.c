@@ -86,7 +86,7 @@ static void list_remove(struct connection_list *list, const struct http_connecti
 
 static void set_timeout(const struct server *s, struct http_connection *c, uint64_t ms)
 {
-    c->deadline.ns = s->now.ns + ms * MS_NS;
+    c->deadline.ns = s->now.ns + ms * NS_PER_MS;
 }
 
 static void set_state(struct server *s, struct http_connection *c, enum connection_state state)
@@ -119,7 +119,7 @@ static void connection_close(struct server *s, struct http_connection *c, const 
 
 void http_begin(struct server *s)
 {
-    s->http = mem_zero(s->mem, sizeof *s->http);
+    s->http = mem_alloc_zeroed(s->mem, sizeof *s->http);
 }
 
 void http_free(struct server *s)
@@ -134,7 +134,7 @@ void http_free(struct server *s)
 void server_http_open(struct server *s, struct conn_id conn, struct bytes address, bool is_trusted)
 {
     struct connection_list *all = &s->http->all;
-    struct http_connection *c = mem_zero(s->mem, sizeof *c);
+    struct http_connection *c = mem_alloc_zeroed(s->mem, sizeof *c);
 
     if (all->n == HTTP_CONNECTIONS_MAX)
         connection_close(s, all->at[0], "too many HTTP connections");
@@ -232,7 +232,7 @@ static void end_response(struct server *s, struct http_connection *c)
 {
     buf_free(&c->out);
     c->sent = 0;
-    buf_cut_front(&c->in, c->reader.parsed);
+    buf_remove_prefix(&c->in, c->reader.parsed);
     c->is_idle = c->in.len == 0;
     if (c->is_idle) buf_free(&c->in);
     http_reader_init(&c->reader);

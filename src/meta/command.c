@@ -447,16 +447,19 @@ static void put_primary(struct reply *reply, const struct policy *p)
     char ack[8];
 
     snprintf(ack, sizeof ack, "%u", p->ack);
-    reply_pair_str(reply, "ack", p->ack == ACK_ASYNC ? "async" : p->ack == ACK_ALL ? "all" : ack);
-    reply_pair_str(reply, "durability", policy_durability_name(p->durability));
-    reply_pair_str(reply, "failover", policy_failover_name(p->failover));
+    reply_map_field_str(reply, "ack",
+                        p->ack == ACK_ASYNC ? "async"
+                        : p->ack == ACK_ALL ? "all"
+                                            : ack);
+    reply_map_field_str(reply, "durability", policy_durability_name(p->durability));
+    reply_map_field_str(reply, "failover", policy_failover_name(p->failover));
 }
 
 static void put_multi(struct reply *reply, const struct policy *p)
 {
-    reply_pair_str(reply, "durability", policy_durability_name(p->durability));
-    reply_pair_str(reply, "conflict", policy_conflict_name(p->conflict));
-    reply_pair_str(reply, "strict", p->strict ? "yes" : "no");
+    reply_map_field_str(reply, "durability", policy_durability_name(p->durability));
+    reply_map_field_str(reply, "conflict", policy_conflict_name(p->conflict));
+    reply_map_field_str(reply, "strict", p->strict ? "yes" : "no");
     if (p->script.len == 0) return;
     reply_bulk_str(reply, "script");
     reply_bulk(reply, p->script);
@@ -469,7 +472,7 @@ static void put_regions(const struct meta *m, struct reply *reply, const struct 
     regions_print(&text, p);
     reply_bulk_str(reply, "regions");
     reply_bulk(reply, buf_bytes(&text));
-    reply_pair_str(reply, "survive", regions_survive_name(p));
+    reply_map_field_str(reply, "survive", regions_survive_name(p));
     buf_free(&text);
 }
 
@@ -497,21 +500,21 @@ static void on_info(const struct meta *m, const struct meta_judge *judge, const 
                          (p->evict != EVICT_NONE) + p->mirror);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
-    reply_pair_str(reply, "mode", policy_mode_name(p->mode));
-    reply_pair_str(reply, "state", state_name(k->state));
-    if (tells_database) reply_pair_uint(reply, "database", database);
-    reply_pair_uint(reply, "replicas", p->replicas);
-    if (ordered) reply_pair_uint(reply, "learners", p->learners);
+    reply_map_field_str(reply, "mode", policy_mode_name(p->mode));
+    reply_map_field_str(reply, "state", state_name(k->state));
+    if (tells_database) reply_map_field_uint(reply, "database", database);
+    reply_map_field_uint(reply, "replicas", p->replicas);
+    if (ordered) reply_map_field_uint(reply, "learners", p->learners);
     if (p->n_regions > 0) put_regions(m, reply, p);
-    reply_pair_uint(reply, "shards", p->shards);
-    reply_pair_uint(reply, "unsettled", unsettled(m, k));
+    reply_map_field_uint(reply, "shards", p->shards);
+    reply_map_field_uint(reply, "unsettled", unsettled(m, k));
     if (p->mode == MODE_PRIMARY) put_primary(reply, p);
     if (multi) put_multi(reply, p);
-    if (ordered) reply_pair_str(reply, "read", policy_read_name(p->read));
-    if (ordered) reply_pair_uint(reply, "maxlag", p->maxlag_ms);
-    reply_pair_uint(reply, "maxmemory", p->maxmemory_bytes);
-    if (p->evict != EVICT_NONE) reply_pair_str(reply, "evict", policy_evict_name(p->evict));
-    if (p->mirror) reply_pair_str(reply, "mirror", "yes");
+    if (ordered) reply_map_field_str(reply, "read", policy_read_name(p->read));
+    if (ordered) reply_map_field_uint(reply, "maxlag", p->maxlag_ms);
+    reply_map_field_uint(reply, "maxmemory", p->maxmemory_bytes);
+    if (p->evict != EVICT_NONE) reply_map_field_str(reply, "evict", policy_evict_name(p->evict));
+    if (p->mirror) reply_map_field_str(reply, "mirror", "yes");
 }
 
 static const struct subcommand {
@@ -555,8 +558,8 @@ void meta_command(const struct meta *m, const struct meta_judge *judge, const st
 
 static bool is_database(const struct meta *m, uint32_t database, struct reply *reply)
 {
-    if (m->cluster.feature >= META_FEATURE_DBS && database < DATABASES) return true;
-    reply_error(reply, error_row(ERROR_DB_INDEX)->text);
+    if (m->cluster.feature >= META_FEATURE_DBS && database < N_DATABASES) return true;
+    reply_error(reply, error_by_code(ERROR_DB_INDEX)->text);
     return false;
 }
 
@@ -617,7 +620,7 @@ void meta_database_swap(const struct meta *m, const uint32_t databases[2], struc
         const uint8_t database = meta_database_of(m, m->keyspaces[i]);
         if (database != databases[0] && database != databases[1]) continue;
         if (m->keyspaces[i]->policy.mirror == imports) continue;
-        reply_error(reply, error_row(imports ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
+        reply_error(reply, error_by_code(imports ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
         return;
     }
     const bool is_done = imports && meta_keyspace_named(m, first) != m->databases[databases[0]];

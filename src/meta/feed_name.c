@@ -13,7 +13,7 @@ static bool skip_text(struct cursor *in, const char *text)
 {
     const size_t len = strlen(text);
 
-    if (cursor_left(in) < len || memcmp(in->at, text, len) != 0) return false;
+    if (cursor_remaining(in) < len || memcmp(in->at, text, len) != 0) return false;
     in->at += len;
     return true;
 }
@@ -53,7 +53,7 @@ bool feed_name_read(struct bytes text, struct feed_name *out)
         return false;
     out->group.v = (uint32_t)group;
     out->is_raw = skip_text(&in, ":raw");
-    return cursor_left(&in) == 0;
+    return cursor_remaining(&in) == 0;
 }
 
 static uint32_t cluster_of(const struct meta *m)

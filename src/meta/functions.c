@@ -12,12 +12,12 @@ enum { SHOWN_MAX = 128 };
 /* A FUNCTION LOAD, RESTORE, DELETE or FLUSH, expressed as libraries to add and libraries
  * to remove. */
 struct change {
-    struct scripts *scripts;
+    struct script_cache *scripts;
     const struct bytes *args;
     uint32_t n_args;
-    struct functions incoming;
+    struct library_set incoming;
     enum { APPEND = 0, REPLACE, FLUSH } policy;
-    const struct library *deleted;
+    const struct function_library *deleted;
     struct buf why;
 };
 
@@ -48,9 +48,10 @@ static bool read_load(struct change *c)
             return refuse_word(c, "Unknown option given: ", c->args[i], "");
         c->policy = REPLACE;
     }
-    if (!function_load(c->scripts, c->args[c->n_args - 1], &c->incoming, &c->why)) return false;
+    if (!function_load_library(c->scripts, c->args[c->n_args - 1], &c->incoming, &c->why))
+        return false;
     const struct bytes name = c->incoming.libraries[0]->name;
-    return c->policy == REPLACE || functions_library(&c->scripts->functions, name) == NULL ||
+    return c->policy == REPLACE || library_set_find(&c->scripts->functions, name) == NULL ||
            refuse_word(c, "Library '", name, "' already exists");
 }
 
@@ -66,7 +67,7 @@ static bool read_restore(struct change *c)
     else if (!bytes_equal_nocase(policy, "append"))
         return refuse(c, "Wrong restore policy given, value should be either FLUSH, "
                          "APPEND or REPLACE.");
-    return function_undump(c->scripts, c->args[2], &c->incoming, &c->why);
+    return function_restore_libraries(c->scripts, c->args[2], &c->incoming, &c->why);
 }
 
 static bool read_flush(struct change *c)
@@ -85,7 +86,7 @@ static bool read_change(struct change *c, enum command_id id)
     case COMMAND_FUNCTION_RESTORE: return read_restore(c);
     case COMMAND_FUNCTION_FLUSH: return read_flush(c);
     case COMMAND_FUNCTION_DELETE:
-        c->deleted = functions_library(&c->scripts->functions, c->args[2]);
+        c->deleted = library_set_find(&c->scripts->functions, c->args[2]);
         return c->deleted != NULL || refuse(c, "Library not found");
     }
     /* This FUNCTION subcommand does not change libraries, so a server never forwards it
@@ -94,12 +95,12 @@ static bool read_change(struct change *c, enum command_id id)
     return refuse(c, "syntax error");
 }
 
-static bool is_incoming(const struct change *c, const struct library *l)
+static bool is_incoming(const struct change *c, const struct function_library *l)
 {
-    return functions_library(&c->incoming, l->name) != NULL;
+    return library_set_find(&c->incoming, l->name) != NULL;
 }
 
-static bool goes(const struct change *c, const struct library *l)
+static bool goes(const struct change *c, const struct function_library *l)
 {
     return c->policy == FLUSH || l == c->deleted || (c->policy == REPLACE && is_incoming(c, l));
 }
@@ -108,37 +109,37 @@ static bool goes(const struct change *c, const struct library *l)
  * existing libraries that stay: no names conflict, and no limit is exceeded. */
 static bool fits(struct change *c)
 {
-    const struct functions *now = &c->scripts->functions;
+    const struct library_set *now = &c->scripts->functions;
     uint32_t n = c->incoming.n;
     size_t bytes = c->incoming.bytes;
 
     for (uint32_t i = 0; i < now->n; i++) {
-        const struct library *l = now->libraries[i];
+        const struct function_library *l = now->libraries[i];
         if (goes(c, l)) continue;
         if (is_incoming(c, l)) return refuse_word(c, "Library ", l->name, " already exists");
-        if (!function_names_free(l->functions, &c->incoming, &c->why)) return false;
+        if (!function_names_are_unused(l->functions, &c->incoming, &c->why)) return false;
         n++;
         bytes += l->record.len;
     }
-    return function_room(n, bytes, &c->why);
+    return function_check_library_limits(n, bytes, &c->why);
 }
 
 /* Appends to `effects` the log records that remove and add libraries. Removals come
  * first, so that no server exceeds LIBRARIES_MAX while applying the records. */
 static void put_effects(const struct change *c, struct buf *effects)
 {
-    const struct functions *now = &c->scripts->functions;
+    const struct library_set *now = &c->scripts->functions;
 
     for (uint32_t i = 0; i < now->n; i++)
         if (goes(c, now->libraries[i]) && !is_incoming(c, now->libraries[i]))
             record_clear_library(effects, now->libraries[i]);
     for (uint32_t i = 0; i < c->incoming.n; i++) {
-        const struct library *l = c->incoming.libraries[i];
-        record_put_library(effects, l, functions_library(now, l->name) == NULL);
+        const struct function_library *l = c->incoming.libraries[i];
+        record_put_library(effects, l, library_set_find(now, l->name) == NULL);
     }
 }
 
-void meta_function_command(const struct meta *m, struct scripts *s, const struct bytes *args,
+void meta_function_command(const struct meta *m, struct script_cache *s, const struct bytes *args,
                            uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     const struct command *container, *command = command_find(args, n_args, &container);
@@ -151,7 +152,7 @@ void meta_function_command(const struct meta *m, struct scripts *s, const struct
                        .why = buf_new(s->mem)};
 
     if (m->cluster.feature < META_FEATURE_FUNCTION) {
-        reply_error(reply, error_row(ERROR_NO_FUNCTIONS)->text);
+        reply_error(reply, error_by_code(ERROR_NO_FUNCTIONS)->text);
     } else if (read_change(&c, id) && fits(&c)) {
         put_effects(&c, out->effects);
         if (id == COMMAND_FUNCTION_LOAD)
@@ -161,16 +162,16 @@ void meta_function_command(const struct meta *m, struct scripts *s, const struct
     } else {
         reply_errorf(reply, "ERR %.*s", (int)c.why.len, (const char *)c.why.at);
     }
-    functions_clear(&c.incoming);
+    library_set_clear(&c.incoming);
     buf_free(&c.why);
 }
 
-bool meta_function_apply(struct scripts *s, const struct effect *e)
+bool meta_function_apply(struct script_cache *s, const struct effect *e)
 {
     struct record_key key;
 
     if (!record_key_decode(e->key, &key) || key.kind != RECORD_LIBRARY) return true;
-    if (e->kind == EFFECT_PUT) return functions_put(&s->functions, e->value);
-    functions_remove(&s->functions, key.name);
+    if (e->kind == EFFECT_PUT) return library_set_put(&s->functions, e->value);
+    library_set_remove(&s->functions, key.name);
     return true;
 }

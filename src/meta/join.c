@@ -164,7 +164,7 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
     const bool same_place = bytes_equal(meta_text_bytes(&old->peer), j->peer);
     const bool automatic = j->replace_lost && !is_open(old);
 
-    if (automatic && (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * MS_NS)) {
+    if (automatic && (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * NS_PER_MS)) {
         buf_putf(why,
                  "member '%s' is still reachable, or was a moment ago; --replace-lost "
                  "replaces only a member that is down",

@@ -108,7 +108,7 @@ static void range_add(struct meta *m, struct meta_shard *s)
     struct range_list *l = hmap_find(&m->by_keyspace, s->keyspace);
 
     if (l == NULL) {
-        l = mem_zero(m->mem, sizeof *l);
+        l = mem_alloc_zeroed(m->mem, sizeof *l);
         hmap_put(&m->by_keyspace, s->keyspace, l);
     }
     const uint32_t at = range_place(l, s->slot_first);
@@ -344,9 +344,9 @@ bool meta_apply(struct meta *m, const struct effect *e)
     bool known = false;
     const uint32_t n_keyspaces = m->n_keyspaces;
 
-    if (e->kind != EFFECT_PUT && e->kind != EFFECT_CLEAR) return false;
+    if (e->kind != EFFECT_PUT && e->kind != EFFECT_DELETE) return false;
     if (e->field.len > 0 || !record_key_decode(e->key, &key)) return false;
-    if (e->kind == EFFECT_CLEAR) known = apply_clear(m, &key);
+    if (e->kind == EFFECT_DELETE) known = apply_clear(m, &key);
     if (e->kind == EFFECT_PUT && e->type == ITEM_STRING) known = apply_put(m, &key, e->value);
     if (!known) return false;
     m->version++;

@@ -130,7 +130,7 @@ enum {
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,
     META_FEATURE_HOLDINGS = 5, /* Term histories, and controller/holdings.h. */
-    /* REPORT_ASK_ACTIVITY, and the event about a side effect (controller/warnings.h). */
+    /* REPORT_GET_ACTIVITY, and the event about a side effect (controller/warnings.h). */
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
@@ -315,7 +315,7 @@ struct meta {
     uint64_t version_keyspaces;
     /* For each database number, its keyspace: `default`, a keyspace with the DATABASE
      * option, or NULL. */
-    const struct meta_keyspace *databases[DATABASES];
+    const struct meta_keyspace *databases[N_DATABASES];
     struct hmap by_name, by_group;
     struct hmap by_keyspace; /* Maps a keyspace id to its shards in hash slot order. */
 };

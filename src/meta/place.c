@@ -76,9 +76,9 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge)
 {
     struct place p = {.mem = m->mem, .judge = judge, .n_servers = m->n_servers};
 
-    p.servers = mem_zero(p.mem, p.n_servers * sizeof *p.servers);
-    p.zones = mem_zero(p.mem, p.n_servers * sizeof *p.zones);
-    p.regions = mem_zero(p.mem, p.n_servers * sizeof *p.regions);
+    p.servers = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.servers);
+    p.zones = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.zones);
+    p.regions = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.regions);
     p.replicas_max = m->cluster.feature >= META_FEATURE_REGIONS ? META_REPLICAS_MAX
                                                                 : META_REPLICAS_LEVEL_3_MAX;
     if (judge != NULL) p.bugs = judge->bugs;

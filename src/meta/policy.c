@@ -414,7 +414,7 @@ static bool take_option(struct policy *p, enum option o, struct bytes value, str
         p->shards = (uint16_t)n;
         return true;
     case OPTION_DATABASE:
-        if (!take_number(o, 0, DATABASES - 1, value, &n, why)) return false;
+        if (!take_number(o, 0, N_DATABASES - 1, value, &n, why)) return false;
         p->numbered = true;
         p->database = (uint8_t)n;
         return true;
@@ -660,12 +660,12 @@ static bool allowed_here(const struct policy *p, bool create, uint32_t given, st
 static bool script_runs(struct bytes script, struct buf *why)
 {
     struct buf error = buf_new(why->mem);
-    struct merge *merge = merge_new(why->mem, script, &error);
+    struct merge_function *merge = merge_function_new(why->mem, script, &error);
 
     if (merge == NULL)
         buf_putf(why, "BADPOLICY SCRIPT can't be run: %.*s", (int)error.len,
                  (const char *)error.at);
-    merge_free(merge);
+    merge_function_free(merge);
     buf_free(&error);
     return merge != NULL;
 }

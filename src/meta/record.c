@@ -47,7 +47,7 @@ bool record_key_decode(struct bytes key, struct record_key *out)
         return true;
     }
     if (key.at[0] == 'f') {
-        if (!function_name_good(rest)) return false;
+        if (!function_name_is_valid(rest)) return false;
         *out = (struct record_key){.kind = RECORD_LIBRARY, .name = rest};
         return true;
     }
@@ -207,10 +207,10 @@ void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k)
     uint8_t key[RECORD_KEY_MAX];
 
     effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_name(key, &k->name)});
+                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_name(key, &k->name)});
 }
 
-static void library_effect(struct buf *effects, const struct library *l, struct effect e)
+static void library_effect(struct buf *effects, const struct function_library *l, struct effect e)
 {
     uint8_t key[2 + FUNCTION_NAME_MAX] = "f/";
 
@@ -219,7 +219,7 @@ static void library_effect(struct buf *effects, const struct library *l, struct 
     effect_encode(effects, &e);
 }
 
-void record_put_library(struct buf *effects, const struct library *l, bool fresh)
+void record_put_library(struct buf *effects, const struct function_library *l, bool fresh)
 {
     library_effect(effects, l,
                    (struct effect){.kind = EFFECT_PUT,
@@ -228,9 +228,9 @@ void record_put_library(struct buf *effects, const struct library *l, bool fresh
                                    .value = buf_bytes(&l->record)});
 }
 
-void record_clear_library(struct buf *effects, const struct library *l)
+void record_clear_library(struct buf *effects, const struct function_library *l)
 {
-    library_effect(effects, l, (struct effect){.kind = EFFECT_CLEAR});
+    library_effect(effects, l, (struct effect){.kind = EFFECT_DELETE});
 }
 
 void record_clear_server(struct buf *effects, const struct meta_server *s)
@@ -238,7 +238,7 @@ void record_clear_server(struct buf *effects, const struct meta_server *s)
     uint8_t key[RECORD_KEY_MAX];
 
     effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_id(key, 's', s->id.v)});
+                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_id(key, 's', s->id.v)});
 }
 
 void record_clear_shard(struct buf *effects, const struct meta_shard *s)
@@ -246,7 +246,7 @@ void record_clear_shard(struct buf *effects, const struct meta_shard *s)
     uint8_t key[RECORD_KEY_MAX];
 
     effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_id(key, 'g', s->group.v)});
+                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_id(key, 'g', s->group.v)});
 }
 
 /* ---- reading ---- */
@@ -287,8 +287,8 @@ bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
     if (!get_u32(&c, &v.next_server)) return false;
     if (!get_u32(&c, &v.next_keyspace)) return false;
     if (!get_u32(&c, &v.next_group)) return false;
-    if (cursor_left(&c) > 0 && (!get_u32(&c, &v.forming) || v.forming == 0)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) > 0 && (!get_u32(&c, &v.forming) || v.forming == 0)) return false;
+    if (cursor_remaining(&c) != 0) return false;
     *out = v;
     return true;
 }
@@ -306,10 +306,10 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     if (!get_text(&c, &v.peer) || !get_text(&c, &v.zone)) return false;
     if (!get_u64(&c, &v.joined.v) || !get_bool(&c, &v.shrink)) return false;
     if (!get_u32(&c, &v.successor.v)) return false;
-    if (cursor_left(&c) > 0 &&
+    if (cursor_remaining(&c) > 0 &&
         !(get_text(&c, &v.region) && meta_name_good(meta_text_bytes(&v.region))))
         return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) != 0) return false;
     v.state = (enum meta_server_state)state;
     *out = v;
     return true;
@@ -317,7 +317,7 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
 
 static bool get_database(struct cursor *in, struct policy *p)
 {
-    return get_bool(in, &p->numbered) && get_u8(in, &p->database) && p->database < DATABASES;
+    return get_bool(in, &p->numbered) && get_u8(in, &p->database) && p->database < N_DATABASES;
 }
 
 bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
@@ -333,10 +333,10 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     if (!get_text(&c, &v.name)) return false;
     if (!meta_name_good(meta_text_bytes(&v.name))) return false;
     if (!policy_decode(&c, &v.policy)) return false;
-    if (cursor_left(&c) > 0 && !get_database(&c, &v.policy)) return false;
+    if (cursor_remaining(&c) > 0 && !get_database(&c, &v.policy)) return false;
     if (!policy_decode_extension(&c, &v.policy)) return false;
-    if (cursor_left(&c) > 0 && !regions_decode(&c, &v.policy)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) > 0 && !regions_decode(&c, &v.policy)) return false;
+    if (cursor_remaining(&c) != 0) return false;
     v.state = (enum meta_keyspace_state)state;
     *out = v;
     return true;
@@ -378,7 +378,7 @@ static bool get_withdrawn(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];
 
-    if (cursor_left(c) == 0) return true;
+    if (cursor_remaining(c) == 0) return true;
     if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX) return false;
     if (s->n_withdrawn == 0) return get_bool(c, &s->is_postponed) && s->is_postponed;
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
@@ -407,7 +407,7 @@ bool record_shard_decode(struct bytes in, struct meta_shard *out)
     if (!get_ids(&c, v.voters, &v.n_voters)) return false;
     if (!get_ids(&c, v.learners, &v.n_learners)) return false;
     if (!get_ids(&c, v.old, &v.n_old) || !get_withdrawn(&c, &v)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) != 0) return false;
 
     if (v.slot_first > v.slot_last || v.slot_last >= SLOTS) return false;
     if ((v.group.v == META_GROUP) != (v.keyspace == 0)) return false;

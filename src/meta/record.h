@@ -48,10 +48,10 @@ void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool 
 void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh);
 void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh);
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh);
-void record_put_library(struct buf *effects, const struct library *l, bool fresh);
+void record_put_library(struct buf *effects, const struct function_library *l, bool fresh);
 /* Each of these functions appends to `effects` a logged update that deletes one metadata
  * record. */
-void record_clear_library(struct buf *effects, const struct library *l);
+void record_clear_library(struct buf *effects, const struct function_library *l);
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
 void record_clear_server(struct buf *effects, const struct meta_server *s);
 void record_clear_shard(struct buf *effects, const struct meta_shard *s);

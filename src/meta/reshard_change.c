@@ -27,7 +27,7 @@ bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply 
     if (!meta_reshard_is_copying(m) ||
         (keyspace != m->reshard.keyspace && keyspace != m->reshard.source))
         return false;
-    reply_errorf(reply, error_row(ERROR_RESHARDING)->text, m->planned.name.at);
+    reply_errorf(reply, error_by_code(ERROR_RESHARDING)->text, m->planned.name.at);
     return true;
 }
 
@@ -57,7 +57,7 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
         reply_error(reply, "BADPOLICY keyspace 'default' has MIRROR yes; finish the import "
                            "before you use ADOPT");
     else if (m->reshard.phase != RESHARD_IDLE)
-        reply_errorf(reply, error_row(ERROR_RESHARDING)->text, m->planned.name.at);
+        reply_errorf(reply, error_by_code(ERROR_RESHARDING)->text, m->planned.name.at);
     else if (source->state != KEYSPACE_ACTIVE)
         reply_errorf(reply, "ERR keyspace '%s' is still being created; try again", source->name.at);
     else if (!place_has_home(m, p))

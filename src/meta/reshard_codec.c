@@ -128,7 +128,7 @@ void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutov
     char key[CUTOVER_KEY_MAX];
 
     effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_CLEAR, .key = cutover_key(key, cutover)});
+                  &(struct effect){.kind = EFFECT_DELETE, .key = cutover_key(key, cutover)});
 }
 
 /* ---- reading ---- */
@@ -158,7 +158,7 @@ static bool get_shards(struct meta *m, struct cursor *in, struct group_list *sou
     if (!get_u32(in, &destinations->first.v) || !get_u32(in, &destinations->n) || !get_u32(in, &n))
         return false;
     if (!is_shard_count(destinations->n) || !is_shard_count(n) ||
-        destinations->first.v == META_GROUP || cursor_left(in) < n * sizeof(uint32_t))
+        destinations->first.v == META_GROUP || cursor_remaining(in) < n * sizeof(uint32_t))
         return false;
     struct group_id *ids = mem_alloc(m->mem, n * sizeof *ids);
     for (uint32_t i = 0; i < n; i++)
@@ -209,7 +209,8 @@ bool reshard_record_apply(struct meta *m, struct bytes value)
     struct reshard_record record = {.reshard.id = 0};
 
     if (!record_get_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
-    if ((cursor_left(&in) > 0 && !get_resharding(m, &in, &record)) || cursor_left(&in) > 0) {
+    if ((cursor_remaining(&in) > 0 && !get_resharding(m, &in, &record)) ||
+        cursor_remaining(&in) > 0) {
         list_free(m, record.reshard.sources);
         return false;
     }
@@ -259,8 +260,10 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
         !get_shards(m, &in, &c.sources, &c.destinations))
         return false;
-    const bool has_valid_epoch = cursor_left(&in) == 0 || (get_u32(&in, &c.epoch) && c.epoch > 0);
-    if (!has_valid_epoch || cursor_left(&in) > 0 || c.destinations.first.v != first_destination) {
+    const bool has_valid_epoch = cursor_remaining(&in) == 0 ||
+                                 (get_u32(&in, &c.epoch) && c.epoch > 0);
+    if (!has_valid_epoch || cursor_remaining(&in) > 0 ||
+        c.destinations.first.v != first_destination) {
         list_free(m, c.sources);
         return false;
     }

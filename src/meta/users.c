@@ -41,7 +41,7 @@ bool meta_users_is_valid(struct bytes record)
         record.at[0] != RECORD_VERSION)
         return false;
     struct bytes previous = {0};
-    for (uint32_t n = 0; cursor_left(&in) > 0; n++, previous = user.name) {
+    for (uint32_t n = 0; cursor_remaining(&in) > 0; n++, previous = user.name) {
         if (n == META_USERS_MAX || !meta_users_next(&in, &user)) return false;
         if (acl_name_error(user.name) != NULL) return false;
         if (n > 0 && bytes_compare(previous, user.name) >= 0) return false;
@@ -61,7 +61,7 @@ struct acl_user *meta_users_load(struct mem *mem, struct bytes record, struct by
     struct acl_user *user = acl_user_new(mem, name);
     struct buf why = buf_new(mem);
     const bool is_applied = !bytes_equal(name, META_USER_DEFAULT) ||
-                            acl_user_apply(user, rules, sizeof rules / sizeof *rules, &why);
+                            acl_user_apply_rules(user, rules, sizeof rules / sizeof *rules, &why);
     check(is_applied);
     buf_free(&why);
     return user;
@@ -73,7 +73,7 @@ void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password)
 
     acl_password_hash(password, hash);
     buf_put_u8(out, (uint8_t)sign);
-    hex_put(out, (struct bytes){hash, sizeof hash});
+    hex_encode(out, (struct bytes){hash, sizeof hash});
 }
 
 /* ---- building the next record ---- */
@@ -149,7 +149,7 @@ static bool set_user(struct change *c, struct bytes name, const struct bytes *ru
     if (user == NULL) return refuse(c, "ERR this version cannot read the stored user");
 
     struct buf text = buf_new(c->mem);
-    const bool is_applied = acl_user_apply(user, rules, n_rules, &text);
+    const bool is_applied = acl_user_apply_rules(user, rules, n_rules, &text);
     if (is_applied) {
         struct cursor in = meta_users_open(c->record);
         struct meta_user existing;
@@ -263,12 +263,12 @@ static bool evaluate(struct change *c, const struct bytes *args, uint32_t n_args
 {
     const bool replace = n_args == 4 && bytes_equal_nocase(args[3], "replace");
 
-    if (n_args < 3) return refuse(c, error_row(ERROR_SYNTAX)->text);
+    if (n_args < 3) return refuse(c, error_by_code(ERROR_SYNTAX)->text);
     if (bytes_equal_nocase(args[1], "setuser")) return set_user(c, args[2], args + 3, n_args - 3);
     if (bytes_equal_nocase(args[1], "deluser")) return delete_users(c, args + 2, n_args - 2);
     if (bytes_equal_nocase(args[1], "restore") && (n_args == 3 || replace))
         return restore_users(c, args[2], replace);
-    return refuse(c, error_row(ERROR_SYNTAX)->text);
+    return refuse(c, error_by_code(ERROR_SYNTAX)->text);
 }
 
 static bool fits(const struct change *c)

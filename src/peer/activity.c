@@ -64,8 +64,8 @@ void peers_check_connections(struct server *s)
     void *value;
 
     if (s->now.ns < all->check_at.ns) return;
-    all->check_at.ns = s->now.ns + scan_pause_ms(s, CHECK_MS) * MS_NS;
-    if (trims) all->trim_at.ns = s->now.ns + TRIM_MS * MS_NS;
+    all->check_at.ns = s->now.ns + scan_pause_ms(s, CHECK_MS) * NS_PER_MS;
+    if (trims) all->trim_at.ns = s->now.ns + TRIM_MS * NS_PER_MS;
     peers_close_timed_out(s);
     all->visits += all->conns.count;
     while (hmap_next(&all->conns, &at, &key, &value)) {

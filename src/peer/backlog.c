@@ -91,7 +91,7 @@ void backlog_on_iteration(struct server *s)
     struct buf groups = buf_new(s->mem);
 
     if (s->now.ns < s->peer->backlog_at.ns) return;
-    s->peer->backlog_at.ns = s->now.ns + CHECK_MS * MS_NS;
+    s->peer->backlog_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
     /* A connection with waiting messages is always active. */
     for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
         add_backlogs(s, c, &groups);

@@ -49,7 +49,7 @@ static bool depends_on(const struct server *s, struct group_id group, struct ser
  * requests. `total_ns` is the duration of that server's long iteration so far. */
 static void excuse_groups(struct server *s, struct server_id id, uint64_t ns, uint64_t total_ns)
 {
-    const struct instant until = {s->now.ns + total_ns + REQUEST_GRACE_MS * MS_NS};
+    const struct instant until = {s->now.ns + total_ns + REQUEST_GRACE_MS * NS_PER_MS};
 
     if (until.ns > s->patient_until.ns) s->patient_until = until;
     for (uint32_t i = 0; i < s->n_slots; i++) {
@@ -66,7 +66,7 @@ static void excuse_peer(struct server *s, struct peer *p, uint64_t total_ns)
     const uint64_t ns = s->now.ns - p->heard.ns;
 
     /* A notice arrives on both connections of a pair of servers. */
-    if (ns < BUSY_NOTICE_MS * MS_NS / 2) return;
+    if (ns < BUSY_NOTICE_MS * NS_PER_MS / 2) return;
     excuse_connections(s, p, ns);
     excuse_groups(s, p->id, ns, total_ns);
 }

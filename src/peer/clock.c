@@ -31,7 +31,7 @@ enum {
 
 static int64_t to_ms(struct instant now)
 {
-    return (int64_t)(now.ns / MS_NS);
+    return (int64_t)(now.ns / NS_PER_MS);
 }
 
 static int64_t apart(int64_t a, int64_t b)
@@ -44,7 +44,7 @@ static int64_t within(int64_t v, int64_t end)
     return v < 0 ? 0 : v < end ? v : end - 1;
 }
 
-void clock_begin(struct clock *c, struct instant now, struct wall wall)
+void clock_begin(struct clock *c, struct instant now, struct wall_time wall)
 {
     const int64_t offset_ms = wall.ms - to_ms(now);
 
@@ -54,7 +54,7 @@ void clock_begin(struct clock *c, struct instant now, struct wall wall)
         .last_ms = wall.ms,
         .turned = now,
         .begun = now,
-        .until = {now.ns + WAIT_MS * MS_NS},
+        .until = {now.ns + WAIT_MS * NS_PER_MS},
     };
 }
 
@@ -81,7 +81,7 @@ void clock_hear(struct clock_heard *h, struct instant now, const struct clock_wo
     if (h->at.ns == 0 || apart(set_ms, h->set_ms) > SET_MS) {
         h->wall_ms[0] = h->wall_ms[1] = wall_ms;
         h->since = now;
-    } else if (now.ns >= h->since.ns + HALF_WINDOW_MS * MS_NS) {
+    } else if (now.ns >= h->since.ns + HALF_WINDOW_MS * NS_PER_MS) {
         h->wall_ms[1] = h->wall_ms[0];
         h->wall_ms[0] = wall_ms;
         h->since = now;
@@ -172,7 +172,7 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
 {
     if (!c->many) {
         c->many = true;
-        c->until.ns = now.ns + WAIT_MS * MS_NS;
+        c->until.ns = now.ns + WAIT_MS * NS_PER_MS;
     }
     const int64_t middle_ms = p->walls[p->n_walls / 2];
     const bool most = most_agree(p, middle_ms, members, bound_ms);
@@ -181,8 +181,8 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
     leap(c, now, p->n_times > 0 ? middle_time(p) : in_middle ? middle_ms : earliest(c, now, p));
     c->from_walls = p->n_times == 0 && in_middle;
     if (!c->agreed) return;
-    c->settled.ns = now.ns + SETTLE_MS * MS_NS;
-    c->until.ns = now.ns + WAIT_MS * MS_NS;
+    c->settled.ns = now.ns + SETTLE_MS * NS_PER_MS;
+    c->until.ns = now.ns + WAIT_MS * NS_PER_MS;
     c->first_delay_ms = to_ms(now) - to_ms(c->begun);
 }
 
@@ -242,7 +242,7 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p, uint
              * of the machine. Jump to their time (C3 in clock.h). */
             leap(c, now, middle_time(p));
     }
-    const int64_t step_ms = (int64_t)((now.ns - c->turned.ns) / MS_NS / SLEW);
+    const int64_t step_ms = (int64_t)((now.ns - c->turned.ns) / NS_PER_MS / SLEW);
     if (step_ms > 0) c->turned = now;
     const int64_t far_ms = most && bound_ms < FAR_MS ? FAR_MS : bound_ms;
     const int64_t middle_ms = most ? middle_wall(p, c->offset_ms) : c->wall_ms;

@@ -127,17 +127,18 @@ struct clock {
 };
 
 /* Initializes the clock. The cluster time starts at the local wall clock. */
-void clock_begin(struct clock *c, struct instant now, struct wall wall);
+void clock_begin(struct clock *c, struct instant now, struct wall_time wall);
 
 /* Records the local wall clock and returns the cluster time. Called in every event loop
  * iteration; all other clock work runs less often. */
-static inline struct wall clock_time(struct clock *c, struct instant now, struct wall wall)
+static inline struct wall_time clock_time(struct clock *c, struct instant now,
+                                          struct wall_time wall)
 {
-    const int64_t now_ms = (int64_t)(now.ns / MS_NS), ms = now_ms + c->offset_ms;
+    const int64_t now_ms = (int64_t)(now.ns / NS_PER_MS), ms = now_ms + c->offset_ms;
 
     c->wall_ms = wall.ms - now_ms;
     if (ms > c->last_ms) c->last_ms = ms;
-    return (struct wall){c->last_ms};
+    return (struct wall_time){c->last_ms};
 }
 
 /* Returns a reading of this server's clocks, to be sent to the other servers. */

@@ -55,14 +55,14 @@ static bool get_ms(struct cursor *in, int64_t *out)
 
 /* ---- the saved time ---- */
 
-struct wall clocks_time(struct server *s, struct instant now, struct wall wall)
+struct wall_time clocks_time(struct server *s, struct instant now, struct wall_time wall)
 {
     return clock_time(&s->peer->clock, now, wall);
 }
 
 int64_t clocks_own_ms(const struct server *s)
 {
-    return s->peer->clock.wall_ms + (int64_t)(s->now.ns / MS_NS);
+    return s->peer->clock.wall_ms + (int64_t)(s->now.ns / NS_PER_MS);
 }
 
 void clocks_load(struct server *s)
@@ -84,10 +84,11 @@ static int job_run(struct kv_job *job, struct kv_txn *txn)
 static void save(struct server *s)
 {
     if (!s->peer->clock.agreed || !are_told(s) || s->peer->clock_job != NULL) return;
-    if (s->peer->clock_saved_at.ns != 0 && s->now.ns < s->peer->clock_saved_at.ns + SAVE_MS * MS_NS)
+    if (s->peer->clock_saved_at.ns != 0 &&
+        s->now.ns < s->peer->clock_saved_at.ns + SAVE_MS * NS_PER_MS)
         return;
     s->peer->clock_saved_at = s->now;
-    s->peer->clock_job = mem_zero(s->mem, sizeof *s->peer->clock_job);
+    s->peer->clock_job = mem_alloc_zeroed(s->mem, sizeof *s->peer->clock_job);
     store_u64le(s->peer->clock_job->value, (uint64_t)clock_say(&s->peer->clock, s->now).time_ms);
     s->peer->clock_job->job = (struct kv_job){
         .run = job_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
@@ -133,7 +134,7 @@ void clocks_tell(struct server *s, struct server_id to)
  * would make keys expire early. */
 static int64_t tolerance_ms(const struct server *s)
 {
-    return (int64_t)(server_timeout_ns(s, s->config.limits.max_clock_skew_ms, 1) / MS_NS);
+    return (int64_t)(server_timeout_ns(s, s->config.limits.max_clock_skew_ms, 1) / NS_PER_MS);
 }
 
 static void agree(struct server *s)
@@ -144,7 +145,7 @@ static void agree(struct server *s)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p == NULL || p->clock.at.ns == 0) continue;
-        if (s->now.ns < p->clock.at.ns + LATELY_MS * MS_NS) clock_poll_add(&poll, &p->clock);
+        if (s->now.ns < p->clock.at.ns + LATELY_MS * NS_PER_MS) clock_poll_add(&poll, &p->clock);
     }
     clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers, tolerance_ms(s));
     /* No cluster time was agreed when this event loop iteration began, so s->wall came
@@ -170,7 +171,7 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     uint8_t bits;
 
     if (!get_u8(&in, &bits) || bits > (BIT_AGREED | BIT_OFF) || !get_ms(&in, &word.now_ms) ||
-        !get_ms(&in, &word.wall_ms) || !get_ms(&in, &word.time_ms) || cursor_left(&in) > 0)
+        !get_ms(&in, &word.wall_ms) || !get_ms(&in, &word.time_ms) || cursor_remaining(&in) > 0)
         return false;
     word.agreed = (bits & BIT_AGREED) != 0;
     word.off = (bits & BIT_OFF) != 0;
@@ -313,7 +314,7 @@ void clocks_on_iteration(struct server *s)
     say_state(s);
     if (before.agreed) say_leap(s, s->peer->clock.offset_ms - before.offset_ms);
     if (s->now.ns < s->peer->clocks_at.ns) return;
-    s->peer->clocks_at.ns = s->now.ns + (s->peer->clock.agreed ? TELL_MS : ASK_MS) * MS_NS;
+    s->peer->clocks_at.ns = s->now.ns + (s->peer->clock.agreed ? TELL_MS : ASK_MS) * NS_PER_MS;
     save(s);
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         const struct peer *p = value;

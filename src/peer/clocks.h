@@ -7,7 +7,7 @@
 
 /* Returns the cluster time at the start of an iteration. `wall` is the local wall
  * clock. */
-struct wall clocks_time(struct server *s, struct instant now, struct wall wall);
+struct wall_time clocks_time(struct server *s, struct instant now, struct wall_time wall);
 /* Returns the local wall clock in Unix milliseconds. */
 int64_t clocks_own_ms(const struct server *s);
 /* Sends this server's clock reading to server `to`. */

@@ -118,14 +118,14 @@ const char *decompressor_take(struct decompressor *z, struct frame *f, struct bu
         return "malformed compressed frame";
     if (len > COMPRESSION_BODY_MAX) return "the compressed frame is too large";
     /* zstd would also decode its obsolete formats, and not limit their window. */
-    if (!z->has_started && (cursor_left(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
+    if (!z->has_started && (cursor_remaining(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
         return "the compressed stream is corrupt";
     z->has_started = true;
 
     /* The extra byte reveals data that is longer than announced. */
     space->len = 0;
     buf_reserve(space, len + 1);
-    ZSTD_inBuffer in = {body.at, cursor_left(&body), 0};
+    ZSTD_inBuffer in = {body.at, cursor_remaining(&body), 0};
     ZSTD_outBuffer out = {space->at, len + 1, 0};
     const size_t result = ZSTD_decompressStream(z->stream, &out, &in);
     charge(z->mem, &z->charged_bytes, ZSTD_sizeof_DCtx(z->stream));

@@ -13,7 +13,7 @@
 #include "wire/frame.h"
 
 /* The stream's window is 2^COMPRESSION_WINDOW_LOG bytes. A receiver rejects a larger one. */
-enum { COMPRESSION_WINDOW_LOG = 17, COMPRESSION_BODY_MAX = FRAME_MAX / 4 * 3 };
+enum { COMPRESSION_WINDOW_LOG = 17, COMPRESSION_BODY_MAX = FRAME_BYTES_MAX / 4 * 3 };
 
 struct compressor;
 struct decompressor;

@@ -47,7 +47,7 @@ struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id)
 
 static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dialed)
 {
-    struct peer_conn *c = mem_zero(s->mem, sizeof *c);
+    struct peer_conn *c = mem_alloc_zeroed(s->mem, sizeof *c);
     c->conn = id;
     c->dialed = dialed;
     c->in = buf_new(s->mem);
@@ -239,7 +239,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
     struct peer *p = id.v == 0 ? NULL : peer_find(s, id);
     if (s->peer->join_conn == c) {
         s->peer->join_conn = NULL;
-        s->peer->join_at.ns = s->now.ns + 500 * MS_NS;
+        s->peer->join_at.ns = s->now.ns + 500 * NS_PER_MS;
     }
     /* Queued messages cannot continue on another connection. */
     const bool lost_bulk = send_queues_wait(&c->queues);
@@ -259,7 +259,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
         const struct instant since = c->state == PEER_DIALING ? c->opened : s->now;
         /* A third attempt would replace the second connection, and the requests on the second
          * connection would end as UNCERTAIN. */
-        if (newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * MS_NS;
+        if (newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
         if (p->dial_tries < 16) p->dial_tries++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */
@@ -384,7 +384,7 @@ void peers_dial_due(struct server *s)
         const bool is_due = s->now.ns >= p->dial_at.ns;
         /* Allow this attempt the full handshake timeout before the next one. If the
          * attempt fails sooner, conn_lost() schedules an earlier retry. */
-        peer_dial_at(s, p, is_due ? s->now.ns + GREETING_MS * MS_NS : p->dial_at.ns);
+        peer_dial_at(s, p, is_due ? s->now.ns + GREETING_MS * NS_PER_MS : p->dial_at.ns);
         if (is_due) dial(s, meta_text_bytes(&p->address), p->id);
     }
 }
@@ -396,11 +396,12 @@ static bool has_timed_out(const struct server *s, const struct peer_conn *c)
                                  : c->joining              ? JOINING_MS
                                                            : GREETING_MS;
     if (c->state != PEER_UP || is_stranger(c) || c->probe != NULL)
-        return s->now.ns >= c->opened.ns + greeting_ms * MS_NS;
+        return s->now.ns >= c->opened.ns + greeting_ms * NS_PER_MS;
     /* With a --join list, another member can be tried if this one does not reply. */
     if (joins && s->peer->probes != NULL)
-        return s->now.ns >= c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * MS_NS;
-    return c->id.v != 0 && c != s->peer->join_conn && s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
+        return s->now.ns >= c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * NS_PER_MS;
+    return c->id.v != 0 && c != s->peer->join_conn &&
+           s->now.ns >= c->heard.ns + SILENT_MS * NS_PER_MS;
 }
 
 void peer_report_no_handshake(struct server *s, const struct peer_conn *c)

@@ -53,7 +53,8 @@ static void put_data_for_removed(struct server *s, struct peer_conn *c)
     buf_free(&data);
 }
 
-void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what, const char *why)
+void peer_refuse_for(struct server *s, struct peer_conn *c, enum refusal_reason what,
+                     const char *why)
 {
     /* A server that waits to replace a lost member is refused every second, so log that
      * only at debug level. */
@@ -95,12 +96,12 @@ static uint32_t announced_level(const struct server *s)
     return s->peer->says != 0 ? s->peer->says : s->config.feature;
 }
 
-bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c, enum refused_for what,
-                                 struct bytes why)
+bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
+                                 enum refusal_reason what, struct bytes why)
 {
     const size_t len = sizeof too_new - 1;
 
-    if (what == REFUSED_OLD && c->said < s->config.feature) {
+    if (what == REFUSED_OLD_VERSION && c->said < s->config.feature) {
         s->peer->says = 0;
         return true;
     }
@@ -122,8 +123,8 @@ void peer_send_hello(struct server *s, struct peer_conn *c)
     const struct meta_server *to = meta_server(&s->meta, c->id);
     struct hello h = {.name = bytes_of_str(s->identity.name),
                       .to_name = bytes_of_str(to == NULL ? "" : to->name.at),
-                      .secret = s->config.secret.len > 0,
-                      .feature = c->said};
+                      .has_secret = s->config.secret.len > 0,
+                      .feature_level = c->said};
     const struct frame head = peer_frame_head(s, c, FRAME_HELLO);
     proof_own_hello(s, c, &head, &h);
     const size_t at = frame_begin(&c->out, &head);
@@ -196,7 +197,7 @@ static bool has_twin(const struct server *s, const struct peer_conn *c)
          other = other->sibling) {
         if (other->dialed || other->state != PEER_UP || other->id.v != c->id.v) continue;
         if (other->incarnation.v == c->incarnation.v) continue;
-        if (s->now.ns < other->heard.ns + TWIN_MS * MS_NS) return true;
+        if (s->now.ns < other->heard.ns + TWIN_MS * NS_PER_MS) return true;
     }
     return false;
 }
@@ -218,7 +219,7 @@ static void refuse_old(struct server *s, struct peer_conn *c)
 {
     char why[160];
     peer_outdated_text(s, c, why);
-    peer_refuse_for(s, c, REFUSED_OLD, why);
+    peer_refuse_for(s, c, REFUSED_OLD_VERSION, why);
 }
 
 /* Returns whether the other server is admitted. If not, the connection has been refused
@@ -232,7 +233,7 @@ static bool let_in(struct server *s, struct peer_conn *c)
     else if (meta_was_removed(&s->meta, c->id))
         peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
     else if (has_twin(s, c))
-        peer_refuse_for(s, c, REFUSED_TWIN,
+        peer_refuse_for(s, c, REFUSED_DUPLICATE_ID,
                         "another process with the refused server's identity is already "
                         "connected; was its data directory copied?");
     else
@@ -264,7 +265,7 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
         return false;
     c->state = PEER_UP;
     c->heard = s->now;
-    c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
+    c->ping_at.ns = s->now.ns + PEER_PING_MS * NS_PER_MS;
     if (c == s->peer->join_conn) {
         peer_send_join(s, c);
         return true;
@@ -320,13 +321,13 @@ static const char *hello_refusal(const struct server *s, const struct peer_conn 
                                  const struct frame *f, const struct hello *h)
 {
     /* This text must start with `too_new`, which the refused server compares. */
-    if (h->feature > s->config.feature + 1)
+    if (h->feature_level > s->config.feature + 1)
         return "its feature level is more than one ahead: upgrade one version at a time";
-    if (h->secret != (s->config.secret.len > 0))
-        return h->secret ? "the refusing server has no cluster secret; start all servers "
-                           "with the same --cluster-secret-file"
-                         : "the refusing server requires a cluster secret; start all "
-                           "servers with the same --cluster-secret-file";
+    if (h->has_secret != (s->config.secret.len > 0))
+        return h->has_secret ? "the refusing server has no cluster secret; start all servers "
+                               "with the same --cluster-secret-file"
+                             : "the refusing server requires a cluster secret; start all "
+                               "servers with the same --cluster-secret-file";
     /* The other server has no cluster yet. Such a server may connect to this server in
      * order to join. But if this server opened the connection, it expected a member. */
     if (f->cluster.v == 0 && f->from.v == 0)
@@ -360,7 +361,7 @@ static void refuse_foreign(struct server *s, struct peer_conn *c, const char *wh
     }
     snprintf(address, sizeof address, "%.*s", (int)s->config.advertise_peer.len,
              (const char *)s->config.advertise_peer.at);
-    peer_refuse_for(s, c, REFUSED_FOREIGN, address);
+    peer_refuse_for(s, c, REFUSED_OTHER_CLUSTER, address);
 }
 
 bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
@@ -379,11 +380,11 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
     proof_their_hello(s, c, f, &h);
     const char *why = hello_refusal(s, c, f, &h);
     c->joiner = f->cluster.v == 0 && f->from.v == 0;
-    c->claimed = is_claimed(s, c, f, &h) && h.secret == (s->config.secret.len > 0);
+    c->claimed = is_claimed(s, c, f, &h) && h.has_secret == (s->config.secret.len > 0);
     if (why != NULL && !c->claimed) {
         const bool foreign = c->dialed && !c->joiner && f->cluster.v != s->identity.cluster.v;
         const bool outlived = !c->dialed && f->cluster.v != 0 && f->cluster.v == s->identity.was.v;
-        const bool proves = s->config.secret.len > 0 && h.secret;
+        const bool proves = s->config.secret.len > 0 && h.has_secret;
         if (proves && foreign) proof_send(s, c);
         if (proves && outlived) proof_send_for_refusal(s, c);
         if (foreign)
@@ -483,24 +484,24 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
     char label[PEER_LABEL_MAX];
     const char *sender = peer_label(s, c, label);
     if (f->body.len > 0 &&
-        peer_adjust_announced_level(s, c, (enum refused_for)what,
+        peer_adjust_announced_level(s, c, (enum refusal_reason)what,
                                     (struct bytes){f->body.at + 1, f->body.len - 1})) {
         peer_conn_close(s, c, "reconnecting at a different feature level");
         return false;
     }
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, "by it") + what,
                  waits ? LOG_DEBUG : LOG_WARNING, "connection refused by %s: %s%.*s", sender,
-                 what == REFUSED_FOREIGN
+                 what == REFUSED_OTHER_CLUSTER
                      ? "that server belongs to another cluster, whose join address is "
                      : "",
                  len > 0 ? len - 1 : 0, (const char *)f->body.at + (len > 0));
     if (c->claims)
         s->peer->events->claimed(s, c->address,
-                                 what == REFUSED_FOREIGN
+                                 what == REFUSED_OTHER_CLUSTER
                                      ? (struct bytes){f->body.at + 1, f->body.len - 1}
                                      : (struct bytes){0});
     if (is_from_member(s, c, f) && what == REFUSED_REMOVED) on_removed(s, c, f->body);
-    if (is_from_member(s, c, f) && what == REFUSED_OLD)
+    if (is_from_member(s, c, f) && what == REFUSED_OLD_VERSION)
         server_exit(s, 1,
                     "this version of sennit supports feature level %u, but %s reports "
                     "that the cluster is at a higher level: start the newer version on "
@@ -512,8 +513,8 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
                     "cluster (sennit recover). This data directory may hold writes that exist "
                     "nowhere else. To join, start with an empty data directory and --join",
                     sender);
-    if (is_from_member(s, c, f) && what == REFUSED_TWIN &&
-        s->now.ns >= s->started.ns + TWIN_ENDS_MS * MS_NS)
+    if (is_from_member(s, c, f) && what == REFUSED_DUPLICATE_ID &&
+        s->now.ns >= s->started.ns + TWIN_ENDS_MS * NS_PER_MS)
         server_exit(s, 1,
                     "another process with this server's identity is already connected to "
                     "%s: one of the two data directories is a copy; keep the server that "

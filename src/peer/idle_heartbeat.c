@@ -241,7 +241,7 @@ bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
     uint8_t kind;
     uint64_t sum;
 
-    if (!get_u8(&in, &kind) || !get_u64(&in, &sum) || cursor_left(&in) != 0) return false;
+    if (!get_u8(&in, &kind) || !get_u64(&in, &sum) || cursor_remaining(&in) != 0) return false;
     switch (kind) {
     case VOUCH_BEAT:
         if (sum == c->in_vouches.sum)

@@ -22,7 +22,7 @@ static struct server_id relay_from(const struct server *s, struct server_id from
 
     if (from.v == s->identity.server.v) return relay_to(peer_find(s, to));
     const struct peer *p = peer_find(s, from);
-    if (p == NULL || p->way == NULL || s->now.ns >= p->links_at.ns + EXPIRES_MS * MS_NS)
+    if (p == NULL || p->way == NULL || s->now.ns >= p->links_at.ns + EXPIRES_MS * NS_PER_MS)
         return none;
     for (size_t at = 0; at < p->links.len; at += LINK_BYTES)
         if (load_u32le(p->links.at + at) == to.v)
@@ -104,7 +104,7 @@ void links_on_iteration(struct server *s)
         buf_put_u32(&report, relay.v);
     }
     all->had_broken_link = report.len > 0 || (all->had_broken_link && !all_direct);
-    const bool is_due = report.len > 0 && s->now.ns >= all->links_sent.ns + REPEAT_MS * MS_NS;
+    const bool is_due = report.len > 0 && s->now.ns >= all->links_sent.ns + REPEAT_MS * NS_PER_MS;
     if (is_due || report.len != all->links_len) {
         send_report(s, buf_bytes(&report));
         all->links_sent = s->now;

@@ -41,7 +41,7 @@ void peers_forget_strangers(struct server *s)
 
 void peer_send_join(struct server *s, struct peer_conn *c)
 {
-    const struct join j = {
+    const struct join_request j = {
         .name = bytes_of_str(s->identity.name),
         .client = s->config.advertise_client,
         .peer = s->config.advertise_peer,
@@ -51,18 +51,18 @@ void peer_send_join(struct server *s, struct peer_conn *c)
     };
     const struct frame head = peer_frame_head(s, c, FRAME_JOIN);
     const size_t at = frame_begin(&c->out, &head);
-    join_encode(&c->out, &j);
+    join_request_encode(&c->out, &j);
     frame_end(&c->out, at);
 }
 
-void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j)
+void peer_joined_reply(struct server *s, struct conn_id conn, const struct join_reply *j)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
     peer_conn_activate(s, c);
     const struct frame head = peer_frame_head(s, c, FRAME_JOINED);
     const size_t at = frame_begin(&c->out, &head);
-    joined_encode(&c->out, j);
+    join_reply_encode(&c->out, j);
     frame_end(&c->out, at);
 }
 
@@ -83,14 +83,14 @@ static void refuse_joiner(struct server *s, const struct peer_conn *c)
 {
     char text[200] = "ERR ";
     peer_outdated_text(s, c, text + 4);
-    const struct joined no = {.text = bytes_of_str(text)};
+    const struct join_reply no = {.text = bytes_of_str(text)};
     peer_joined_reply(s, c->conn, &no);
 }
 
 bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
 {
-    struct join j;
-    if (c->joining || c->id.v != 0 || !join_decode(f->body, &j)) {
+    struct join_request j;
+    if (c->joining || c->id.v != 0 || !join_request_decode(f->body, &j)) {
         peer_refuse(s, c, "malformed join request");
         return false;
     }
@@ -111,8 +111,8 @@ bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
 
 bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f)
 {
-    struct joined j;
-    if (c != s->peer->join_conn || !joined_decode(f->body, &j)) {
+    struct join_reply j;
+    if (c != s->peer->join_conn || !join_reply_decode(f->body, &j)) {
         peer_refuse(s, c, "unexpected or malformed join reply");
         return false;
     }
@@ -133,7 +133,7 @@ void peers_join_on_iteration(struct server *s)
     if (s->peer->join_conn != NULL || s->now.ns < s->peer->join_at.ns) return;
     const struct bytes member = join_address(s);
     if (member.len == 0) return;
-    s->peer->join_at.ns = s->now.ns + SEC_NS;
+    s->peer->join_at.ns = s->now.ns + NS_PER_SEC;
     s->peer->join_conn = peer_dial_address(s, member);
 }
 

@@ -37,7 +37,7 @@ bool moved_message(struct server *s, struct server_id from, struct bytes body)
     struct server_id who;
     struct bytes address;
 
-    if (!get_u32(&in, &who.v) || !get_blob(&in, &address) || cursor_left(&in) > 0 ||
+    if (!get_u32(&in, &who.v) || !get_blob(&in, &address) || cursor_remaining(&in) > 0 ||
         address.len == 0 || address.len > META_ADDRESS_MAX)
         return false;
     struct peer *p = peer_find(s, who);
@@ -158,7 +158,7 @@ void moved_on_iteration(struct server *s)
     void *value;
 
     if (s->now.ns < s->peer->moved_at.ns) return;
-    s->peer->moved_at.ns = s->now.ns + TELL_MS * MS_NS;
+    s->peer->moved_at.ns = s->now.ns + TELL_MS * NS_PER_MS;
     look_for_others(s);
     tell_shared(s);
     const bool moved = has_moved(s);

@@ -13,7 +13,7 @@ struct peer *peer_get(struct server *s, struct server_id id)
 {
     struct peer *p = peer_find(s, id);
     if (p != NULL) return p;
-    p = mem_zero(s->mem, sizeof *p);
+    p = mem_alloc_zeroed(s->mem, sizeof *p);
     p->id = id;
     p->batch = buf_new(s->mem);
     p->links = buf_new(s->mem);
@@ -25,7 +25,7 @@ struct peer *peer_get(struct server *s, struct server_id id)
 static void peer_free(struct server *s, struct peer *p)
 {
     hmap_remove(&s->peer->all, p->id.v);
-    rtt_forget(&s->rtts, p->id);
+    rtt_remove_server(&s->rtts, p->id);
     buf_free(&p->batch);
     buf_free(&p->links);
     mem_free(s->mem, p, sizeof *p);
@@ -34,8 +34,8 @@ static void peer_free(struct server *s, struct peer *p)
 bool peer_is_moving(const struct server *s, struct server_id id)
 {
     for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
-        if (c->queues.large.first != NULL || c->partial[0].total > PIECE_BYTES ||
-            c->partial[1].total > PIECE_BYTES)
+        if (c->queues.large.first != NULL || c->partial[0].total > PIECE_BYTES_MAX ||
+            c->partial[1].total > PIECE_BYTES_MAX)
             return true;
     return false;
 }
@@ -142,7 +142,7 @@ struct instant peers_wake(const struct server *s)
 
 void peers_begin(struct server *s, const struct peers_events *events)
 {
-    struct peers *p = s->peer = mem_zero(s->mem, sizeof *p);
+    struct peers *p = s->peer = mem_alloc_zeroed(s->mem, sizeof *p);
 
     p->events = events;
     p->conns = hmap_new(s->mem);
@@ -150,7 +150,7 @@ void peers_begin(struct server *s, const struct peers_events *events)
     p->by_server = hmap_new(s->mem);
     p->decompressed = buf_new(s->mem);
     p->spare = mem_alloc(s->mem, PEER_SPARE_BYTES);
-    p->entries = mem_zero(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
+    p->entries = mem_alloc_zeroed(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
     clock_begin(&p->clock, s->now, s->wall);
     probes_begin(s);
 }

@@ -123,7 +123,8 @@ struct backpressure peers_backpressure(const struct server *s, struct group_id g
 /* Finishes the message that peer_say() started, and includes the large value `far` by
  * reference instead of copying it. far->at is the offset, in the buffer that peer_say()
  * returned, at which the value belongs. */
-void peer_said_around(struct server *s, struct server_id to, size_t start, const struct far *far);
+void peer_said_around(struct server *s, struct server_id to, size_t start,
+                      const struct external_section *far);
 struct peer_unsent {
     uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */
 };
@@ -167,7 +168,7 @@ struct instant peer_way_since(const struct peer *p);
 /* Returns the estimated round-trip time to the server (base/rtt.h), or 0 if unknown. */
 static inline uint64_t peer_rtt_ns(const struct server *s, struct server_id id)
 {
-    return rtt_of(&s->rtts, id);
+    return rtt_estimate_ns(&s->rtts, id);
 }
 /* Returns the estimated round-trip time to the farthest server, or 0 if unknown. */
 static inline uint64_t peers_rtt_max_ns(const struct server *s)
@@ -193,9 +194,9 @@ struct peers_events {
     void (*way)(struct server *s, struct group_state *gs);
     /* A server asks to join the cluster. Reply with peer_joined_reply(). */
     void (*asks_to_join)(struct server *s, struct conn_id way, struct incarnation incarnation,
-                         const struct join *j);
+                         const struct join_request *j);
     /* The reply to this server's join request has arrived. */
-    void (*joined)(struct server *s, const struct joined *j);
+    void (*joined)(struct server *s, const struct join_reply *j);
     /* A server of another cluster has addressed this server as a member of that cluster,
      * which happens after this server lost its disk. The other server will send its
      * cluster's join address next. */
@@ -210,7 +211,7 @@ struct peers_events {
     void (*was_removed)(struct server *s, struct server_id from, struct bytes data);
 };
 /* Sends the reply to a join request. Does nothing if the connection has closed. */
-void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j);
+void peer_joined_reply(struct server *s, struct conn_id conn, const struct join_reply *j);
 /* Logs why a joining server has to wait, once per process run of that server. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why);
 /* Connects to the --join address and asks to join the cluster, about once a second. */

@@ -299,14 +299,15 @@ void ping_on_empty_batch(struct server *s, struct peer_conn *c);
 /* ---- handshake.c ---- */
 /* Logs the refusal, sends a REFUSED frame with the code `what` and the text `why`, and
  * closes and frees the connection. */
-void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what, const char *why);
+void peer_refuse_for(struct server *s, struct peer_conn *c, enum refusal_reason what,
+                     const char *why);
 /* Logs the refusal, sends a REFUSED frame with the generic code REFUSED_OTHER and the
  * text `why`, and closes and frees the connection. */
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
 /* Adjusts the feature level that this server announces, if a refusal was caused by that
  * level. Returns true if the next HELLO will use a different level. */
-bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c, enum refused_for what,
-                                 struct bytes why);
+bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
+                                 enum refusal_reason what, struct bytes why);
 /* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);
 /* Returns whether the other server's feature level is below the cluster's. */

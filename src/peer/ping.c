@@ -50,7 +50,7 @@ static void add_sample(struct server *s, const struct peer_conn *c, struct insta
 void ping_on_handshake(struct server *s, struct peer_conn *c)
 {
     /* A handshake is slow if a server is starting, so a ping follows immediately. */
-    c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * MS_NS);
+    c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * NS_PER_MS);
     if (c->dialed) add_sample(s, c, c->opened);
 }
 
@@ -61,7 +61,7 @@ static struct instant next_ping(const struct server *s)
     const struct instant clocks_at = s->peer->clocks_at;
 
     if (s->peer->clock.agreed && clocks_at.ns > s->now.ns) return clocks_at;
-    return (struct instant){s->now.ns + PEER_PING_MS * MS_NS};
+    return (struct instant){s->now.ns + PEER_PING_MS * NS_PER_MS};
 }
 
 void ping_if_due(struct server *s, struct peer_conn *c)
@@ -82,7 +82,7 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
     struct instant sent;
     uint8_t kind;
 
-    if (!get_u8(&in, &kind) || !get_u64(&in, &sent.ns) || cursor_left(&in) != 0 ||
+    if (!get_u8(&in, &kind) || !get_u64(&in, &sent.ns) || cursor_remaining(&in) != 0 ||
         kind > PING_REPLY || (kind == PING_REPLY && sent.ns > s->now.ns)) {
         peer_refuse(s, c, "malformed ping");
         return false;

@@ -33,7 +33,7 @@ void probes_begin(struct server *s)
     const struct bytes list = s->config.join;
 
     if (list.len == 0 || memchr(list.at, ',', list.len) == NULL) return;
-    struct probes *all = s->peer->probes = mem_zero(s->mem, sizeof *all);
+    struct probes *all = s->peer->probes = mem_alloc_zeroed(s->mem, sizeof *all);
     for (size_t start = 0, i = 0; i <= list.len; i++) {
         if (i < list.len && list.at[i] != ',') continue;
         insert_sorted(all, (struct bytes){list.at + start, i - start});
@@ -140,7 +140,7 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
 
     if (f->kind == FRAME_REFUSED && f->body.len > 0) {
         const struct bytes why = {f->body.at + 1, f->body.len - 1};
-        (void)peer_adjust_announced_level(s, c, (enum refused_for)f->body.at[0], why);
+        (void)peer_adjust_announced_level(s, c, (enum refusal_reason)f->body.at[0], why);
         return finish(s, c, PROBE_NO_REPLY, why);
     }
     if (f->kind == FRAME_HELLO && !c->hello_got && hello_decode(f->body, &hello))
@@ -180,7 +180,7 @@ static bool knows_cluster(const struct server *s, char out[PROBE_TEXT_MAX])
         snprintf(out, PROBE_TEXT_MAX, "is joining a cluster");
         return true;
     }
-    if (all->claimed_at.ns == 0 || s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * MS_NS)
+    if (all->claimed_at.ns == 0 || s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * NS_PER_MS)
         return false;
     snprintf(out, PROBE_TEXT_MAX,
              "is a member of the cluster of server '%s', which must be added to --join",

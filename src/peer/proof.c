@@ -102,7 +102,7 @@ void proof_own_hello(struct server *s, struct peer_conn *c, const struct frame *
 void proof_their_hello(struct server *s, struct peer_conn *c, const struct frame *f,
                        const struct hello *h)
 {
-    c->feature = h->feature;
+    c->feature = h->feature_level;
     if (s->config.secret.len == 0) return;
     memcpy(c->proofs.their_nonce, h->nonce, sizeof h->nonce);
     digest_hello(s, f, h, c->proofs.their_hello);

@@ -131,7 +131,7 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
         return true;
     buf_put(&m->bytes, p.bytes.at, p.bytes.len);
     if (m->bytes.len < p.total) return true;
-    struct block *whole = block_take(&m->bytes);
+    struct block *whole = block_from_buf(&m->bytes);
     m->stream = m->total = 0;
     const bool alive = on_batch(s, c, buf_bytes(&whole->bytes), whole);
     block_unref(whole);
@@ -161,8 +161,8 @@ static bool on_data(struct server *s, struct peer_conn *c, const struct frame *r
         peer_refuse(s, c, error);
         return false;
     }
-    if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEAD + received->body.len;
-    if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEAD + f.body.len;
+    if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEADER_BYTES + received->body.len;
+    if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEADER_BYTES + f.body.len;
     if (c->id.v == 0) return true;
     if (c->awaits_fallback) peer_notify_fallback(s, c);
     return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
@@ -271,7 +271,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
         size_t used, want;
         const struct bytes left = {c->in.at + at, c->in.len - at};
         const enum frame_result got = frame_decode(left, &used, &want, &f);
-        if (got == FRAME_SHORT) break;
+        if (got == FRAME_INCOMPLETE) break;
         if (got != FRAME_OK) {
             if (!c->hello_got) peer_report_no_handshake(s, c);
             peer_refuse(s, c,
@@ -288,7 +288,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
         if (!on_frame(s, c, &f)) return; /* The connection was closed and freed. */
         at += used;
     }
-    buf_cut_front(&c->in, at);
+    buf_remove_prefix(&c->in, at);
 }
 
 /* ---- deferred frames ---- */

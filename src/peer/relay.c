@@ -24,7 +24,7 @@ enum {
     LINGER_MS = 8000,
     /* Maximum tunnel data per message. Small messages may overtake a large one (P1 in
      * peer.h), so a chunk must be small enough not to count as large. */
-    CHUNK_BYTES = PIECE_BYTES / 2,
+    CHUNK_BYTES = PIECE_BYTES_MAX / 2,
     WINDOW_BYTES = 2 << 20,
     ACK_BYTES = WINDOW_BYTES / 8,
 };
@@ -38,7 +38,7 @@ struct relay_msg {
 
 static bool has_passed(const struct server *s, struct instant since, uint64_t ms)
 {
-    return s->now.ns >= since.ns + ms * MS_NS;
+    return s->now.ns >= since.ns + ms * NS_PER_MS;
 }
 
 /* Returns how long `p` may take to reply before it counts as unreachable. A new connection
@@ -47,8 +47,9 @@ static uint64_t unreachable_ms(const struct server *s, const struct peer *p)
 {
     const uint64_t rtt_ns = peer_rtt_ns(s, p->id);
 
-    return rtt_timeout_ns(UNREACHABLE_MS * MS_NS, 5, rtt_ns != 0 ? rtt_ns : peers_rtt_max_ns(s)) /
-           MS_NS;
+    return rtt_timeout_ns(UNREACHABLE_MS * NS_PER_MS, 5,
+                          rtt_ns != 0 ? rtt_ns : peers_rtt_max_ns(s)) /
+           NS_PER_MS;
 }
 
 static bool is_direct(const struct peer *p)
@@ -116,7 +117,7 @@ void relay_flush(struct server *s, struct peer_conn *c)
         t->sent += chunk.len;
         at += chunk.len;
     }
-    if (at > 0) buf_cut_front(&c->out, at);
+    if (at > 0) buf_remove_prefix(&c->out, at);
     if (t->received - t->confirmed >= ACK_BYTES &&
         send_in(s, t, RELAY_ACK, t->received, BYTES_OF("")))
         t->confirmed = t->received;
@@ -229,7 +230,7 @@ static bool decode(struct bytes body, struct relay_msg *m)
 
     if (!get_u8(&in, &m->kind) || !get_u32(&in, &m->from.v) || !get_u32(&in, &m->to.v) ||
         !get_u64(&in, &m->tunnel) || !get_u64(&in, &m->offset) ||
-        !get_bytes(&in, cursor_left(&in), &m->data))
+        !get_bytes(&in, cursor_remaining(&in), &m->data))
         return false;
     return m->kind >= RELAY_OPEN && m->kind <= RELAY_CLOSE && m->from.v != 0 &&
            m->from.v != m->to.v && m->tunnel != 0 && m->data.len <= CHUNK_BYTES &&
@@ -305,7 +306,7 @@ static const char *reason_to_close(const struct server *s, const struct peer_con
 
     if (!is_direct(peer_find(s, c->tunnel.relay))) return "the relay is unreachable";
     if (c->state == PEER_DIALING &&
-        has_passed(s, c->opened, server_timeout_ns(s, OPEN_TIMEOUT_MS, 4) / MS_NS))
+        has_passed(s, c->opened, server_timeout_ns(s, OPEN_TIMEOUT_MS, 4) / NS_PER_MS))
         return "no reply through the relay";
     if (c->state == PEER_UP && is_direct(p) && p->way->dialed &&
         has_passed(s, p->way->opened, LINGER_MS))

@@ -10,7 +10,7 @@ enum {
     KEPT_PART = 32,
     BATCH_BYTES = 256 * 1024, /* A batch is sent once it exceeds this size. */
 };
-static_assert(BATCH_BYTES + PIECE_BYTES <= COMPRESSION_BODY_MAX, "a batch must fit");
+static_assert(BATCH_BYTES + PIECE_BYTES_MAX <= COMPRESSION_BODY_MAX, "a batch must fit");
 
 struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
                              enum frame_kind kind)
@@ -68,15 +68,16 @@ void peer_said(struct server *s, struct server_id to, size_t start)
 void peer_said_urgent(struct server *s, struct server_id to, size_t start)
 {
     struct peer *p = peer_find(s, to);
-    check(p->batch.len - start <= PIECE_BYTES);
+    check(p->batch.len - start <= PIECE_BYTES_MAX);
     message_end(&p->batch, start);
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_said_around(struct server *s, struct server_id to, size_t start, const struct far *far)
+void peer_said_around(struct server *s, struct server_id to, size_t start,
+                      const struct external_section *far)
 {
     struct peer *p = peer_find(s, to);
-    message_end_with(&p->batch, start, far->len);
+    message_end_with_extra(&p->batch, start, far->len);
     send_queues_admit(s, p, start, far);
 }
 
@@ -108,7 +109,7 @@ void peer_sent(struct server *s, struct conn_id conn, size_t taken)
     if (c == NULL) return;
     const bool all = taken == c->out.len;
     c->carried_bytes += taken;
-    buf_cut_front(&c->out, taken);
+    buf_remove_prefix(&c->out, taken);
     if (!all) return;
     c->send_busy = false;
     if (s->mem->limit != 0 && c->out.cap > s->mem->limit / KEPT_PART) buf_free(&c->out);

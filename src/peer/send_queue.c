@@ -10,7 +10,7 @@ struct queued {
     uint64_t skip; /* Offset in `bytes` at which the message starts. */
     /* A large value inside the message. The value is sent from its own buffer instead of
      * being copied into `bytes`. */
-    struct far far;
+    struct external_section far;
     uint64_t stream, sent;
     struct send_queue *queue;
     struct queued *next;
@@ -23,7 +23,7 @@ static uint64_t size_of(const struct queued *m)
 
 static bool is_large(const struct queued *m)
 {
-    return m->far.block != NULL || size_of(m) > PIECE_BYTES;
+    return m->far.block != NULL || size_of(m) > PIECE_BYTES_MAX;
 }
 
 static void list_add(struct queued_list *list, struct queued *m)
@@ -47,7 +47,7 @@ static void free_first(struct server *s, struct queued_list *list)
     struct queued *m = list_take(list);
 
     buf_free(&m->bytes);
-    far_drop(&m->far);
+    external_section_release(&m->far);
     mem_free(s->mem, m, sizeof *m);
 }
 
@@ -97,7 +97,7 @@ static struct send_queue *find(const struct send_queues *all, struct group_id gr
 static struct send_queue *queue_new(struct server *s, struct send_queues *all,
                                     const struct message *m)
 {
-    struct send_queue *q = mem_zero(s->mem, sizeof *q);
+    struct send_queue *q = mem_alloc_zeroed(s->mem, sizeof *q);
 
     q->key = key_of(m->group, m->kind);
     q->group = m->group;
@@ -148,7 +148,7 @@ static void release_large(struct send_queues *all, struct send_queue *q)
 
 static struct queued *append(struct server *s, struct send_queue *q, struct buf bytes)
 {
-    struct queued *m = mem_zero(s->mem, sizeof *m);
+    struct queued *m = mem_alloc_zeroed(s->mem, sizeof *m);
 
     m->bytes = bytes;
     m->queue = q;
@@ -159,7 +159,7 @@ static struct queued *append(struct server *s, struct send_queue *q, struct buf 
 /* To avoid copying a large message, the queue takes over the buffer, and the smaller
  * preceding messages are copied instead. */
 static void add_large(struct server *s, struct peer *p, struct send_queue *q, size_t start,
-                      const struct far *far)
+                      const struct external_section *far)
 {
     struct queued *m = append(s, q, p->batch);
 
@@ -198,12 +198,13 @@ static bool may_bypass(const struct server *s, const struct peer *p, const struc
     return !others_wait && p->batch.len <= transmit_space(s, p->way);
 }
 
-void send_queues_admit(struct server *s, struct peer *p, size_t start, const struct far *far)
+void send_queues_admit(struct server *s, struct peer *p, size_t start,
+                       const struct external_section *far)
 {
     struct send_queues *all = &p->way->queues;
-    const struct message m = message_head(&p->batch, start);
+    const struct message m = message_peek_header(&p->batch, start);
     const size_t len = p->batch.len - start;
-    const bool large = far != NULL || len > PIECE_BYTES;
+    const bool large = far != NULL || len > PIECE_BYTES_MAX;
     struct send_queue *q = find(all, m.group, m.kind);
 
     if (!large && (queue_kind(m.kind) == MESSAGE_KIND_END || may_bypass(s, p, q, len))) return;
@@ -220,14 +221,15 @@ void send_queues_admit(struct server *s, struct peer *p, size_t start, const str
  * value is still being read from disk. */
 static struct bytes next_run(const struct queued *m)
 {
-    const struct far *far = &m->far;
-    const uint64_t head = (far->block != NULL ? far->at : m->bytes.len) - m->skip;
+    const struct external_section *far = &m->far;
+    const uint64_t head = (far->block != NULL ? far->insert_offset : m->bytes.len) - m->skip;
 
     if (m->sent < head) return (struct bytes){m->bytes.at + m->skip + m->sent, head - m->sent};
     const uint64_t in = m->sent - head;
     if (far->block != NULL && in < far->len)
-        return (struct bytes){far->block->bytes.at + far->from + in, far_there(far) - in};
-    const uint64_t at = far->at + (in - far->len);
+        return (struct bytes){far->block->bytes.at + far->block_offset + in,
+                              external_section_present_bytes(far) - in};
+    const uint64_t at = far->insert_offset + (in - far->len);
     return (struct bytes){m->bytes.at + at, m->bytes.len - at};
 }
 
@@ -266,7 +268,7 @@ bool send_queue_is_broken(const struct send_queues *all)
 {
     const struct queued *m = all->large.first;
 
-    return m != NULL && m->far.block != NULL && m->far.block->is_broken;
+    return m != NULL && m->far.block != NULL && m->far.block->is_source_corrupt;
 }
 
 static void serve_large(struct server *s, struct peer_conn *c)

@@ -11,7 +11,7 @@
  *  - A small message bypasses them too, unless its own queue has messages.
  *  - In its turn, a queue sends one slice (window_slice()). A longer message is split into
  *    PIECE frames. Only one queue at a time can have such a message in progress.
- *  - A large message, of more than PIECE_BYTES, leaves its queue when it reaches the
+ *  - A large message, of more than PIECE_BYTES_MAX, leaves its queue when it reaches the
  *    front, and joins the connection's list of large messages. That list gets every
  *    second turn. Later small messages of the same queue thus do not wait for it.
  *
@@ -62,7 +62,8 @@ bool send_queue_waits(const struct send_queues *all, struct group_id group, enum
 /* Decides about the last message in p->batch, which begins at offset `start`. The message
  * stays there if it may be sent now, and otherwise moves to its queue. `far` is a value
  * that belongs to the message, or NULL. */
-void send_queues_admit(struct server *s, struct peer *p, size_t start, const struct far *far);
+void send_queues_admit(struct server *s, struct peer *p, size_t start,
+                       const struct external_section *far);
 /* Gives turns to the queues while the connection has space. Schedules each group whose
  * replication queue has become empty. Returns true if more can be sent as soon as the host
  * has written the output. */

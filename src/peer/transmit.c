@@ -42,11 +42,11 @@ static void classify(struct server *s, struct peer_conn *c)
     const bool is_supported = c->feature >= META_FEATURE_SLOW_LINK &&
                               c->said >= META_FEATURE_SLOW_LINK;
 
-    t->classify_at.ns = s->now.ns + CLASSIFY_MS * MS_NS;
+    t->classify_at.ns = s->now.ns + CLASSIFY_MS * NS_PER_MS;
     if (p == NULL || p->way != c) return;
-    t->was_near |= rtt_ns != 0 && rtt_ns < LONG_RTT_MS * MS_NS;
+    t->was_near |= rtt_ns != 0 && rtt_ns < LONG_RTT_MS * NS_PER_MS;
     t->is_long = is_remote || !is_direct || (rtt_ns != 0 && !t->was_near);
-    t->combines = t->is_long && is_direct && rtt_ns >= COMBINE_RTT_MS * MS_NS;
+    t->combines = t->is_long && is_direct && rtt_ns >= COMBINE_RTT_MS * NS_PER_MS;
     t->compresses = is_supported && is_direct &&
                     (mode == COMPRESS_YES || (mode == COMPRESS_AUTO && is_remote));
     t->has_window = is_supported && t->is_long;
@@ -110,12 +110,12 @@ bool transmit_is_starved(const struct server *s, const struct peer_conn *c, stru
 
     return t->has_window && c->out.len < AHEAD_BYTES &&
            t->receipt_at.ns > moved_at.ns + 2 * t->window->rtt_ns &&
-           s->now.ns > moved_at.ns + 4 * WINDOW_QUEUE_MS * MS_NS;
+           s->now.ns > moved_at.ns + 4 * WINDOW_QUEUE_MS * NS_PER_MS;
 }
 
 uint64_t transmit_slice(const struct peer_conn *c)
 {
-    return c->transmit.has_window ? window_slice(c->transmit.window) : PIECE_BYTES;
+    return c->transmit.has_window ? window_slice(c->transmit.window) : PIECE_BYTES_MAX;
 }
 
 bool transmit_delays_batch(const struct server *s, const struct peer_conn *c, size_t bytes)
@@ -161,10 +161,10 @@ bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame
     if (!get_u64(&in, &number) || number == 0) return false;
     if (f->kind == FRAME_MARK) {
         t->receipt_owed = number;
-        return cursor_left(&in) == 0;
+        return cursor_remaining(&in) == 0;
     }
     t->receipt_at = s->now;
-    return get_u64(&in, &their_ns) && cursor_left(&in) == 0 && t->window != NULL &&
+    return get_u64(&in, &their_ns) && cursor_remaining(&in) == 0 && t->window != NULL &&
            window_receipt(t->window, number, their_ns, s->now);
 }
 
@@ -189,9 +189,9 @@ static bool takes_compression(struct server *s, const struct transmit *t, size_t
     if (t->compressor == NULL && !may_add_compressor(s)) return false;
     if (s->config.limits.compress == COMPRESS_YES) return true;
     if (t->has_window && window_sees_queue(t->window)) return true;
-    if (until->ns > s->now.ns + SEC_NS) return false;
+    if (until->ns > s->now.ns + NS_PER_SEC) return false;
     if (until->ns < s->now.ns) *until = s->now;
-    until->ns += bytes * SEC_NS / COMPRESS_BYTES_PER_S;
+    until->ns += bytes * NS_PER_SEC / COMPRESS_BYTES_PER_S;
     return true;
 }
 
@@ -216,11 +216,11 @@ static void put_frame(struct server *s, struct peer_conn *c, enum frame_kind kin
         buf_put(&c->out, rest.at, rest.len);
     }
     frame_end(&c->out, at);
-    t->iteration_bytes += FRAME_HEAD + len;
+    t->iteration_bytes += FRAME_HEADER_BYTES + len;
     if (p != NULL) p->traffic[PEER_SENT] += c->out.len - at;
-    if (p != NULL) p->traffic[PEER_SENT_UNCOMPRESSED] += FRAME_HEAD + len;
+    if (p != NULL) p->traffic[PEER_SENT_UNCOMPRESSED] += FRAME_HEADER_BYTES + len;
     if (t->has_window) window_sent(t->window, c->out.len - at);
-    if (t->combines) t->batch_at.ns = s->now.ns + COMBINE_MS * MS_NS;
+    if (t->combines) t->batch_at.ns = s->now.ns + COMBINE_MS * NS_PER_MS;
     mark_if_due(s, c);
 }
 
@@ -231,8 +231,8 @@ void transmit_batch(struct server *s, struct peer_conn *c, struct bytes messages
 
 void transmit_piece(struct server *s, struct peer_conn *c, const struct piece *piece)
 {
-    uint8_t head[PIECE_HEAD];
+    uint8_t head[PIECE_HEADER_BYTES];
 
-    piece_encode_head(head, piece);
+    piece_encode_header(head, piece);
     put_frame(s, c, FRAME_PIECE, (struct bytes){head, sizeof head}, piece->bytes);
 }

@@ -4,7 +4,7 @@
 
 #include "wire/frame.h"
 
-#define QUEUE_NS (WINDOW_QUEUE_MS * MS_NS)
+#define QUEUE_NS (WINDOW_QUEUE_MS * NS_PER_MS)
 
 enum {
     SIZE_MIN_BYTES = 2 * WINDOW_SLICE_MIN_BYTES,
@@ -53,7 +53,7 @@ void window_begin(struct send_window *w, uint64_t rtt_ns)
     *w = (struct send_window){.size = SIZE_FIRST_BYTES, .rtt_ns = rtt_ns, .rtt_min_ns = UINT64_MAX};
 }
 
-static void begin_period(struct send_window *w, struct instant now, struct wall wall)
+static void begin_period(struct send_window *w, struct instant now, struct wall_time wall)
 {
     const int64_t elapsed_ms = wall.ms % PERIOD_MS;
 
@@ -64,14 +64,14 @@ static void begin_period(struct send_window *w, struct instant now, struct wall 
         w->has_base[0] = false;
     }
     if (!window_sees_queue(w) || elapsed_ms < 0 || elapsed_ms >= PAUSE_MS) return;
-    w->paused_until.ns = now.ns + (uint64_t)(PAUSE_MS - elapsed_ms) * MS_NS;
-    w->mark_at.ns = now.ns + PAUSE_MARK_MS * MS_NS;
+    w->paused_until.ns = now.ns + (uint64_t)(PAUSE_MS - elapsed_ms) * NS_PER_MS;
+    w->mark_at.ns = now.ns + PAUSE_MARK_MS * NS_PER_MS;
 }
 
-void window_tick(struct send_window *w, struct instant now, struct wall wall)
+void window_tick(struct send_window *w, struct instant now, struct wall_time wall)
 {
     if (wall.ms / PERIOD_MS != w->period) begin_period(w, now, wall);
-    if (now.ns < w->peak_since.ns + UNUSED_MS * MS_NS + w->rtt_ns) return;
+    if (now.ns < w->peak_since.ns + UNUSED_MS * NS_PER_MS + w->rtt_ns) return;
     w->size = min_u64(w->size, max_u64(SIZE_FIRST_BYTES, GROWTH_MAX * w->peak));
     if (!window_sees_queue(w)) w->size = max_u64(w->size, SIZE_FIRST_BYTES);
     w->peak = in_flight(w);
@@ -81,7 +81,7 @@ void window_tick(struct send_window *w, struct instant now, struct wall wall)
 struct instant window_wake(const struct send_window *w, struct instant now)
 {
     if (!is_paused(w, now)) return (struct instant){0};
-    return (struct instant){min_u64(w->paused_until.ns, now.ns + PAUSE_MARK_MS * MS_NS)};
+    return (struct instant){min_u64(w->paused_until.ns, now.ns + PAUSE_MARK_MS * NS_PER_MS)};
 }
 
 uint64_t window_space(const struct send_window *w, struct instant now)
@@ -91,7 +91,7 @@ uint64_t window_space(const struct send_window *w, struct instant now)
 
 uint64_t window_small_space(const struct send_window *w)
 {
-    const uint64_t rtt_ms = min_u64(w->rtt_ns, w->rtt_min_ns) / MS_NS;
+    const uint64_t rtt_ms = min_u64(w->rtt_ns, w->rtt_min_ns) / NS_PER_MS;
     const uint64_t most = w->size + window_slice(w) + RESERVE_BYTES +
                           (window_sees_queue(w) ? 0 : rtt_ms * RESERVE_BYTES_PER_MS);
 
@@ -100,7 +100,7 @@ uint64_t window_small_space(const struct send_window *w)
 
 uint64_t window_slice(const struct send_window *w)
 {
-    return min_u64(max_u64(w->size / SLICES, WINDOW_SLICE_MIN_BYTES), PIECE_BYTES);
+    return min_u64(max_u64(w->size / SLICES, WINDOW_SLICE_MIN_BYTES), PIECE_BYTES_MAX);
 }
 
 bool window_sees_queue(const struct send_window *w)
@@ -126,7 +126,7 @@ bool window_mark_is_due(const struct send_window *w, struct instant now)
 uint64_t window_mark(struct send_window *w, struct instant now, bool is_full)
 {
     w->marked = w->sent;
-    w->mark_at.ns = now.ns + (is_paused(w, now) ? PAUSE_MARK_MS : IDLE_MARK_MS) * MS_NS;
+    w->mark_at.ns = now.ns + (is_paused(w, now) ? PAUSE_MARK_MS : IDLE_MARK_MS) * NS_PER_MS;
     w->marks[++w->n_marked % WINDOW_MARKS_MAX] = (struct window_mark){
         .offset = w->sent,
         .flight = in_flight(w),
@@ -161,8 +161,8 @@ static uint64_t next_size(const struct send_window *w, const struct window_mark 
     if (now.ns >= w->holds_until.ns) return max_u64(w->size, 2 * m->flight);
 
     /* The link has delivered m->flight bytes in one round trip. */
-    const uint64_t goal_ms = (w->rtt_ns - w->queue_ns + QUEUE_NS) / MS_NS;
-    const uint64_t rtt_ms = max_u64(w->rtt_ns / MS_NS, goal_ms / 2);
+    const uint64_t goal_ms = (w->rtt_ns - w->queue_ns + QUEUE_NS) / NS_PER_MS;
+    const uint64_t rtt_ms = max_u64(w->rtt_ns / NS_PER_MS, goal_ms / 2);
     const uint64_t ideal = m->flight * goal_ms / rtt_ms + FAIRNESS_BYTES;
     return max_u64(ideal, w->queue_ns > QUEUE_NS ? w->size - w->size / SLICES : w->size);
 }
@@ -178,7 +178,7 @@ bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns, s
     w->rtt_min_ns = min_u64(w->rtt_min_ns, w->rtt_ns);
     /* The second limit holds even if the receiver's clock runs at another speed. */
     w->queue_ns = min_u64(excess_ns(w, their_ns - m->sent_at.ns), w->rtt_ns - w->rtt_min_ns);
-    const struct instant until = {now.ns + PAUSE_MS * MS_NS + 2 * w->rtt_ns};
+    const struct instant until = {now.ns + PAUSE_MS * NS_PER_MS + 2 * w->rtt_ns};
     if (w->queue_ns >= QUEUE_NS / 8) w->doubles_until = until;
     if (window_sees_queue(w)) w->holds_until = until;
     w->size = min_u64(max_u64(next_size(w, m, now), SIZE_MIN_BYTES), SIZE_MAX_BYTES);

@@ -66,7 +66,7 @@ struct send_window {
 /* Initializes the window of a link whose round trip is about `rtt_ns`. */
 void window_begin(struct send_window *w, uint64_t rtt_ns);
 /* Starts the pause of step 3, and shrinks an unused window, when those are due. */
-void window_tick(struct send_window *w, struct instant now, struct wall wall);
+void window_tick(struct send_window *w, struct instant now, struct wall_time wall);
 /* Returns the time by which the caller must check window_mark_is_due() again, or 0 if
  * any later event loop iteration will do. */
 struct instant window_wake(const struct send_window *w, struct instant now);

@@ -44,7 +44,7 @@ static void feed(struct server *s, struct other *o, bool all, struct bytes chang
         }
         peer_said(s, o->id, start);
         all = false;
-    } while (cursor_left(&in) > 0);
+    } while (cursor_remaining(&in) > 0);
 }
 
 static void feed_others(struct server *s, bool all, struct bytes changed)
@@ -119,7 +119,7 @@ bool feed_take(struct server *s, struct other *o, struct cursor *in)
 
     if (!get_u64(in, &number) || !get_u8(in, &all)) return false;
     if (all != 0 || number != o->feed_got + 1) tracking_all_changed(s);
-    while (cursor_left(in) > 0) {
+    while (cursor_remaining(in) > 0) {
         if (!get_varint(in, &writer) || !get_blob(in, &key)) return false;
         tracking_changed(s, key, writer);
     }

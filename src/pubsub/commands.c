@@ -14,7 +14,7 @@ static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsu
 
 /* Returns the client's number of subscriptions. As in Redis, channels and patterns are
  * counted together, and shard channels separately. */
-static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
+static uint32_t listens(const struct client_ctx *c, enum subscription_kind kind)
 {
     return kind == CHANNEL_SHARD ? c->n_listens[CHANNEL_SHARD]
                                  : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
@@ -25,7 +25,7 @@ static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
 static void confirm_listener(struct reply *r, struct listener *l)
 {
     struct client_ctx *c = l->client_ctx;
-    const enum channel_kind kind = l->channel->kind;
+    const enum subscription_kind kind = l->channel->kind;
 
     if (!l->confirmed) c->n_listens[kind]++;
     l->confirmed = true;
@@ -100,7 +100,7 @@ static bool is_for_sentinels(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind kind,
+static void subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                       const struct bytes *args, uint32_t n_args)
 {
     if (is_for_sentinels(args, n_args)) {
@@ -157,8 +157,8 @@ void channel_confirm(struct server *s, struct client_ctx *c)
 
 /* ---- UNSUBSCRIBE ---- */
 
-static void unsubscribe_reply(struct reply *r, const struct client_ctx *c, enum channel_kind kind,
-                              struct bytes name)
+static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
+                              enum subscription_kind kind, struct bytes name)
 {
     reply_push(r, 3);
     reply_bulk_str(r, unsubscribed[kind]);
@@ -182,7 +182,7 @@ static void leave(struct server *s, struct reply *r, struct listener *l)
 }
 
 static void leave_all(struct server *s, struct reply *r, struct client_ctx *c,
-                      enum channel_kind kind)
+                      enum subscription_kind kind)
 {
     bool any = false;
 
@@ -195,7 +195,7 @@ static void leave_all(struct server *s, struct reply *r, struct client_ctx *c,
     if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
 }
 
-static void unsubscribe(struct server *s, struct client_ctx *c, enum channel_kind kind,
+static void unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                         const struct bytes *args, uint32_t n_args)
 {
     struct pending_reply *a = pending_reply_open(c);
@@ -215,7 +215,8 @@ static void unsubscribe(struct server *s, struct client_ctx *c, enum channel_kin
 
 /* ---- PUBSUB ---- */
 
-static uint64_t count_everywhere(const struct server *s, enum channel_kind kind, struct bytes name)
+static uint64_t count_everywhere(const struct server *s, enum subscription_kind kind,
+                                 struct bytes name)
 {
     const struct channel *c = subscriptions_find(&s->channel->own, kind, name);
     uint64_t at = 0, key, n = c != NULL ? c->n : 0;
@@ -229,7 +230,7 @@ static uint64_t count_everywhere(const struct server *s, enum channel_kind kind,
     return n;
 }
 
-static void numsub(struct reply *r, const struct server *s, enum channel_kind kind,
+static void numsub(struct reply *r, const struct server *s, enum subscription_kind kind,
                    const struct bytes *args, uint32_t n_args)
 {
     reply_array(r, 2 * (uint64_t)(n_args - 2));

@@ -81,13 +81,14 @@ static struct block *block_new(struct mem *mem, size_t cap)
 
     bytes.at = mem_alloc(mem, cap);
     bytes.cap = cap;
-    return block_take(&bytes);
+    return block_from_buf(&bytes);
 }
 
 /* Encodes a small message into the frame block of this RESP version, and returns its
  * place. The block never grows, because the host may be sending from it. */
-static struct far frame_put(struct server *s, uint8_t resp, const struct channel *channel,
-                            const struct delivery *d, size_t len)
+static struct external_section frame_put(struct server *s, uint8_t resp,
+                                         const struct channel *channel, const struct delivery *d,
+                                         size_t len)
 {
     struct block **block = &s->channel->frames[resp == 3];
 
@@ -99,7 +100,7 @@ static struct far frame_put(struct server *s, uint8_t resp, const struct channel
     const size_t from = out->len;
     put_whole(out, resp, channel, d);
     check(out->cap == FRAME_BLOCK_BYTES);
-    return (struct far){.block = *block, .from = from, .len = out->len - from};
+    return (struct external_section){.block = *block, .block_offset = from, .len = out->len - from};
 }
 
 /* ---- appending to a subscriber's output ---- */
@@ -110,27 +111,28 @@ static struct pending_reply *without_far(struct pending_reply *a)
     return a->far.block == NULL ? a : pending_reply_push_new(a->client_ctx);
 }
 
-static void refer(struct pending_reply *a, struct far far)
+static void refer(struct pending_reply *a, struct external_section far)
 {
-    far.at = a->bytes.len;
+    far.insert_offset = a->bytes.len;
     a->far = far;
     block_ref(far.block);
 }
 
 /* These two functions append a message to the output that ends with `a`, and return the
  * pending reply that holds the message. */
-static struct pending_reply *append_small(struct pending_reply *a, struct far frame)
+static struct pending_reply *append_small(struct pending_reply *a, struct external_section frame)
 {
-    const bool ends_in_far = a->far.block != NULL && a->far.at == a->bytes.len;
+    const bool ends_in_far = a->far.block != NULL && a->far.insert_offset == a->bytes.len;
 
-    if (ends_in_far && a->far.block == frame.block && a->far.from + a->far.len == frame.from) {
+    if (ends_in_far && a->far.block == frame.block &&
+        a->far.block_offset + a->far.len == frame.block_offset) {
         a->far.len += frame.len;
     } else if (a->far.block == NULL || frame.len >= REFERENCE_BYTES_MIN ||
                (ends_in_far && a->far.len >= REFERENCE_BYTES_MIN)) {
         a = without_far(a);
         refer(a, frame);
     } else {
-        buf_put(&a->bytes, frame.block->bytes.at + frame.from, frame.len);
+        buf_put(&a->bytes, frame.block->bytes.at + frame.block_offset, frame.len);
     }
     return a;
 }
@@ -146,7 +148,7 @@ static struct pending_reply *append_large(struct server *s, struct pending_reply
     struct reply r = {&a->bytes, a->client_ctx->resp};
     put_head(&r, channel, d->name);
     reply_bulk_begin(&r, d->payload.len);
-    refer(a, (struct far){.block = d->shared, .len = d->payload.len});
+    refer(a, (struct external_section){.block = d->shared, .len = d->payload.len});
     reply_bulk_end(&r);
     return a;
 }
@@ -160,7 +162,7 @@ void channel_deliver_to(struct server *s, const struct channel *channel, struct 
     const enum command_id via = channel->kind == CHANNEL_PATTERN ? COMMAND_PSUBSCRIBE
                                 : channel->kind == CHANNEL_SHARD ? COMMAND_SSUBSCRIBE
                                                                  : COMMAND_SUBSCRIBE;
-    struct far frames[2] = {{0}, {0}};
+    struct external_section frames[2] = {{0}, {0}};
     uint64_t at = 0, key;
     void *value;
 
@@ -170,7 +172,7 @@ void channel_deliver_to(struct server *s, const struct channel *channel, struct 
         if (UNLIKELY(c->restricted) && !notify_is_visible(c, via, d->name, &d->payload)) continue;
         struct pending_reply *a = l->confirmed ? channel_push(s, c, len) : NULL;
         if (a == NULL) continue;
-        struct far *frame = &frames[c->resp == 3];
+        struct external_section *frame = &frames[c->resp == 3];
         if (!is_shared || a == c->held_pushes) {
             put_whole(&a->bytes, c->resp, channel, d);
         } else if (is_small) {
@@ -183,7 +185,7 @@ void channel_deliver_to(struct server *s, const struct channel *channel, struct 
     }
 }
 
-void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
+void channel_deliver(struct server *s, enum subscription_kind kind, struct bytes name,
                      struct bytes message)
 {
     const struct subscriptions *own = &s->channel->own;

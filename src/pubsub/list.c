@@ -9,7 +9,7 @@
 
 struct listing {
     struct task task;
-    enum channel_kind kind;
+    enum subscription_kind kind;
     struct buf pattern;
     struct glob glob;
     uint64_t spent;   /* The steps (base/glob.h) since the last pause. */
@@ -28,11 +28,11 @@ static void add_channel(struct listing *l, struct bytes name)
     const struct client_ctx *c = l->task.answer->client_ctx;
 
     if (c->restricted) {
-        const uint64_t before = acl_match_steps(c->user);
+        const uint64_t before = acl_glob_match_steps(c->user);
         const bool is_visible = notify_is_visible(
             c, l->kind == CHANNEL_SHARD ? COMMAND_PUBSUB_SHARDCHANNELS : COMMAND_PUBSUB_CHANNELS,
             name, NULL);
-        l->spent += acl_match_steps(c->user) - before;
+        l->spent += acl_glob_match_steps(c->user) - before;
         if (!is_visible) return;
     }
     if (l->kind != CHANNEL_PATTERN) reply_bulk(&(struct reply){&l->found, l->task.resp}, name);
@@ -99,7 +99,7 @@ static bool match_postponed(struct listing *l, uint64_t budget)
         l->is_matching = result == GLOB_UNDECIDED;
         if (l->is_matching) return false;
         if (result == GLOB_MATCH) add_channel(l, name);
-        l->next = l->postponed.len - cursor_left(&in);
+        l->next = l->postponed.len - cursor_remaining(&in);
     }
     return true;
 }
@@ -110,7 +110,7 @@ static bool listing_step(struct server *s, struct task *task)
     struct reply r = {&task->answer->bytes, task->resp};
     const bool is_done = match_postponed(l, s->channel->queue.budget);
 
-    scripts_charge_matching(s->scripts, l->spent);
+    scripts_charge_glob_time(s->scripts, l->spent);
     l->spent = 0;
     if (!is_done) {
         task_pause(s, s->now);
@@ -130,7 +130,7 @@ static void listing_end(struct server *s, struct task *task)
     struct listing *l = (struct listing *)(void *)task;
 
     (void)s;
-    glob_close(&l->glob);
+    glob_free(&l->glob);
     buf_free(&l->pattern);
     buf_free(&l->found);
     buf_free(&l->postponed);
@@ -148,7 +148,7 @@ void channel_list(struct server *s, struct client_ctx *c, enum command_id comman
                                                         : CHANNEL_PATTERN;
     l->pattern = l->found = l->postponed = buf_new(s->mem);
     buf_put(&l->pattern, pattern.at, pattern.len);
-    l->glob = glob_open(s->mem, buf_bytes(&l->pattern));
+    l->glob = glob_compile(s->mem, buf_bytes(&l->pattern));
     visit_all(s, l);
     task_start(s, &l->task);
 }

@@ -14,7 +14,7 @@ struct publish_task {
 
 struct queued_message {
     struct queued_message *next;
-    enum channel_kind kind;
+    enum subscription_kind kind;
     bool is_origin, has_begun;
     struct publish_task *task; /* The command that waits for this message, or NULL. */
     struct delivery delivery;
@@ -33,7 +33,7 @@ static size_t size_of(const struct queued_message *m)
     return sizeof *m + m->delivery.name.len + m->delivery.payload.len;
 }
 
-static bool must_queue(const struct server *s, enum channel_kind kind, size_t name_len,
+static bool must_queue(const struct server *s, enum subscription_kind kind, size_t name_len,
                        bool is_origin)
 {
     const struct match_queue *q = &s->channel->queue;
@@ -50,8 +50,8 @@ static bool must_queue(const struct server *s, enum channel_kind kind, size_t na
     return steps > 0 && q->spent + steps > q->budget;
 }
 
-static struct queued_message *enqueue(struct server *s, enum channel_kind kind, struct bytes name,
-                                      struct bytes payload, bool is_origin)
+static struct queued_message *enqueue(struct server *s, enum subscription_kind kind,
+                                      struct bytes name, struct bytes payload, bool is_origin)
 {
     struct match_queue *q = &s->channel->queue;
     struct queued_message *m = mem_alloc(s->mem, sizeof *m + name.len + payload.len);
@@ -174,7 +174,7 @@ bool match_queue_end_iteration(struct server *s)
 
 /* ---- publishing ---- */
 
-void match_queue_publish(struct server *s, enum channel_kind kind, struct bytes name,
+void match_queue_publish(struct server *s, enum subscription_kind kind, struct bytes name,
                          struct bytes message, bool is_origin)
 {
     if (UNLIKELY(must_queue(s, kind, name.len, is_origin))) {
@@ -186,7 +186,7 @@ void match_queue_publish(struct server *s, enum channel_kind kind, struct bytes 
     if (is_origin) channel_send(s, kind, name, message);
 }
 
-static enum channel_kind kind_of(const struct command *command)
+static enum subscription_kind kind_of(const struct command *command)
 {
     return command->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD;
 }

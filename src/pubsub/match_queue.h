@@ -26,7 +26,7 @@ struct match_queue {
 
 /* Delivers a message to the subscribers on this server, now or in a later iteration. If
  * `is_origin`, also sends the message to the other servers that have subscribers. */
-void match_queue_publish(struct server *s, enum channel_kind kind, struct bytes name,
+void match_queue_publish(struct server *s, enum subscription_kind kind, struct bytes name,
                          struct bytes message, bool is_origin);
 /* Returns whether the command is a PUBLISH or SPUBLISH whose message must wait in the queue. */
 bool match_queue_is_needed(const struct server *s, const struct command *command,

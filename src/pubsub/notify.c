@@ -19,8 +19,8 @@ void notify_follow(struct server *s)
         all.tracks |= o->interests.tracks;
         all.monitors |= o->interests.monitors;
     }
-    s->notifications.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0 ? all.events
-                                                                                       : 0;
+    s->notifications.events.flags =
+        (all.events & (EVENT_KEYSPACE_CHANNEL | EVENT_KEYEVENT_CHANNEL)) != 0 ? all.events : 0;
     s->notifications.tracked = all.tracks;
     /* In a cluster with older servers (feature level below META_FEATURE_MONITOR), no
      * server requests script commands, so all.monitors is false. This server's own
@@ -51,10 +51,10 @@ void notify_shard(struct server *s, struct shard *shard)
     buf_putf(&by_name, "__keyevent@%u__:", database);
     do {
         struct cursor in = cursor_of(events);
-        struct event e;
-        while (event_next(&in, &e)) {
-            if ((flags & EVENT_BY_KEY) != 0) publish(s, &by_key, e.key, e.name);
-            if ((flags & EVENT_BY_NAME) != 0) publish(s, &by_name, e.name, e.key);
+        struct keyspace_event e;
+        while (event_decode_next(&in, &e)) {
+            if ((flags & EVENT_KEYSPACE_CHANNEL) != 0) publish(s, &by_key, e.key, e.name);
+            if ((flags & EVENT_KEYEVENT_CHANNEL) != 0) publish(s, &by_name, e.name, e.key);
         }
     } while (shard_events(shard, &events));
     buf_free(&by_key);

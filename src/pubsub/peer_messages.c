@@ -26,7 +26,7 @@
 #include "pubsub/pubsub.h"
 
 enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
-enum { SAY_MONITOR = CHANNEL_KINDS };
+enum { SAY_MONITOR = N_CHANNEL_KINDS };
 enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
     CHANNEL_FEATURE = 3, /* The first feature level that has pub/sub messages. */
@@ -48,7 +48,7 @@ struct other *channel_other(struct server *s, struct server_id id)
     const struct peer *p = peer_find(s, id);
 
     if (o != NULL) return o;
-    o = mem_zero(s->mem, sizeof *o);
+    o = mem_alloc_zeroed(s->mem, sizeof *o);
     o->id = id;
     if (p != NULL) o->incarnation = p->incarnation;
     o->subscriptions = subscriptions_new(s->mem);
@@ -282,7 +282,7 @@ void pubsub_sweep(struct server *s)
     feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
-        if (o->early.len > 0 && s->now.ns >= o->early_at.ns + EARLY_MS * MS_NS)
+        if (o->early.len > 0 && s->now.ns >= o->early_at.ns + EARLY_MS * NS_PER_MS)
             (void)deliver_early(s, o, true);
         if (!has_missed(s, o)) continue;
         o->said = o->heard;
@@ -306,7 +306,7 @@ static bool take_count(struct subscriptions *r, struct cursor *in)
     uint64_t n;
     struct bytes name;
 
-    if (!get_u8(in, &kind) || kind >= CHANNEL_KINDS || !get_varint(in, &n) || n > UINT32_MAX ||
+    if (!get_u8(in, &kind) || kind >= N_CHANNEL_KINDS || !get_varint(in, &n) || n > UINT32_MAX ||
         !get_blob(in, &name))
         return false;
     struct channel *c = subscriptions_find(r, kind, name);
@@ -329,7 +329,7 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
     if (from == 0 && upto > o->theirs && s->config.mutant != MUTANT_channel_again)
         forget_subscriptions(s, o);
     if (from == o->theirs) {
-        while (cursor_left(in) > 0)
+        while (cursor_remaining(in) > 0)
             if (!take_count(&o->subscriptions, in)) return false;
         o->theirs = upto;
         if ((tracks & WANTS_KEYS) != 0 && !o->interests.tracks) feed_begin(s, o);
@@ -386,7 +386,8 @@ void channel_send_to(struct server *s, struct other *o, unsigned kind, struct by
     } while (at < message.len);
 }
 
-void channel_send(struct server *s, enum channel_kind kind, struct bytes name, struct bytes message)
+void channel_send(struct server *s, enum subscription_kind kind, struct bytes name,
+                  struct bytes message)
 {
     uint64_t at = 0, key;
     void *value;
@@ -409,7 +410,7 @@ void channel_send_to_monitors(struct server *s, struct bytes lines)
     }
 }
 
-uint64_t channel_others(const struct server *s, enum channel_kind kind, struct bytes name)
+uint64_t channel_others(const struct server *s, enum subscription_kind kind, struct bytes name)
 {
     uint64_t at = 0, key, sum = 0;
     void *value;
@@ -431,7 +432,7 @@ static bool deliver(struct server *s, struct bytes whole)
     if (!get_u8(&in, &kind) || (kind & SAY_KIND) == CHANNEL_PATTERN ||
         (kind & SAY_KIND) > SAY_MONITOR || !get_blob(&in, &name))
         return false;
-    const struct bytes message = {in.at, cursor_left(&in)};
+    const struct bytes message = {in.at, cursor_remaining(&in)};
     if ((kind & SAY_KIND) == SAY_MONITOR)
         monitor_deliver(s, message);
     else
@@ -443,12 +444,12 @@ static bool take_part(struct server *s, struct other *o, struct cursor *in)
 {
     uint64_t number;
 
-    if (!get_u64(in, &number) || cursor_left(in) == 0) return false;
+    if (!get_u64(in, &number) || cursor_remaining(in) == 0) return false;
     if (number <= o->got) return true;
     if (number != o->got + 1) o->part.len = 0;
     o->got = number;
 
-    const struct bytes body = {in->at, cursor_left(in)};
+    const struct bytes body = {in->at, cursor_remaining(in)};
     const uint8_t flags = body.at[0];
 
     if ((flags & SAY_FIRST) != 0) {
@@ -479,16 +480,16 @@ static bool deliver_early(struct server *s, struct other *o, bool skips_gaps)
     while (get_blob(&all, &part) && (skips_gaps || load_u64le(part.at) <= o->got + 1)) {
         struct cursor in = cursor_of(part);
         sound = take_part(s, o, &in) && sound;
-        done = o->early.len - cursor_left(&all);
+        done = o->early.len - cursor_remaining(&all);
     }
-    buf_cut_front(&o->early, done);
+    buf_remove_prefix(&o->early, done);
     if (o->early.len == 0) buf_free(&o->early);
     return sound;
 }
 
 static bool take_say(struct server *s, struct other *o, struct cursor *in)
 {
-    const struct bytes part = {in->at, cursor_left(in)};
+    const struct bytes part = {in->at, cursor_remaining(in)};
 
     if (part.len <= sizeof(uint64_t)) return false;
     if (load_u64le(part.at) <= o->got + 1)

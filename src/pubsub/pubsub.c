@@ -7,19 +7,19 @@
 /* ---- listeners ---- */
 
 struct listener *listener_find(const struct server *s, const struct client_ctx *c,
-                               enum channel_kind kind, struct bytes name)
+                               enum subscription_kind kind, struct bytes name)
 {
     const struct channel *channel = subscriptions_find(&s->channel->own, kind, name);
 
     return channel != NULL ? hmap_find(&channel->here, c->conn.v) : NULL;
 }
 
-struct listener *listener_new(struct server *s, struct client_ctx *c, enum channel_kind kind,
+struct listener *listener_new(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                               struct bytes name)
 {
     struct subscriptions *own = &s->channel->own;
     struct channel *channel = subscriptions_find(own, kind, name);
-    struct listener *l = mem_zero(s->mem, sizeof *l);
+    struct listener *l = mem_alloc_zeroed(s->mem, sizeof *l);
 
     if (channel == NULL) channel = subscriptions_add(own, kind, name);
     l->client_ctx = c;
@@ -69,7 +69,7 @@ static void publish(struct server *s, struct bytes said)
         match_queue_publish(s, kind, name, message, true);
 }
 
-static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
+static uint64_t listeners(void *ctx, enum subscription_kind kind, struct bytes name)
 {
     struct server *s = ctx;
     const uint64_t before = s->channel->queue.spent;
@@ -77,7 +77,7 @@ static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
                                                &s->channel->queue.spent) +
                        channel_others(s, kind, name);
 
-    scripts_charge_matching(s->scripts, s->channel->queue.spent - before);
+    scripts_charge_glob_time(s->scripts, s->channel->queue.spent - before);
     return n;
 }
 
@@ -85,7 +85,7 @@ static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
 
 void pubsub_begin(struct server *s)
 {
-    s->channel = mem_zero(s->mem, sizeof *s->channel);
+    s->channel = mem_alloc_zeroed(s->mem, sizeof *s->channel);
     s->channel->own = subscriptions_new(s->mem);
     s->channel->going = subscriptions_new(s->mem);
     s->channel->queue.budget = GLOB_BATCH_STEPS;
@@ -100,8 +100,8 @@ void pubsub_begin(struct server *s)
     peers_listen(s, MESSAGE_CHANNEL, channel_message);
     s->route->awaits_subscriptions = true;
     s->route->publish = publish;
-    s->route->counts = (struct outbox){NULL, listeners, s};
-    s->route->outbox = (struct outbox){&s->route->said, listeners, s};
+    s->route->counts = (struct pubsub_outbox){NULL, listeners, s};
+    s->route->outbox = (struct pubsub_outbox){&s->route->said, listeners, s};
 }
 
 void pubsub_free(struct server *s)

@@ -186,11 +186,11 @@ void pubsub_free(struct server *s);
 void pubsub_leave(struct server *s, struct client_ctx *c);
 /* Creates an unconfirmed subscription. The client must not be subscribed to `name`
  * yet. */
-struct listener *listener_new(struct server *s, struct client_ctx *c, enum channel_kind kind,
+struct listener *listener_new(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                               struct bytes name);
 /* Returns the client's subscription to `name`, or NULL. */
 struct listener *listener_find(const struct server *s, const struct client_ctx *c,
-                               enum channel_kind kind, struct bytes name);
+                               enum subscription_kind kind, struct bytes name);
 /* Ends a subscription. */
 void listener_free(struct server *s, struct listener *l);
 
@@ -220,7 +220,7 @@ void channel_deliver_to(struct server *s, const struct channel *channel, struct 
  * client-output-buffer-limit, or maxmemory-clients. */
 struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len);
 /* Delivers a message to the subscribers on this server. */
-void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
+void channel_deliver(struct server *s, enum subscription_kind kind, struct bytes name,
                      struct bytes message);
 
 /* ---- peer_messages.c ---- */
@@ -244,7 +244,7 @@ struct buf *channel_say(struct server *s, struct server_id to, enum channel_what
 void pubsub_update_interests(struct server *s);
 /* Sends a published message to each other server that has subscribers for the channel
  * `name`. */
-void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
+void channel_send(struct server *s, enum subscription_kind kind, struct bytes name,
                   struct bytes message);
 /* Sends a message to one other server. */
 void channel_send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
@@ -253,7 +253,7 @@ void channel_send_to(struct server *s, struct other *o, unsigned kind, struct by
 void channel_send_to_monitors(struct server *s, struct bytes lines);
 /* Returns the number of subscribers on connected other servers that would get a
  * message. */
-uint64_t channel_others(const struct server *s, enum channel_kind kind, struct bytes name);
+uint64_t channel_others(const struct server *s, enum subscription_kind kind, struct bytes name);
 /* Records that the number of local subscribers of a channel has changed. */
 void channel_changed(struct server *s, struct channel *c);
 /* Returns whether all other servers have acknowledged this server's subscription change

@@ -9,12 +9,12 @@ struct subscriptions subscriptions_new(struct mem *mem)
     return (struct subscriptions){.mem = mem, .by_hash = hmap_new(mem)};
 }
 
-static uint64_t hash_of(enum channel_kind kind, struct bytes name)
+static uint64_t hash_of(enum subscription_kind kind, struct bytes name)
 {
     return hash64_seed(name, kind);
 }
 
-struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
+struct channel *subscriptions_find(const struct subscriptions *r, enum subscription_kind kind,
                                    struct bytes name)
 {
     struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name)) : NULL;
@@ -24,7 +24,7 @@ struct channel *subscriptions_find(const struct subscriptions *r, enum channel_k
     return c;
 }
 
-uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
+uint64_t subscriptions_listeners(const struct subscriptions *r, enum subscription_kind kind,
                                  struct bytes name, uint64_t *spent)
 {
     const struct channel *c = subscriptions_find(r, kind, name);
@@ -67,10 +67,10 @@ enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name
     return GLOB_MISMATCH;
 }
 
-struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
+struct channel *subscriptions_add(struct subscriptions *r, enum subscription_kind kind,
                                   struct bytes name)
 {
-    struct channel *c = mem_zero(r->mem, sizeof *c + name.len);
+    struct channel *c = mem_alloc_zeroed(r->mem, sizeof *c + name.len);
 
     c->kind = kind;
     c->here = hmap_new(r->mem);
@@ -81,7 +81,7 @@ struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kin
     if (kind != CHANNEL_PATTERN) return c;
     r->pattern_bytes += c->len;
     c->glob = mem_alloc(r->mem, sizeof *c->glob);
-    *c->glob = glob_open(r->mem, channel_name(c));
+    *c->glob = glob_compile(r->mem, channel_name(c));
     c->next_pattern = r->patterns;
     c->prev_pattern = &r->patterns;
     if (r->patterns != NULL) r->patterns->prev_pattern = &c->next_pattern;
@@ -103,7 +103,7 @@ void subscriptions_remove(struct subscriptions *r, struct channel *c)
     if (c->kind == CHANNEL_PATTERN) {
         if (r->search.next == c) search_next_pattern(&r->search);
         r->pattern_bytes -= c->len;
-        glob_close(c->glob);
+        glob_free(c->glob);
         mem_free(r->mem, c->glob, sizeof *c->glob);
         *c->prev_pattern = c->next_pattern;
         if (c->next_pattern != NULL) c->next_pattern->prev_pattern = c->prev_pattern;

@@ -14,7 +14,7 @@
 struct channel {
     struct channel *next; /* The next channel with the same hash. */
     struct channel *next_pattern, **prev_pattern;
-    enum channel_kind kind;
+    enum subscription_kind kind;
     uint32_t n; /* The number of subscribers. */
     /* This server's subscribers of the channel: maps a connection id to its struct
      * listener. Empty in the copies of other servers' subscriptions. */
@@ -43,7 +43,7 @@ struct subscriptions {
         bool is_matching;     /* The match of the pattern `next` has begun. */
         struct channel *next; /* NULL after the last pattern. */
     } search;
-    uint64_t n[CHANNEL_KINDS]; /* The number of channels of each kind. */
+    uint64_t n[N_CHANNEL_KINDS]; /* The number of channels of each kind. */
     /* subscriptions_clear() removes the channels over several calls. This is the position
      * in the hash table `by_hash` at which it continues. */
     uint64_t cleared;
@@ -57,11 +57,11 @@ static inline struct bytes channel_name(const struct channel *c)
 /* Returns an empty set of subscriptions. */
 struct subscriptions subscriptions_new(struct mem *mem);
 /* Returns the channel or pattern with this name, or NULL. */
-struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
+struct channel *subscriptions_find(const struct subscriptions *r, enum subscription_kind kind,
                                    struct bytes name);
 /* Returns the number of subscribers that would receive a message, by name or by pattern. Adds the
  * work (base/glob.h) to *spent. */
-uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
+uint64_t subscriptions_listeners(const struct subscriptions *r, enum subscription_kind kind,
                                  struct bytes name, uint64_t *spent);
 /* Returns roughly the most work that it takes to match all patterns against a name. */
 uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name_len);
@@ -72,7 +72,7 @@ enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name
                                       struct glob_search *match, uint64_t *spent, uint64_t budget,
                                       const struct channel **found);
 /* Adds a channel, which must not exist yet. */
-struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
+struct channel *subscriptions_add(struct subscriptions *r, enum subscription_kind kind,
                                   struct bytes name);
 /* Removes and frees a channel. */
 void subscriptions_remove(struct subscriptions *r, struct channel *c);
@@ -89,7 +89,7 @@ static inline bool channel_pattern_matches(const struct channel *c, struct bytes
                                            uint64_t *spent)
 {
     const uint64_t before = c->glob->steps;
-    const bool matches = glob_test(c->glob, name);
+    const bool matches = glob_matches_text(c->glob, name);
 
     *spent += c->glob->steps - before;
     return matches;

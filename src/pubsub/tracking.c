@@ -149,7 +149,7 @@ static uint64_t hash_of(const struct server *s, struct bytes key)
 static struct tracked *tracked_new(struct server *s, struct bytes key)
 {
     struct tracking *all = &s->channel->tracking;
-    struct tracked *k = mem_zero(s->mem, sizeof *k + key.len);
+    struct tracked *k = mem_alloc_zeroed(s->mem, sizeof *k + key.len);
 
     k->len = key.len;
     if (key.len > 0) memcpy(k->key, key.at, key.len);
@@ -293,7 +293,7 @@ void tracking_end_iteration(struct server *s)
 
     feeds_flush(s);
     for (uint32_t n = 0; all->oldest != NULL; n++) {
-        const bool unwanted = all->trackers.count == 0 || !mem_room(s->mem, 0);
+        const bool unwanted = all->trackers.count == 0 || !mem_has_space(s->mem, 0);
         if (!is_too_large(s) && (!unwanted || n >= FORGOTTEN_PER_ITERATION)) break;
         tracked_end(s, all->oldest, 0);
     }

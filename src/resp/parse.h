@@ -4,14 +4,14 @@
  *
  *      switch (resp_parse(&parser, &limits, unread, &parsed)) {
  *      case RESP_COMMAND:   execute parsed.args, then drop parsed.used bytes
- *      case RESP_NOTHING:   drop parsed.used bytes
- *      case RESP_MORE:      receive until `unread` has parsed.want bytes
- *      case RESP_BROKEN:    reply with parsed.error and close the connection
+ *      case RESP_EMPTY:   drop parsed.used bytes
+ *      case RESP_INCOMPLETE:      receive until `unread` has parsed.min_input_len bytes
+ *      case RESP_PROTOCOL_ERROR:    reply with parsed.error and close the connection
  *      }
  *
  * The caller keeps all unconsumed input in one contiguous buffer and passes the whole
  * buffer to each call. The parser remembers its position, so no byte is parsed twice.
- * After RESP_MORE, `want` is the minimum input length with which the next call can
+ * After RESP_INCOMPLETE, `min_input_len` is the minimum input length with which the next call can
  * succeed, so the caller can allocate space for a large value in one step.
  *
  * Malformed input ends the connection, as in Redis. The parser follows the Redis
@@ -33,18 +33,18 @@ struct resp_limits {
 };
 
 enum resp_result {
-    RESP_MORE = 1, /* The input does not hold a complete command yet. */
-    RESP_COMMAND,  /* `args` holds a command, which consumed `used` bytes. */
+    RESP_INCOMPLETE = 1, /* The input does not hold a complete command yet. */
+    RESP_COMMAND,        /* `args` holds a command, which consumed `used` bytes. */
     /* `used` bytes were consumed but held no command (an empty line, or "*0"). */
-    RESP_NOTHING,
-    RESP_BROKEN, /* Protocol error, described by `error`. Parsing cannot continue. */
+    RESP_EMPTY,
+    RESP_PROTOCOL_ERROR, /* Protocol error, described by `error`. Parsing cannot continue. */
 };
 
 struct resp_parser {
-    size_t looked; /* Number of input bytes already parsed. */
-    /* Number of input bytes, beyond those already parsed (`looked`), that have been
+    size_t parsed_bytes; /* Number of input bytes already parsed. */
+    /* Number of input bytes, beyond those already parsed (`parsed_bytes`), that have been
      * searched for the end of the current line without finding it. */
-    size_t scanned;
+    size_t scanned_bytes;
     int64_t args_left; /* Arguments still to be read, or -1 between commands. */
     /* Length of the current argument, or -1 if a length line comes next. */
     int64_t bulk_len;
@@ -52,18 +52,18 @@ struct resp_parser {
      * complete, each `at` is an offset, because the input buffer may move. */
     struct bytes *args;
     uint32_t n_args, args_cap;
-    bool skips;      /* The rest of the current command is being discarded. */
-    struct buf line; /* Storage for the unquoted arguments of an inline command. */
-    char error[48];  /* Storage for an error text that quotes a byte of the input. */
+    bool is_skipping; /* The rest of the current command is being discarded. */
+    struct buf line;  /* Storage for the unquoted arguments of an inline command. */
+    char error[48];   /* Storage for an error text that quotes a byte of the input. */
     struct mem *mem;
 };
 
 struct resp_parsed {
     size_t used;
-    size_t want;        /* With RESP_MORE, the minimum input length for the next call. */
-    struct bytes *args; /* With RESP_COMMAND, the command's name and arguments. */
+    size_t min_input_len; /* With RESP_INCOMPLETE, the minimum input length for the next call. */
+    struct bytes *args;   /* With RESP_COMMAND, the command's name and arguments. */
     uint32_t n_args;
-    const char *error; /* With RESP_BROKEN, the error text without the leading "-ERR ". */
+    const char *error; /* With RESP_PROTOCOL_ERROR, the error text without the leading "-ERR ". */
 };
 
 struct resp_peeked {
@@ -77,15 +77,15 @@ struct resp_peeked {
  * prefetch data before the command is parsed. Returns the command's size in bytes.
  * Returns 0 if the command is incomplete or malformed, has no key, or is not a RESP array with short
  * length lines. */
-size_t resp_peek(struct bytes in, struct resp_peeked *out);
+size_t resp_peek_command(struct bytes in, struct resp_peeked *out);
 
 /* Returns the name of the incomplete command at the start of `in`, or empty bytes if the
  * name has not been parsed yet. */
-struct bytes resp_partial_name(const struct resp_parser *p, struct bytes in);
+struct bytes resp_partial_command_name(const struct resp_parser *p, struct bytes in);
 /* Discards the incomplete command, which must be an array with arguments left. Returns
- * the number of input bytes to drop. resp_parse() returns RESP_NOTHING for the rest of
+ * the number of input bytes to drop. resp_parse() returns RESP_EMPTY for the rest of
  * the command, and needs no buffer for it. */
-size_t resp_skip(struct resp_parser *p);
+size_t resp_skip_command(struct resp_parser *p);
 
 /* Initializes a parser that allocates from `mem`. */
 void resp_parser_init(struct resp_parser *p, struct mem *mem);

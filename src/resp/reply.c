@@ -13,13 +13,13 @@
 
 enum {
     /* Size of a header line: a type byte, a number, CR LF. */
-    HEAD_MAX = 1 + I64_TEXT_MAX + 2,
+    HEADER_MAX = 1 + I64_TEXT_MAX + 2,
     ERROR_TEXT_MAX = 1024,
-    DIGITS_LEAST = 15, /* A double preserves any decimal number with this many digits. */
-    DIGITS_MAX = 17,   /* This many digits identify any double exactly. */
+    DIGITS_MIN = 15, /* A double preserves any decimal number with this many digits. */
+    DIGITS_MAX = 17, /* This many digits identify any double exactly. */
 };
 /* Redis prints a whole-numbered double as an integer up to this magnitude. */
-#define WHOLE_MAX 4611686018427387903.0
+#define PRINT_AS_INTEGER_MAX 4611686018427387903.0
 
 static void put_str(struct reply *r, const char *text)
 {
@@ -28,12 +28,12 @@ static void put_str(struct reply *r, const char *text)
 
 /* Appends a header line whose number is below 1,000. Most lengths and counts are that small.
  * The multiplications divide exactly in this range, and are much faster than a division. */
-static void put_short_head(struct buf *out, char sign, uint32_t v)
+static void put_short_header(struct buf *out, char type, uint32_t v)
 {
     const uint32_t hundreds = v * 41 >> 12, tens = v * 205 >> 11;
     uint8_t *at = buf_extend(out, 4U + (v >= 10) + (v >= 100));
 
-    *at++ = (uint8_t)sign;
+    *at++ = (uint8_t)type;
     if (v >= 100) *at++ = (uint8_t)('0' + hundreds);
     if (v >= 10) *at++ = (uint8_t)('0' + tens - 10 * hundreds);
     *at++ = (uint8_t)('0' + v - 10 * tens);
@@ -41,17 +41,17 @@ static void put_short_head(struct buf *out, char sign, uint32_t v)
     at[1] = '\n';
 }
 
-/* Appends a header line: the RESP type byte `sign`, the number `v`, and CR LF. */
-static void put_head(struct buf *out, char sign, int64_t v)
+/* Appends a header line: the RESP type byte `type`, the number `v`, and CR LF. */
+static void put_header(struct buf *out, char type, int64_t v)
 {
-    char text[HEAD_MAX];
+    char text[HEADER_MAX];
     size_t len = 1;
 
     if (LIKELY(v >= 0 && v < 1000)) {
-        put_short_head(out, sign, (uint32_t)v);
+        put_short_header(out, type, (uint32_t)v);
         return;
     }
-    text[0] = sign;
+    text[0] = type;
     len += format_i64(text + 1, v);
     text[len++] = '\r';
     text[len++] = '\n';
@@ -63,11 +63,11 @@ void reply_ok(struct reply *r)
     buf_put(r->out, "+OK\r\n", 5);
 }
 
-static void put_line(struct reply *r, char sign, const char *text, size_t len)
+static void put_line(struct reply *r, char type, const char *text, size_t len)
 {
     uint8_t *at = buf_extend(r->out, len + 3);
 
-    at[0] = (uint8_t)sign;
+    at[0] = (uint8_t)type;
     for (size_t i = 0; i < len; i++)
         at[1 + i] = text[i] == '\r' || text[i] == '\n' ? ' ' : (uint8_t)text[i];
     at[len + 1] = '\r';
@@ -100,12 +100,12 @@ void reply_errorf(struct reply *r, const char *format, ...)
 
 void reply_int(struct reply *r, int64_t v)
 {
-    put_head(r->out, ':', v);
+    put_header(r->out, ':', v);
 }
 
 void reply_bulk_begin(struct reply *r, uint64_t len)
 {
-    put_head(r->out, '$', (int64_t)len);
+    put_header(r->out, '$', (int64_t)len);
 }
 
 void reply_bulk_end(struct reply *r)
@@ -115,7 +115,7 @@ void reply_bulk_end(struct reply *r)
 
 void reply_bulk(struct reply *r, struct bytes v)
 {
-    buf_reserve(r->out, HEAD_MAX + v.len + 2);
+    buf_reserve(r->out, HEADER_MAX + v.len + 2);
     reply_bulk_begin(r, v.len);
     buf_put(r->out, v.at, v.len);
     reply_bulk_end(r);
@@ -134,21 +134,21 @@ void reply_bulk_int(struct reply *r, int64_t v)
     reply_bulk(r, (struct bytes){(const uint8_t *)text, len});
 }
 
-void reply_pair_str(struct reply *r, const char *name, const char *v)
+void reply_map_field_str(struct reply *r, const char *name, const char *v)
 {
     reply_bulk_str(r, name);
     reply_bulk_str(r, v);
 }
 
-void reply_pair_int(struct reply *r, const char *name, int64_t v)
+void reply_map_field_int(struct reply *r, const char *name, int64_t v)
 {
     reply_bulk_str(r, name);
     reply_int(r, v);
 }
 
-void reply_pair_uint(struct reply *r, const char *name, uint64_t v)
+void reply_map_field_uint(struct reply *r, const char *name, uint64_t v)
 {
-    reply_pair_int(r, name, v < INT64_MAX ? (int64_t)v : INT64_MAX);
+    reply_map_field_int(r, name, v < INT64_MAX ? (int64_t)v : INT64_MAX);
 }
 
 void reply_null(struct reply *r)
@@ -163,25 +163,25 @@ void reply_null_array(struct reply *r)
 
 void reply_array(struct reply *r, uint64_t n)
 {
-    put_head(r->out, '*', (int64_t)n);
+    put_header(r->out, '*', (int64_t)n);
 }
 
 void reply_map(struct reply *r, uint64_t pairs)
 {
     if (r->version >= 3)
-        put_head(r->out, '%', (int64_t)pairs);
+        put_header(r->out, '%', (int64_t)pairs);
     else
-        put_head(r->out, '*', (int64_t)(pairs * 2));
+        put_header(r->out, '*', (int64_t)(pairs * 2));
 }
 
 void reply_set(struct reply *r, uint64_t n)
 {
-    put_head(r->out, r->version >= 3 ? '~' : '*', (int64_t)n);
+    put_header(r->out, r->version >= 3 ? '~' : '*', (int64_t)n);
 }
 
 void reply_push(struct reply *r, uint64_t n)
 {
-    put_head(r->out, r->version >= 3 ? '>' : '*', (int64_t)n);
+    put_header(r->out, r->version >= 3 ? '>' : '*', (int64_t)n);
 }
 
 /* Stores the fewest decimal digits that parse back to `v`, and returns their count.
@@ -189,9 +189,9 @@ void reply_push(struct reply *r, uint64_t n)
 static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
 {
     char text[DOUBLE_TEXT_MAX];
-    /* Start the search at DIGITS_LEAST digits. Subnormal numbers have less precision and
+    /* Start the search at DIGITS_MIN digits. Subnormal numbers have less precision and
      * may need fewer digits, so for them start at 1. */
-    int n = isnormal(v) ? DIGITS_LEAST : 1;
+    int n = isnormal(v) ? DIGITS_MIN : 1;
 
     for (;; n++) {
         snprintf(text, sizeof text, "%#.*e", n - 1, v);
@@ -224,7 +224,7 @@ void double_format(char text[DOUBLE_TEXT_MAX], double v)
                             : "0");
         return;
     }
-    if (fabs(v) <= WHOLE_MAX && v == (double)(int64_t)v) {
+    if (fabs(v) <= PRINT_AS_INTEGER_MAX && v == (double)(int64_t)v) {
         snprintf(text, DOUBLE_TEXT_MAX, "%lld", (long long)v);
         return;
     }
@@ -268,17 +268,17 @@ void reply_verbatim(struct reply *r, const char format[3], struct bytes text)
         reply_bulk(r, text);
         return;
     }
-    buf_reserve(r->out, HEAD_MAX + text.len + 6);
-    put_head(r->out, '=', (int64_t)text.len + 4);
+    buf_reserve(r->out, HEADER_MAX + text.len + 6);
+    put_header(r->out, '=', (int64_t)text.len + 4);
     buf_put(r->out, format, 3);
     buf_put_u8(r->out, ':');
     buf_put(r->out, text.at, text.len);
     buf_put(r->out, "\r\n", 2);
 }
 
-bool reply_read_head(struct cursor *in, char type, int64_t *out)
+bool reply_read_header(struct cursor *in, char type, int64_t *out)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
     const uint8_t *cr = left > 0 ? memchr(in->at, '\r', left) : NULL;
 
     if (cr == NULL || in->at[0] != (uint8_t)type || in->end - cr < 2) return false;
@@ -291,8 +291,8 @@ bool reply_read_bulk(struct cursor *in, struct bytes *out)
 {
     int64_t len;
 
-    if (!reply_read_head(in, '$', &len) || len < 0) return false;
-    if (!get_bytes(in, (size_t)len, out) || cursor_left(in) < 2) return false;
+    if (!reply_read_header(in, '$', &len) || len < 0) return false;
+    if (!get_bytes(in, (size_t)len, out) || cursor_remaining(in) < 2) return false;
     in->at += 2;
     return true;
 }
@@ -301,15 +301,15 @@ bool reply_read_int(struct bytes reply, int64_t *out)
 {
     struct cursor in = cursor_of(reply);
 
-    return reply_read_head(&in, ':', out) && cursor_left(&in) == 0;
+    return reply_read_header(&in, ':', out) && cursor_remaining(&in) == 0;
 }
 
 /* Skips one scalar reply, or the header of an aggregate. For an aggregate, adds the
  * number of nested replies to `*more`. Returns false if the input is incomplete or
  * malformed. */
-static bool read_part(struct cursor *in, uint64_t *more)
+static bool skip_scalar_or_header(struct cursor *in, uint64_t *n_pending)
 {
-    const char type = cursor_left(in) > 0 ? (char)in->at[0] : 0;
+    const char type = cursor_remaining(in) > 0 ? (char)in->at[0] : 0;
     struct bytes body;
     int64_t n;
 
@@ -317,28 +317,28 @@ static bool read_part(struct cursor *in, uint64_t *more)
     case '$':
     case '=':
     case '!':
-        if (!reply_read_head(in, type, &n)) return false;
+        if (!reply_read_header(in, type, &n)) return false;
         return n < 0 || get_bytes(in, (size_t)n + 2, &body);
     case '*':
     case '~':
     case '>':
     case '%':
-        if (!reply_read_head(in, type, &n)) return false;
-        if (n > 0) *more += type == '%' ? 2 * (uint64_t)n : (uint64_t)n;
+        if (!reply_read_header(in, type, &n)) return false;
+        if (n > 0) *n_pending += type == '%' ? 2 * (uint64_t)n : (uint64_t)n;
         return true;
     }
-    const uint8_t *end = type == 0 ? NULL : memchr(in->at, '\n', cursor_left(in));
+    const uint8_t *end = type == 0 ? NULL : memchr(in->at, '\n', cursor_remaining(in));
     if (end == NULL) return false;
     in->at = end + 1;
     return true;
 }
 
-bool reply_read_whole(struct cursor *in, struct bytes *out)
+bool reply_read_any(struct cursor *in, struct bytes *out)
 {
     const uint8_t *start = in->at;
 
     for (uint64_t left = 1; left > 0; left--)
-        if (!read_part(in, &left)) return false;
+        if (!skip_scalar_or_header(in, &left)) return false;
     *out = (struct bytes){start, (size_t)(in->at - start)};
     return true;
 }

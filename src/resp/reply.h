@@ -3,7 +3,7 @@
  *
  *      struct reply r = {&out, 3};
  *      reply_map(&r, 1);                        one field follows
- *      reply_pair_str(&r, "role", "master");
+ *      reply_map_field_str(&r, "role", "master");
  *
  * A struct reply appends to the caller's buffer. In RESP2, the RESP3 types are encoded as
  * Redis encodes them: a map or set as an array, a double or verbatim string as a bulk
@@ -40,11 +40,11 @@ void reply_bulk_str(struct reply *r, const char *v);
 /* Appends the decimal form of `v` as a bulk string. */
 void reply_bulk_int(struct reply *r, int64_t v);
 /* Appends a map field with a string value. */
-void reply_pair_str(struct reply *r, const char *name, const char *v);
+void reply_map_field_str(struct reply *r, const char *name, const char *v);
 /* Appends a map field with an integer value. */
-void reply_pair_int(struct reply *r, const char *name, int64_t v);
+void reply_map_field_int(struct reply *r, const char *name, int64_t v);
 /* Appends a map field with an integer value, which is capped at INT64_MAX. */
-void reply_pair_uint(struct reply *r, const char *name, uint64_t v);
+void reply_map_field_uint(struct reply *r, const char *name, uint64_t v);
 /* Appends a null ("$-1" in RESP2). */
 void reply_null(struct reply *r);
 /* Appends a null array ("*-1" in RESP2). */
@@ -72,7 +72,7 @@ void double_format(char text[DOUBLE_TEXT_MAX], double v);
 /* Reads a header line of the given RESP type, such as "*3", "$5" or ":7", and stores the
  * line's number in `*out`. Returns false if the input holds anything else. This and the
  * following functions decode replies from another shard or server. */
-bool reply_read_head(struct cursor *in, char type, int64_t *out);
+bool reply_read_header(struct cursor *in, char type, int64_t *out);
 /* Reads a bulk string. Returns false for a null or any other reply. */
 bool reply_read_bulk(struct cursor *in, struct bytes *out);
 /* Decodes `reply` as an integer. Returns false unless `reply` is exactly one integer
@@ -80,4 +80,4 @@ bool reply_read_bulk(struct cursor *in, struct bytes *out);
 bool reply_read_int(struct bytes reply, int64_t *out);
 /* Reads the next reply of any type, including nested elements, and stores the encoded
  * reply in `*out`. Returns false if the reply is incomplete or malformed. */
-bool reply_read_whole(struct cursor *in, struct bytes *out);
+bool reply_read_any(struct cursor *in, struct bytes *out);

@@ -55,10 +55,10 @@ static void write_lines(struct server *s, struct bytes lines, const struct bytes
     int64_t n_elements = -1, n_read = 0;
     uint64_t stored;
 
-    const bool is_array = reply_read_head(&elements, '*', &n_elements) && n_elements >= 0;
+    const bool is_array = reply_read_header(&elements, '*', &n_elements) && n_elements >= 0;
     while (get_u64(&in, &stored) && get_blob(&in, &fields)) {
         const int64_t element = (int64_t)stored;
-        while (is_array && n_read <= element && reply_read_whole(&elements, &found))
+        while (is_array && n_read <= element && reply_read_any(&elements, &found))
             n_read++;
         if (reply != NULL && (element == AUDIT_WHOLE_REPLY || is_error(*reply)))
             write_line(s, fields, *reply);
@@ -83,7 +83,7 @@ static void write_from(struct server *s, const struct pending_reply *a, uint64_t
     if (a->far.block != NULL && is_exec && offset == 0) {
         pending_reply_copy(a, &whole);
         reply = buf_bytes(&whole);
-    } else if (a->far.block != NULL && a->far.at == offset && !is_exec) {
+    } else if (a->far.block != NULL && a->far.insert_offset == offset && !is_exec) {
         reply.len = 0;
     }
     reply = offset < reply.len ? (struct bytes){reply.at + offset, reply.len - offset}

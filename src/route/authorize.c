@@ -20,7 +20,7 @@ static_assert((int)ACL_DENIED_COMMAND == (int)ACL_LOG_COMMAND &&
 
 /* A user together with the client that acts for it. */
 struct principal {
-    struct caller caller; /* Must be first, because principal_of() casts a pointer. */
+    struct caller_permissions caller; /* Must be first, because principal_of() casts a pointer. */
     struct server *server;
     const struct acl_user *user;
     const struct client_ctx *client_ctx; /* NULL if the client is not on this server. */
@@ -53,7 +53,7 @@ static void report_denial(const struct principal *p, enum acl_log_context contex
                 denial->object, p->user->name);
     audit_denial(p->server, p->user->name, p->client_ctx != NULL ? p->client_ctx->address : NULL,
                  command, reasons[denial->reason], denial->object);
-    acl_denial_text(p->user, command, denial, false, why);
+    acl_format_denial(p->user, command, denial, false, why);
 }
 
 static bool is_permitted(const struct principal *p, enum acl_log_context context,
@@ -115,12 +115,12 @@ static void renew_caller(struct server *s, const struct client_ctx *c, struct re
 
     const bool is_valid = decode(s, f, &d);
     for (uint32_t i = 0; is_valid && i < d.n; i++)
-        asks |= command_asks_caller(d.commands[i]);
+        asks |= command_needs_caller_permissions(d.commands[i]);
     decoded_free(s, &d);
     if (!asks) return;
     f.caller = caller_encode(s, c);
     forward_encode(&body, &f);
-    forward_put_rest(&body, &f);
+    forward_put_watches_and_commands(&body, &f);
     if (r->shared != NULL)
         block_unref(r->shared);
     else
@@ -168,7 +168,7 @@ static bool user_may_see(const struct acl_user *user, const struct command *via,
 
 static const struct command *row_or_null(enum command_id id)
 {
-    return id != COMMAND_NONE ? command_row(id) : NULL;
+    return id != COMMAND_NONE ? command_by_id(id) : NULL;
 }
 
 bool client_may_see(const struct client_ctx *c, enum command_id via, struct bytes key,
@@ -179,7 +179,7 @@ bool client_may_see(const struct client_ctx *c, enum command_id via, struct byte
 
 bool client_may_see_all(const struct client_ctx *c, enum command_id via)
 {
-    return !c->restricted || acl_all_keys(c->user, row_or_null(via), ACL_READ);
+    return !c->restricted || acl_all_keys_allowed(c->user, row_or_null(via), ACL_READ);
 }
 
 bool client_may_see_command(const struct client_ctx *c, enum command_id via,
@@ -189,8 +189,8 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     const struct command *container, *command = command_find(args, n_args, &container);
 
     /* TXRESULT has a whole command among its arguments. */
-    if (command == NULL || !command_arity_ok(command, n_args) || command_reaches_keys(command) ||
-        command->id == COMMAND_TXRESULT)
+    if (command == NULL || !command_arity_ok(command, n_args) ||
+        command_uses_undeclared_keys(command) || command->id == COMMAND_TXRESULT)
         return false;
     uint32_t at = command_next_key(command, 0, args, n_args);
     if (at == 0) return false;
@@ -201,46 +201,46 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
 
 /* ---- permissions for an evaluation ---- */
 
-static const struct principal *principal_of(const struct caller *caller)
+static const struct principal *principal_of(const struct caller_permissions *caller)
 {
     return (const struct principal *)(const void *)caller;
 }
 
-static bool may_run(const struct caller *caller, const struct command *command,
+static bool may_run(const struct caller_permissions *caller, const struct command *command,
                     const struct bytes *args, uint32_t n_args, struct buf *why)
 {
     return is_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
 }
 
-static bool may_see(const struct caller *caller, const struct command *command, struct bytes key,
-                    enum key_exposure exposure)
+static bool may_see(const struct caller_permissions *caller, const struct command *command,
+                    struct bytes key, enum key_exposure exposure)
 {
     return user_may_see(principal_of(caller)->user, command, key, exposure);
 }
 
-static bool may_also_read(const struct caller *caller, const struct command_call *call,
+static bool may_also_read(const struct caller_permissions *caller, const struct command_call *call,
                           struct bytes key)
 {
     return acl_check_with_key(principal_of(caller)->user, call->command, call->args, call->n_args,
                               &key, ACL_READ);
 }
 
-static uint64_t match_steps(const struct caller *caller)
+static uint64_t match_steps(const struct caller_permissions *caller)
 {
-    return acl_match_steps(principal_of(caller)->user);
+    return acl_glob_match_steps(principal_of(caller)->user);
 }
 
 static struct caller_cache *cache_of(struct server *s)
 {
     if (s->route->callers == NULL) {
-        s->route->callers = mem_zero(s->mem, sizeof *s->route->callers);
+        s->route->callers = mem_alloc_zeroed(s->mem, sizeof *s->route->callers);
         s->route->callers->outgoing = buf_new(s->mem);
     }
     return s->route->callers;
 }
 
-static const struct caller *caller_of(struct server *s, const struct client_ctx *c,
-                                      const struct acl_user *user)
+static const struct caller_permissions *caller_of(struct server *s, const struct client_ctx *c,
+                                                  const struct acl_user *user)
 {
     struct principal *p = &cache_of(s)->current;
 
@@ -248,7 +248,7 @@ static const struct caller *caller_of(struct server *s, const struct client_ctx 
     return &p->caller;
 }
 
-const struct caller *caller_of_client(struct server *s, const struct client_ctx *c)
+const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c)
 {
     return caller_of(s, c, c->user);
 }
@@ -285,8 +285,8 @@ static void cached_user_free(struct cached_user *cached)
     buf_free(&cached->encoded);
 }
 
-const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
-                                   struct bytes encoded)
+const struct caller_permissions *caller_decode(struct server *s, const struct client_ctx *c,
+                                               struct bytes encoded)
 {
     struct cursor in = cursor_of(encoded);
     struct bytes name = BYTES_OF("");
@@ -294,7 +294,7 @@ const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
     struct cached_user *cached = &cache_of(s)->users[hash64(encoded) % CACHED_USERS];
 
     if (cached->user == NULL || !bytes_equal(buf_bytes(&cached->encoded), encoded)) {
-        const struct bytes rules = {in.at, cursor_left(&in)};
+        const struct bytes rules = {in.at, cursor_remaining(&in)};
         cached_user_free(cached);
         cached->user = has_name ? acl_user_decode(s->mem, name, rules) : NULL;
         if (cached->user == NULL) cached->user = acl_user_new(s->mem, name);

@@ -67,8 +67,8 @@ struct bytes caller_encode_keys(struct server *s, const struct client_ctx *c,
  * restricted client, or those that a request carries. `c` only names the client in the
  * ACL log, and may be NULL for caller_decode(). The result is valid until the next call
  * of either function. */
-const struct caller *caller_of_client(struct server *s, const struct client_ctx *c);
-const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
-                                   struct bytes encoded);
+const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c);
+const struct caller_permissions *caller_decode(struct server *s, const struct client_ctx *c,
+                                               struct bytes encoded);
 /* Frees the users that caller_decode() has cached. */
 void caller_cache_free(struct server *s);

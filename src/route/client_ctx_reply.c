@@ -19,7 +19,7 @@ void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 
 void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o)
 {
-    client_ctx_error(s, c, error_row(o)->text);
+    client_ctx_error(s, c, error_by_code(o)->text);
 }
 
 void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)

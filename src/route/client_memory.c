@@ -84,19 +84,19 @@ static uint64_t key_of(const struct block *block)
     return (uint64_t)(uintptr_t)block;
 }
 
-uint64_t client_memory_far_bytes(const struct client_memory *m, const struct far *far)
+uint64_t client_memory_far_bytes(const struct client_memory *m, const struct external_section *far)
 {
     return far->block == NULL || hmap_find(&m->blocks, key_of(far->block)) != NULL ? 0 : far->len;
 }
 
-static void block_charge(struct server *s, const struct far *far)
+static void block_charge(struct server *s, const struct external_section *far)
 {
     struct client_memory *m = &s->route->memory;
     struct block_use *use = hmap_find(&m->blocks, key_of(far->block));
 
     if (use == NULL) {
         const uint64_t cap = far->block->bytes.cap;
-        use = mem_zero(s->mem, sizeof *use);
+        use = mem_alloc_zeroed(s->mem, sizeof *use);
         use->bytes = cap > far->len ? cap : far->len;
         hmap_put(&m->blocks, key_of(far->block), use);
         m->bytes += use->bytes;

@@ -65,7 +65,7 @@ bool client_memory_admits(struct server *s, const struct client_ctx *c,
 /* Asks for a retry of the waiting requests once `bytes` have been released. */
 void client_memory_await(struct client_memory *m, uint64_t bytes);
 /* Returns how much memory the part `far` of a new reply would add to the total. */
-uint64_t client_memory_far_bytes(const struct client_memory *m, const struct far *far);
+uint64_t client_memory_far_bytes(const struct client_memory *m, const struct external_section *far);
 /* Makes `c` the largest client if it has more output than the current one. */
 void client_memory_rank(struct client_memory *m, struct client_ctx *c);
 

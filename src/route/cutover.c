@@ -34,7 +34,7 @@ bool cutover_has_moved(struct server *s, const struct request *r, struct forward
     case FORWARD_COMMANDS:
     case FORWARD_EXEC:
     case FORWARD_WATCH:
-    case FORWARD_LOOK:
+    case FORWARD_TXN_READ:
     case FORWARD_BLOCK:
         return is_replaced || meta_shard(&s->meta, r->group) == NULL || request_is_swapped(s, r) ||
                !has_all_keys(s, r, f);
@@ -42,9 +42,9 @@ bool cutover_has_moved(struct server *s, const struct request *r, struct forward
     case FORWARD_POSITIONS:
     case FORWARD_WAIT: return is_replaced;
     /* A former source still resolves its transactions, and needs a leader for that. */
-    case FORWARD_SETTLE:
-    case FORWARD_TELL:
-    case FORWARD_LEAD:
+    case FORWARD_RESOLVE:
+    case FORWARD_TXN_STATUS:
+    case FORWARD_TRANSFER_LEADER:
     case FORWARD_META:
     case FORWARD_KIND_END: break;
     }

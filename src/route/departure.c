@@ -75,8 +75,8 @@ void departure_on_iteration(struct server *s)
 
     if (!has_notices(s) || s->now.ns < d->repeat_at.ns) return;
     const bool renews = s->now.ns >= d->renew_at.ns;
-    d->repeat_at.ns = s->now.ns + REPEAT_MS * MS_NS;
-    if (renews) d->renew_at.ns = s->now.ns + RENEW_MS * MS_NS;
+    d->repeat_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
+    if (renews) d->renew_at.ns = s->now.ns + RENEW_MS * NS_PER_MS;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (renews || !is_drained(s, id))
@@ -96,7 +96,7 @@ bool departure_is_drained(const struct server *s)
 static bool must_finish(const struct server *s, const struct request *r)
 {
     if (r->group.v == META_GROUP || r->waits || r->parked != 0) return false;
-    if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_SETTLE)) return false;
+    if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_RESOLVE)) return false;
     return r->state != REQUEST_WAITING || !outage_is_cut_off(s, r->group);
 }
 
@@ -105,7 +105,7 @@ bool departure_has_unfinished_requests(const struct server *s)
     const struct heap *timers = &s->route->timers;
 
     for (uint32_t i = 0; i < timers->count; i++)
-        if (must_finish(s, OWNER_OF(timers->nodes[i], struct request, timer))) return true;
+        if (must_finish(s, CONTAINER_OF(timers->nodes[i], struct request, timer))) return true;
     for (uint32_t i = 0; i < s->n_slots; i++)
         for (const struct pending_reply *reply = s->all_groups[i]->route->awaiting; reply != NULL;
              reply = reply->condition_next)
@@ -147,7 +147,7 @@ bool departure_message(struct server *s, const struct heard *heard)
     }
     p->departure.incarnation = p->incarnation;
     if (s->config.mutant != MUTANT_departure_ignored)
-        p->departure.until.ns = s->now.ns + NOTICE_LASTS_MS * MS_NS;
+        p->departure.until.ns = s->now.ns + NOTICE_LASTS_MS * NS_PER_MS;
     p->departure.is_finished = kind == DEPARTURE_FINISHED;
     if (!has_request_in_flight(s, p->id)) send_notice(s, p->id, DEPARTURE_DRAINED, number);
     return true;

@@ -29,8 +29,8 @@ static void measure_stalls(struct server *s)
     struct disk_states *d = &s->route->disks;
     const struct throttle *t = &s->route->throttle;
     const uint64_t gap_ns = s->now.ns - d->updated_at.ns;
-    const uint64_t passed_ns = gap_ns < GAP_MS_MAX * MS_NS ? gap_ns : GAP_MS_MAX * MS_NS;
-    const bool awaits_wal = d->n_wal_ops > 0 && wal_backlog(s->wal) > 0;
+    const uint64_t passed_ns = gap_ns < GAP_MS_MAX * NS_PER_MS ? gap_ns : GAP_MS_MAX * NS_PER_MS;
+    const bool awaits_wal = d->n_wal_ops > 0 && wal_backlog_bytes(s->wal) > 0;
     const bool awaits_store = s->n_jobs > 0 && (t->is_short || t->is_over);
 
     d->wal_stalled_ns = awaits_wal ? d->wal_stalled_ns + passed_ns : 0;
@@ -46,7 +46,7 @@ static enum disk_state classify(const struct server *s)
     if (d->wal_stalled_ns >= hung_ns || d->store_stalled_ns >= hung_ns) return DISK_HUNG;
     if (s->wal_full != 0 && !s->wal_low) return DISK_LOG_FULL;
     if (s->wal_full != 0 || s->store_lacks != 0 || s->is_low_on_space) return DISK_FULL;
-    return d->own != DISK_OK && s->now.ns < d->failed_at.ns + RECOVERING_MS * MS_NS
+    return d->own != DISK_OK && s->now.ns < d->failed_at.ns + RECOVERING_MS * NS_PER_MS
                ? DISK_RECOVERING
                : DISK_OK;
 }

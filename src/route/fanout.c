@@ -6,7 +6,7 @@
  *
  * A SCAN cursor needs no state on the server. The upper 12 bits are the keyspace's
  * ordinal. The other 41 bits are the upper bits of a "place", which is a position in the
- * keyspace's key order (struct key_place). Cursor 0 begins and ends a scan. The ordinal
+ * keyspace's key order (struct key_position). Cursor 0 begins and ends a scan. The ordinal
  * is the keyspace's id, so that a scan survives a KEYSPACE DROP. Once ids no longer fit
  * into 12 bits, the ordinal is the index in the keyspace list, and a DROP may make a
  * running scan miss keys.
@@ -45,7 +45,7 @@ enum {
     /* When DBSIZE covers only a range of hash slots, a shard with at most this many keys
      * is scanned for an exact count. The count of a larger shard is estimated. */
     DBSIZE_WALKED_MAX = 4096,
-    CURSOR_PLACE_BITS = KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT,
+    CURSOR_PLACE_BITS = KEY_POSITION_BITS - SCAN_CURSOR_DROPPED_BITS,
     CURSOR_KEYSPACES = 1 << 12,
     PLACE_SLOT_SHIFT = 48,
 };
@@ -234,17 +234,17 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
     const uint8_t resp = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
     struct forward head = {.kind = FORWARD_COMMANDS,
-                           .resp = resp,
-                           .imports = f->imports,
+                           .resp_version = resp,
+                           .is_import = f->imports,
                            .adoption_round = f->adoption_round,
                            .n_commands = 1};
 
     if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
-        head.caller = caller_encode_keys(s, f->task.answer->client_ctx, command_row(f->command),
+        head.caller = caller_encode_keys(s, f->task.answer->client_ctx, command_by_id(f->command),
                                          NULL);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
-    r->writes = (command_row(f->command)->flags & CF_WRITE) != 0;
+    r->writes = (command_by_id(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
     r->at_leader = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR || f->imports;
     r->routed = f->listed;
@@ -337,14 +337,14 @@ static bool walk_read(struct bytes part, struct walk_part *out)
     struct bytes place;
     int64_t n, v = 0;
 
-    if (!reply_read_head(&in, '*', &n) || n != 2) return false;
+    if (!reply_read_header(&in, '*', &n) || n != 2) return false;
     if (!reply_read_bulk(&in, &place)) return false;
     out->end = bytes_equal(place, BYTES_OF("end"));
     if (!out->end && (!parse_i64(place, &v) || v < 0)) return false;
-    if (!reply_read_head(&in, '*', &n) || n < 0) return false;
+    if (!reply_read_header(&in, '*', &n) || n < 0) return false;
     out->place = (uint64_t)v;
     out->n_keys = (uint64_t)n;
-    out->keys = (struct bytes){in.at, cursor_left(&in)};
+    out->keys = (struct bytes){in.at, cursor_remaining(&in)};
     return true;
 }
 
@@ -396,7 +396,7 @@ static bool scan_end(struct fanout *f, uint64_t cursor)
 
 static uint64_t cursor_of_place(uint32_t ordinal, uint64_t place)
 {
-    return (uint64_t)ordinal << CURSOR_PLACE_BITS | place >> KEY_PLACE_CURSOR_CUT;
+    return (uint64_t)ordinal << CURSOR_PLACE_BITS | place >> SCAN_CURSOR_DROPPED_BITS;
 }
 
 static bool scan_step(struct server *s, struct fanout *f, const struct walk_part *part)
@@ -423,7 +423,7 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
                               "specify a keyspace");
         return true;
     }
-    if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))
+    if (f->keys.len > REPLY_UNCHECKED_BYTES && !mem_has_space(s->mem, f->keys.len))
         /* Fail if there is no memory for the second copy of the keys that the reply
          * needs. */
         return task_fail(&f->task, ERROR_REPLY_MEMORY);
@@ -485,7 +485,7 @@ static bool dbsize_read(struct server *s, struct fanout *f)
     int64_t n;
 
     if (!f->walks) {
-        if (!reply_read_head(&in, ':', &n) || n < 0) return false;
+        if (!reply_read_header(&in, ':', &n) || n < 0) return false;
         dbsize_count(s, f, (uint64_t)n);
         return true;
     }
@@ -642,7 +642,7 @@ static bool scan_begin(struct server *s, struct fanout *f)
     if (f->n_shards == 0 && cursor == 0) /* The cluster metadata has not arrived yet. */
         return task_fail(&f->task, ERROR_NOLEADER);
     shards_filter(s, f, glob);
-    if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << KEY_PLACE_CURSOR_CUT);
+    if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << SCAN_CURSOR_DROPPED_BITS);
     return f->at < f->n_shards ? false : scan_end(f, 0);
 }
 
@@ -801,7 +801,7 @@ static bool flush_step(struct server *s, struct fanout *f)
     struct cursor in = cursor_of(f->task.last.bytes);
     int64_t place;
 
-    if (reply_read_head(&in, ':', &place)) {
+    if (reply_read_header(&in, ':', &place)) {
         f->place = (uint64_t)place;
         part_begin(s, f);
         return false;
@@ -940,7 +940,7 @@ bool fanout_cursor_read(const struct meta *m, struct group_id group, struct byte
     uint64_t v;
 
     if (!cursor_parse(cursor, &v)) return false;
-    *place = (v & ((UINT64_C(1) << CURSOR_PLACE_BITS) - 1)) << KEY_PLACE_CURSOR_CUT;
+    *place = (v & ((UINT64_C(1) << CURSOR_PLACE_BITS) - 1)) << SCAN_CURSOR_DROPPED_BITS;
     return v == 0 || v >> CURSOR_PLACE_BITS == ordinal_of_group(m, group);
 }
 

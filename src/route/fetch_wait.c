@@ -40,7 +40,7 @@ static void fetch_keys(struct server *s, struct group_state *gs, struct request 
                                                    .n_commands = d.n,
                                                });
     decoded_free(s, &d);
-    store_release(shard_store(gs->shard));
+    store_release_records(shard_store(gs->shard));
 }
 
 void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *r)

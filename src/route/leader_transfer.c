@@ -8,7 +8,7 @@ bool lead_read(struct forward f, struct server_id *to)
 {
     struct bytes args[2];
 
-    if (f.n_commands != 1 || forward_peek_args(&f) != 2) return false;
+    if (f.n_commands != 1 || forward_peek_n_args(&f) != 2) return false;
     forward_next_command(&f, args);
     if (!bytes_equal(args[0], BYTES_OF("LEAD")) || args[1].len != 4) return false;
     to->v = load_u32le(args[1].at);

@@ -23,7 +23,7 @@ enum {
 
 static bool is_on_one_lan(const struct server *s)
 {
-    return (s->config.region.len == 0 && peers_rtt_max_ns(s) < MARGIN_MS * MS_NS) ||
+    return (s->config.region.len == 0 && peers_rtt_max_ns(s) < MARGIN_MS * NS_PER_MS) ||
            s->config.mutant == MUTANT_forwards_far;
 }
 
@@ -35,7 +35,7 @@ bool nearby_is_closer(const struct server *s, struct server_id a, struct server_
     const bool a_is_local = meta_same_region(&s->meta, self, a);
     if (a_is_local != meta_same_region(&s->meta, self, b)) return a_is_local;
     const uint64_t a_ns = peer_rtt_ns(s, a);
-    return (a_ns != 0 || a.v == self.v) && a_ns + MARGIN_MS * MS_NS < peer_rtt_ns(s, b);
+    return (a_ns != 0 || a.v == self.v) && a_ns + MARGIN_MS * NS_PER_MS < peer_rtt_ns(s, b);
 }
 
 /* Returns the closest reachable server among `best` and `ids`. `best` may be 0. */

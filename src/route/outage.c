@@ -26,7 +26,7 @@ enum {
  * receive their messages. */
 static uint64_t awake_since_ns(const struct server *s)
 {
-    const bool slept = s->now.ns > s->route->looked_at.ns + STOOD_MS * MS_NS;
+    const bool slept = s->now.ns > s->route->looked_at.ns + STOOD_MS * NS_PER_MS;
 
     return slept ? s->now.ns : s->route->awake.ns;
 }
@@ -69,7 +69,7 @@ bool outage_hears(const struct server *s, struct server_id id)
 
 bool outage_may_ask(const struct server *s, struct server_id id)
 {
-    return peer_reachable(s, id) && is_heard_within(s, id, ASK_MS * MS_NS) &&
+    return peer_reachable(s, id) && is_heard_within(s, id, ASK_MS * NS_PER_MS) &&
            !departure_is_announced(s, id);
 }
 
@@ -286,7 +286,7 @@ static void note_majority(struct server *s, bool all)
 
 void outage_on_iteration(struct server *s)
 {
-    if (s->now.ns < s->route->looked_at.ns + LOOK_MS * MS_NS) return;
+    if (s->now.ns < s->route->looked_at.ns + LOOK_MS * NS_PER_MS) return;
     s->route->awake.ns = awake_since_ns(s);
     s->route->looked_at = s->now;
     /* Shortly after this process has started or resumed from a suspension, it cannot know

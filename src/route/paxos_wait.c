@@ -28,7 +28,7 @@ bool paxos_wait_extends(struct server *s, struct request *r)
 bool paxos_wait_repeats(struct server *s, struct request *r, const struct forward_reply *reply,
                         enum error_code o)
 {
-    const bool discarded = o == ERROR_NONE ? error_is_reply(ERROR_PREEMPTED, reply->bytes)
+    const bool discarded = o == ERROR_NONE ? error_matches_reply(ERROR_PREEMPTED, reply->bytes)
                                            : o == ERROR_PREEMPTED;
     const enum mutant mutant = s->config.mutant;
 

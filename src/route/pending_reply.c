@@ -30,7 +30,7 @@ static struct pending_reply *answer_take(struct server *s)
     struct pending_reply *a = s->route->free_answers;
 
     if (a == NULL) {
-        a = mem_zero(s->mem, sizeof *a);
+        a = mem_alloc_zeroed(s->mem, sizeof *a);
         a->bytes = buf_new(s->mem);
         return a;
     }
@@ -49,7 +49,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     if (UNLIKELY(a->audited != NULL)) audit_results_end(s, a, AUDIT_ABANDONED);
     calls_forget(s, a);
     client_memory_release(s, a);
-    far_drop(&a->far);
+    external_section_release(&a->far);
     if (a->said.cap > 0) buf_free(&a->said);
     if (a->bytes.cap > FREE_ANSWER_BYTES_MAX) buf_free(&a->bytes);
     if (s->route->n_free_answers == FREE_ANSWERS_MAX) {
@@ -114,11 +114,11 @@ struct pending_reply *pending_reply_for_request(struct server *s, struct request
 
 void pending_reply_copy(const struct pending_reply *a, struct buf *out)
 {
-    const size_t far_at = a->far.block != NULL ? a->far.at : a->bytes.len;
+    const size_t far_at = a->far.block != NULL ? a->far.insert_offset : a->bytes.len;
 
     buf_put(out, a->bytes.at, far_at);
     if (a->far.block == NULL) return;
-    buf_put(out, a->far.block->bytes.at + a->far.from, a->far.len);
+    buf_put(out, a->far.block->bytes.at + a->far.block_offset, a->far.len);
     if (far_at < a->bytes.len) buf_put(out, a->bytes.at + far_at, a->bytes.len - far_at);
 }
 
@@ -148,7 +148,7 @@ static void count(struct pending_reply *a)
     if (a->mute && a->state == PENDING_REPLY_READY) {
         if (a->client_ctx->discarded_reply != NULL) audit_results_keep_reply(a);
         a->bytes.len = 0;
-        far_drop(&a->far);
+        external_section_release(&a->far);
     }
     a->client_ctx->owed_bytes += answer_len(a);
     a->client_ctx->owed_bytes -= a->counted;
@@ -192,8 +192,9 @@ static bool tells_of_outage(const struct pending_reply *a)
 {
     const struct bytes reply = buf_bytes(&a->bytes);
 
-    return error_is_reply(ERROR_UNCERTAIN, reply) || error_is_reply(ERROR_UNCERTAIN_LATE, reply) ||
-           error_is_reply(ERROR_NOLEADER, reply) || error_is_reply(ERROR_NOQUORUM, reply);
+    return error_matches_reply(ERROR_UNCERTAIN, reply) ||
+           error_matches_reply(ERROR_UNCERTAIN_LATE, reply) ||
+           error_matches_reply(ERROR_NOLEADER, reply) || error_matches_reply(ERROR_NOQUORUM, reply);
 }
 
 void pending_reply_ready(struct server *s, struct pending_reply *a)
@@ -234,13 +235,13 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
     }
     if (a->replies == 0) a->replies = 1;
     a->bytes.len = 0;
-    far_drop(&a->far);
+    external_section_release(&a->far);
     /* Errors are encoded identically in RESP2 and RESP3. */
     struct reply r = {&a->bytes, 2};
     for (uint32_t i = 0; i < a->replies; i++)
-        reply_error(&r, error_row(o)->text);
+        reply_error(&r, error_by_code(o)->text);
     if (a->audited != NULL) audit_results_end(s, a, AUDIT_REPLACED);
-    if (a->state == PENDING_REPLY_AWAITING) calls_replaced(s, a, error_row(o)->text);
+    if (a->state == PENDING_REPLY_AWAITING) calls_replaced(s, a, error_by_code(o)->text);
     pending_reply_ready(s, a);
 }
 
@@ -356,10 +357,10 @@ static struct pending_reply *split(struct pending_reply *a)
     check(a->mark <= a->bytes.len);
     buf_put(&next->bytes, a->bytes.at + a->mark, a->bytes.len - a->mark);
     next->mute = a->mute;
-    if (a->far.block != NULL && a->far.at > a->mark) {
+    if (a->far.block != NULL && a->far.insert_offset > a->mark) {
         next->far = a->far;
-        next->far.at -= a->mark;
-        a->far = (struct far){0};
+        next->far.insert_offset -= a->mark;
+        a->far = (struct external_section){0};
     }
     a->bytes.len = a->mark;
     count(a);

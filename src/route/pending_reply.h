@@ -53,7 +53,7 @@ struct pending_reply {
     struct buf bytes;
     /* A large value that belongs in the middle of `bytes`, but is sent from its own
      * buffer to avoid a copy. */
-    struct far far;
+    struct external_section far;
     /* Number of bytes of the reply, including the large value `far`, that are already
      * sent. */
     uint64_t sent;
@@ -110,7 +110,7 @@ struct pending_reply {
     /* Set if this is the reply to a blocking pop such as BLPOP. If the client disconnects
      * before the pop is committed, the server uses this field to push the elements
      * back. */
-    struct popped popped;
+    struct pop_source popped;
     struct pending_reply *next; /* The client's next pending reply. */
     /* The client has disconnected. The server frees the reply once no request or list
      * points to it. */
@@ -257,7 +257,7 @@ struct client_ctx {
     struct backup *backup; /* The backup that this client is taking, or NULL. */
 
     struct listener *listeners; /* The client's subscriptions (pubsub/pubsub.h). */
-    uint32_t n_listens[CHANNEL_KINDS];
+    uint32_t n_listens[N_CHANNEL_KINDS];
     /* Client-side caching state (pubsub/tracking.h), or NULL if tracking is off. */
     struct tracker *tracker;
     bool is_target; /* The client is or was the REDIRECT target of CLIENT TRACKING. */
@@ -402,4 +402,4 @@ static inline bool client_ctx_no_touch(const struct client_ctx *c)
 
 /* Pushes back the elements in `reply`, which a blocking pop took for a client that has
  * since disconnected. Defined in blocking/disconnect_undo.c. */
-void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply);
+void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply);

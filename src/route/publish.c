@@ -51,8 +51,8 @@ void publish_deferred(struct server *s, struct client_ctx *c)
 
     while (get_u64(&in, &number) && number < first_open && get_blob(&in, &message)) {
         s->route->publish(s, message);
-        sent = c->deferred.len - cursor_left(&in);
+        sent = c->deferred.len - cursor_remaining(&in);
     }
-    buf_cut_front(&c->deferred, sent);
+    buf_remove_prefix(&c->deferred, sent);
     if (c->deferred.len == 0) buf_free(&c->deferred);
 }

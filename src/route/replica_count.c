@@ -46,7 +46,7 @@ static struct replica_report own_report(const struct server *s, struct group_id 
                                         const struct shard_position *position)
 {
     const struct group_state *gs = server_group_state_find(s, group);
-    struct replica_report report = {.synced = wal_durable(s->wal)};
+    struct replica_report report = {.synced = wal_durable_lsn(s->wal)};
 
     if (gs == NULL || gs->shard == NULL) return report;
     const enum shard_position_state state = shard_logged(gs->shard, position, &report.end);
@@ -63,7 +63,7 @@ static bool on_request(struct server *s, const struct heard *heard, uint64_t id,
     size_t start;
 
     if (!get_varint(&in, &position.index.v) || !get_varint(&in, &position.term.v) ||
-        !get_u8(&in, &settled) || cursor_left(&in) > 0)
+        !get_u8(&in, &settled) || cursor_remaining(&in) > 0)
         return false;
     position.settled = settled != 0;
     const struct replica_report report = own_report(s, heard->group, &position);
@@ -105,7 +105,7 @@ static bool on_reply(struct server *s, struct server_id from, uint64_t id, struc
     struct replica_report report;
 
     if (!get_u8(&in, &report.flags) || !get_varint(&in, &report.end.v) ||
-        !get_varint(&in, &report.synced.v) || cursor_left(&in) > 0)
+        !get_varint(&in, &report.synced.v) || cursor_remaining(&in) > 0)
         return false;
     if (replica != NULL && peer != NULL) take_report(replica, peer->incarnation, report);
     return true;
@@ -165,14 +165,14 @@ static void ask_replicas(struct server *s, struct copies_poll *poll)
         else
             r->replied = true;
     }
-    poll->ask_at.ns = s->now.ns + poll->pause_ms * MS_NS;
+    poll->ask_at.ns = s->now.ns + poll->pause_ms * NS_PER_MS;
     if (poll->pause_ms < PAUSE_MS_MAX) poll->pause_ms *= 2;
 }
 
 struct copies_poll *copies_begin(struct server *s, struct group_id group,
                                  struct shard_position position, bool synced)
 {
-    struct copies_poll *poll = mem_zero(s->mem, sizeof *poll);
+    struct copies_poll *poll = mem_alloc_zeroed(s->mem, sizeof *poll);
 
     poll->id = ++s->route->next_request;
     poll->group = group;

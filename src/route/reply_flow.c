@@ -110,7 +110,7 @@ static bool has_no_effect(const struct server *s, const struct shard_reply_condi
 
 static bool newest_has_far(const struct pending_reply *a)
 {
-    return a->far.block != NULL && a->far.at > a->mark;
+    return a->far.block != NULL && a->far.insert_offset > a->mark;
 }
 
 /* Returns how much memory the newest reply in `a` adds to the client buffers. */
@@ -131,7 +131,7 @@ static void newest_discard(struct server *s, struct group_state *gs, struct pend
         pending_reply_free(s, a);
         return;
     }
-    if (newest_has_far(a)) far_drop(&a->far);
+    if (newest_has_far(a)) external_section_release(&a->far);
     a->bytes.len = a->mark;
     pending_reply_trim(a);
 }
@@ -164,8 +164,8 @@ static bool must_withhold(struct server *s, struct request *r, uint64_t bytes)
 bool reply_flow_withhold_read(struct server *s, struct request *r,
                               const struct forward_reply *reply)
 {
-    const uint64_t far_bytes = client_memory_far_bytes(&s->route->memory, &reply->far);
-    const uint64_t sent_bytes = reply->bytes.len + reply->far.len;
+    const uint64_t far_bytes = client_memory_far_bytes(&s->route->memory, &reply->external);
+    const uint64_t sent_bytes = reply->bytes.len + reply->external.len;
 
     if (r->origin == FROM_PEER && sent_bytes > forward_limit_bytes(r->flow.limit)) {
         reply_flow_end_run(s, r);
@@ -207,7 +207,7 @@ static bool may_reserve(struct server *s, const struct request *r, uint64_t byte
 /* Sets the request's reply limit to at least `bytes`, and the space to reserve. */
 static void limit_set(struct request *r, uint64_t bytes)
 {
-    r->flow.limit = forward_limit_of(bytes);
+    r->flow.limit = forward_limit_from_bytes(bytes);
     r->reserved_bytes = r->flow.limit == FORWARD_UNLIMITED ? bytes
                                                            : forward_limit_bytes(r->flow.limit);
 }

@@ -56,7 +56,7 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs, str
     int64_t copies = 0, ms = 0;
     if (f.n_watches != 1 || f.n_commands != 1) return SHARD_NOT_LEADER;
     forward_next_watch(&f, &w);
-    if (forward_peek_args(&f) != 3) return SHARD_NOT_LEADER;
+    if (forward_peek_n_args(&f) != 3) return SHARD_NOT_LEADER;
     forward_next_command(&f, args);
     if (!parse_i64(args[1], &copies) || !parse_i64(args[2], &ms)) return SHARD_NOT_LEADER;
 
@@ -72,7 +72,7 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs, str
     r->copies = copies <= 0 ? 0 : copies < RAFT_PEERS_MAX ? (uint32_t)copies : RAFT_PEERS_MAX;
     const uint64_t day_ms = UINT64_C(86400000);
     const uint64_t wait_ms = ms > 0 && (uint64_t)ms < day_ms ? (uint64_t)ms : day_ms;
-    r->deadline.ns = s->now.ns + wait_ms * MS_NS;
+    r->deadline.ns = s->now.ns + wait_ms * NS_PER_MS;
     heap_remove(&s->route->timers, &r->timer);
     r->target = s->identity.server;
     r->term = shard_term(gs->shard);
@@ -231,7 +231,7 @@ void request_keep_body(struct request *r, const struct forward *f)
 {
     if (r->body.len > 0) return;
     forward_encode(&r->body, f);
-    forward_put_rest(&r->body, f);
+    forward_put_watches_and_commands(&r->body, f);
 }
 
 /* Handles a request whose keys the shard does not serve now (cutover.h). Returns true if
@@ -260,7 +260,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         *refusal = SHARD_BUSY;
         return false;
     }
-    if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
+    if (r->kind == FORWARD_WAIT || r->kind == FORWARD_TRANSFER_LEADER) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f) : run_transfer(s, gs, r, f);
         return *refusal == SHARD_TAKEN || is_refused(s, r, *refusal);
     }
@@ -272,13 +272,13 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case FORWARD_WATCH: *refusal = run_watch(s, gs, r, f, position_of(r), a, &condition); break;
     case FORWARD_META: *refusal = run_meta(s, gs, r, f, a, &condition); break;
     case FORWARD_PREPARE: *refusal = run_prepare(s, gs, r, f, position_of(r), a, &condition); break;
-    case FORWARD_LOOK: *refusal = run_look(s, gs, r, f, position_of(r), a, &condition); break;
+    case FORWARD_TXN_READ: *refusal = run_look(s, gs, r, f, position_of(r), a, &condition); break;
     case FORWARD_BLOCK: *refusal = run_block(s, gs, r, f, position_of(r), a, &condition); break;
-    case FORWARD_SETTLE: *refusal = run_settle(gs, f, a, &condition); break;
-    case FORWARD_TELL: *refusal = run_tell(s, gs, f, a, &condition); break;
+    case FORWARD_RESOLVE: *refusal = run_settle(gs, f, a, &condition); break;
+    case FORWARD_TXN_STATUS: *refusal = run_tell(s, gs, f, a, &condition); break;
     case FORWARD_POSITIONS: *refusal = run_positions(s, gs, r, f, &condition); break;
     case FORWARD_WAIT:
-    case FORWARD_LEAD:
+    case FORWARD_TRANSFER_LEADER:
     case FORWARD_KIND_END: check(false);
     }
     if (*refusal != SHARD_TAKEN) {
@@ -409,7 +409,7 @@ void request_try_next_replica(struct server *s, struct group_state *gs, struct s
     /* The mutant, a deliberate bug that tests the simulator's checkers, lets the backoff
      * grow too long. */
     const uint32_t most = s->config.mutant == MUTANT_asked_ever_less ? 14 : DOUBLED_MAX;
-    gs->route->ask_at.ns = s->now.ns + (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
+    gs->route->ask_at.ns = s->now.ns + (PAUSE_MS * NS_PER_MS << (rounds < most ? rounds : most));
 }
 
 bool request_target_still_leads(struct server *s, struct group_state *gs, const struct request *r)
@@ -423,7 +423,7 @@ bool request_target_still_leads(struct server *s, struct group_state *gs, const 
 static void share_body(struct request *r)
 {
     if (r->shared != NULL) return;
-    r->shared = block_take(&r->body);
+    r->shared = block_from_buf(&r->body);
     r->body = r->shared->bytes;
 }
 
@@ -444,21 +444,21 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
 {
     const bool large = r->body.len >= BLOCK_BYTES_MIN;
     const size_t at = out->len;
-    buf_put(out, r->body.at, large ? FORWARD_ADDRESS_BYTES : r->body.len);
+    buf_put(out, r->body.at, large ? FORWARD_TARGET_BYTES : r->body.len);
     const struct forward_position position = position_out(position_to_send(r));
     const struct term term = {r->nearby == NEARBY_SENT ? NEARBY_TERM : r->term.v};
-    forward_address(out->at + at, r->id, term, r->database, &position);
+    forward_set_target(out->at + at, r->id, term, r->database, &position);
     forward_set_flow(out->at + at, r->flow);
     if (!large) {
         peer_said(s, r->target, start);
         return;
     }
     share_body(r);
-    const struct far rest = {
+    const struct external_section rest = {
         .block = r->shared,
-        .from = FORWARD_ADDRESS_BYTES,
-        .len = r->body.len - FORWARD_ADDRESS_BYTES,
-        .at = out->len,
+        .block_offset = FORWARD_TARGET_BYTES,
+        .len = r->body.len - FORWARD_TARGET_BYTES,
+        .insert_offset = out->len,
     };
     peer_said_around(s, r->target, start, &rest);
 }
@@ -551,9 +551,9 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs, const s
 {
     struct forward f;
     struct decoded d;
-    struct wall first;
+    struct wall_time first;
     if (s->config.mutant == MUTANT_follower_expires) return false;
-    if (!store_next_deadline(shard_store(gs->shard), &first)) return false;
+    if (!store_next_expiry_time(shard_store(gs->shard), &first)) return false;
     if (first.ms >= s->wall.ms || !forward_decode(buf_bytes(&r->body), &f)) return false;
     bool yes = false;
     if (decode(s, f, &d)) {
@@ -592,7 +592,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, r->resp};
     bool open = true;
-    struct far far = {0};
+    struct external_section far = {0};
     r->fetch = 0;
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
@@ -612,7 +612,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
-                                       .far = far};
+                                       .external = far};
     const bool waits = !open && (value_wait_is_pending(r) || r->fetch != 0);
     if (r->fetch != 0) fetch_wait_begin(s, gs, r);
     if (waits) {
@@ -621,7 +621,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         route_publish(s);
         request_finish(s, r, &done, ERROR_NONE);
     }
-    far_drop(&far);
+    external_section_release(&far);
     buf_free(&bytes);
     return open || waits;
 }
@@ -634,7 +634,7 @@ static struct instant lag_now(const struct server *s)
     /* The mutant, a deliberate bug that tests the simulator's checkers, uses the
      * wall-clock time that has elapsed since startup. */
     const int64_t passed_ms = clocks_own_ms(s) - s->started_wall.ms;
-    return (struct instant){s->started.ns + (passed_ms > 0 ? (uint64_t)passed_ms : 0) * MS_NS};
+    return (struct instant){s->started.ns + (passed_ms > 0 ? (uint64_t)passed_ms : 0) * NS_PER_MS};
 }
 
 /* Returns whether the replica has caught up with the state that it had before its last
@@ -653,7 +653,7 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r)
 {
     return !has_regained(s, gs) ||
-           (r->maxlag_ms > 0 && !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
+           (r->maxlag_ms > 0 && !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * NS_PER_MS));
 }
 
 /* Serves a read from the local follower replica if the keyspace's READ option allows
@@ -721,7 +721,7 @@ struct term request_leader_term_here(const struct group_state *gs)
 static bool seems_alone(const struct server *s)
 {
     enum { ALONE_AFTER_MS = 3000 };
-    return peers_known(s) == 0 && s->now.ns > s->started.ns + ALONE_AFTER_MS * MS_NS;
+    return peers_known(s) == 0 && s->now.ns > s->started.ns + ALONE_AFTER_MS * NS_PER_MS;
 }
 
 bool request_term(struct server *s, struct group_id group, struct term *term)
@@ -744,14 +744,14 @@ void request_ask_leader(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state(s, group);
     const bool lately = gs->route->leader_asked.ns != 0 &&
-                        s->now.ns < gs->route->leader_asked.ns + SEC_NS;
+                        s->now.ns < gs->route->leader_asked.ns + NS_PER_SEC;
 
     if (request_has_local_replica(s, gs) && shard_status(gs->shard).config.n_voters > 0) return;
     if (lately && (gs->route->asks_leader || request_hint_is_usable(s, gs))) return;
     gs->route->leader_asked = s->now;
     gs->route->asks_leader = true;
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
+    const struct forward f = {.kind = FORWARD_WATCH, .resp_version = 2};
     forward_encode(&r->body, &f);
     r->origin = FROM_SERVER;
     r->done = on_leader_replied;

@@ -222,7 +222,7 @@ MUST_USE bool request_command(struct server *s, struct client_ctx *c, const stru
  * this server leads the shard and a key has an element that no other client waits for.
  * `a` is the command's open pending reply. Returns false if nothing was done. */
 bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
-                 const struct blocking *pop);
+                 const struct blocking_call *pop);
 /* Prefetches into the CPU cache the data for the keys of upcoming commands. Only the
  * shard of the previous command is searched: most keys are there, and a miss is cheap. */
 void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n);

@@ -34,7 +34,8 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
         shard = meta_route(&s->meta, database, BYTES_OF(""));
         if (shard == NULL) *o = ERROR_NOLEADER;
     }
-    if (*o == ERROR_NONE && database_written(command, args, n_args, database) != database)
+    if (*o == ERROR_NONE &&
+        database_written_by_command(command, args, n_args, database) != database)
         *o = ERROR_CROSSSLOT;
     if (*o != ERROR_NONE || shard == NULL) return false;
     *gs = server_group_state(s, shard->group);
@@ -48,12 +49,13 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
 {
     struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
     const struct forward f = {.kind = FORWARD_COMMANDS,
-                              .resp = c->resp,
-                              .dedup = client_ctx_dedup(c),
-                              .imports = c->imports,
+                              .resp_version = c->resp,
+                              .dedup_id = client_ctx_dedup(c),
+                              .is_import = c->imports,
                               .no_touch = client_ctx_no_touch(c),
-                              .caller = command_asks_caller(command) ? caller_encode(s, c)
-                                                                     : (struct bytes){NULL, 0},
+                              .caller = command_needs_caller_permissions(command)
+                                            ? caller_encode(s, c)
+                                            : (struct bytes){NULL, 0},
                               .n_commands = 1};
     forward_encode(&r->body, &f);
     forward_put_command(&r->body, args, n_args);
@@ -65,7 +67,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
                    command->id == COMMAND_OBJECT_FREQ || command->id == COMMAND_OBJECT_IDLETIME;
     const uint64_t patience_ms = shard_patience(command, args, n_args);
     r->waits = patience_ms > 0;
-    r->deadline.ns += patience_ms * MS_NS;
+    r->deadline.ns += patience_ms * NS_PER_MS;
     r->by_sha = command_is_script(command);
     /* This server cannot know whether another follower has the current function. */
     if (command->id == COMMAND_FCALL_RO)
@@ -126,7 +128,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .now = s->wall,
         .at = s->now,
         .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
-        .caller = UNLIKELY(c->restricted) && command_reaches_keys(call->command)
+        .caller = UNLIKELY(c->restricted) && command_uses_undeclared_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
         .imports = c->imports,
@@ -139,7 +141,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .pressure = request_pressure(s, gs),
         .log_full = request_lacks_space(s, gs),
         .log_low = request_may_still_delete(s),
-        .log_behind = !wal_room(s->wal),
+        .log_behind = !wal_has_space(s->wal),
         .clock_off = request_clock_off(s, call->policy),
         .read = policy_read_at_leader(call->policy),
         .no_locks = request_no_locks(s, call->policy),
@@ -159,14 +161,14 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
 }
 
 bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
-                 const struct blocking *pop)
+                 const struct blocking_call *pop)
 {
     const struct call_here call = {a->client_ctx, gs,        policy_of_group(s, gs->group),
                                    pop->command,  pop->args, pop->n_args,
                                    NULL};
 
     if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop)) return false;
-    a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
+    a->popped = (struct pop_source){pop->is_pop ? pop->type : ITEM_NONE, pop->is_low_end};
     if (run_here(s, &call, a) == SHARD_TAKEN) return true;
     a->popped.type = ITEM_NONE;
     return false;
@@ -227,5 +229,5 @@ void request_expect(const struct server *s, const struct resp_peeked *keys, uint
     if (gs == NULL || gs->shard == NULL || s->route->served.v == 0) return;
     for (uint32_t i = 0; i < n; i++)
         store_prefetch_command(shard_store(gs->shard), &keys[i]);
-    store_expected(shard_store(gs->shard));
+    store_finish_prefetch(shard_store(gs->shard));
 }

@@ -24,7 +24,7 @@ static void take_forwarded(struct server *s, const struct heard *heard, struct f
 {
     const struct group_id group = heard->group;
     struct group_state *gs = server_group_state(s, group);
-    struct request *r = request_new(s, f->kind, group, f->resp);
+    struct request *r = request_new(s, f->kind, group, f->resp_version);
     s->route->forwarded_at = s->now;
     r->origin = FROM_PEER;
     r->peer = heard->from;
@@ -85,9 +85,9 @@ static void finish_with(struct server *s, struct request *r, const struct forwar
     struct forward_reply out = *reply;
 
     if (block != NULL && r->origin == FROM_CLIENT && out.bytes.len >= BLOCK_BYTES_MIN) {
-        out.far = (struct far){
+        out.external = (struct external_section){
             .block = block,
-            .from = (uint64_t)(out.bytes.at - block->bytes.at),
+            .block_offset = (uint64_t)(out.bytes.at - block->bytes.at),
             .len = out.bytes.len,
         };
         out.bytes.len = 0;

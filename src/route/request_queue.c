@@ -32,7 +32,7 @@ uint64_t request_queue_peer_key(const struct request *r)
 
 static struct request_queue *request_queue_new(struct server *s, struct request *r)
 {
-    struct request_queue *queue = mem_zero(s->mem, sizeof *queue);
+    struct request_queue *queue = mem_alloc_zeroed(s->mem, sizeof *queue);
 
     queue->group = r->group;
     queue->client_ctx = request_client_ctx(r);
@@ -102,7 +102,7 @@ static struct line *line_of(struct server *s, struct route_group *gs, uint64_t w
     struct line *line = what == 0 ? NULL : hmap_find(&gs->lines, what);
 
     if (line != NULL || what == 0) return line;
-    line = mem_zero(s->mem, sizeof *line);
+    line = mem_alloc_zeroed(s->mem, sizeof *line);
     line->what = what;
     line->end = &line->first;
     hmap_put(&gs->lines, what, line);
@@ -437,7 +437,7 @@ void request_queues_verify(const struct group_state *gs)
         for (const struct request *r = queue->first; r != NULL; r = r->after) {
             check(r->queue == queue && r->group.v == queue->group.v);
             check(r->after == NULL || r->after->serial > r->serial);
-            check(r->timer.place != 0); /* Every request has a timer (R1 in request.h). */
+            check(r->timer.position != 0); /* Every request has a timer (R1 in request.h). */
             n_out += r->state != REQUEST_WAITING;
             if (waits == NULL && r->state == REQUEST_WAITING) waits = r;
         }

@@ -32,7 +32,7 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
     *d = (struct decoded){.n = f.n_commands,
                           .n_watches = f.n_watches,
                           .caller = f.caller,
-                          .imports = f.imports,
+                          .imports = f.is_import,
                           .no_touch = f.no_touch,
                           .adoption_round = f.adoption_round};
     struct forward count = f;
@@ -41,25 +41,25 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
         forward_next_watch(&count, &w);
     struct bytes one[64];
     for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n = forward_peek_args(&count);
+        const uint32_t n = forward_peek_n_args(&count);
         d->n_flat += n;
         struct bytes *at = n <= 64 ? one : mem_alloc(s->mem, n * sizeof *at);
         forward_next_command(&count, at);
         if (at != one) mem_free(s->mem, at, n * sizeof *at);
     }
-    d->commands = mem_zero(s->mem, d->n * sizeof *d->commands);
-    d->args = mem_zero(s->mem, d->n * sizeof *d->args);
-    d->n_args = mem_zero(s->mem, d->n * sizeof *d->n_args);
-    d->flat = mem_zero(s->mem, d->n_flat * sizeof *d->flat);
-    d->watches = mem_zero(s->mem, d->n_watches * sizeof *d->watches);
+    d->commands = mem_alloc_zeroed(s->mem, d->n * sizeof *d->commands);
+    d->args = mem_alloc_zeroed(s->mem, d->n * sizeof *d->args);
+    d->n_args = mem_alloc_zeroed(s->mem, d->n * sizeof *d->n_args);
+    d->flat = mem_alloc_zeroed(s->mem, d->n_flat * sizeof *d->flat);
+    d->watches = mem_alloc_zeroed(s->mem, d->n_watches * sizeof *d->watches);
 
     for (uint32_t i = 0; i < d->n_watches; i++) {
         forward_next_watch(&f, &w);
-        d->watches[i] = (struct shard_watch){w.key, w.change};
+        d->watches[i] = (struct shard_watch){w.key, w.last_change};
     }
     uint32_t used = 0;
     for (uint32_t i = 0; i < d->n; i++) {
-        d->n_args[i] = forward_peek_args(&f);
+        d->n_args[i] = forward_peek_n_args(&f);
         d->args[i] = d->flat + used;
         forward_next_command(&f, d->flat + used);
         used += d->n_args[i];
@@ -141,9 +141,9 @@ bool request_is_swapped(const struct server *s, const struct request *r)
     switch ((int)r->kind) {
     case FORWARD_WAIT:
     case FORWARD_POSITIONS:
-    case FORWARD_LEAD:
-    case FORWARD_SETTLE:
-    case FORWARD_TELL: return false;
+    case FORWARD_TRANSFER_LEADER:
+    case FORWARD_RESOLVE:
+    case FORWARD_TXN_STATUS: return false;
     }
     return r->database != meta_group_database(&s->meta, r->group);
 }
@@ -165,8 +165,8 @@ static struct notifications_writer writer_of(const struct request *r)
 }
 
 /* Returns the permissions that the request carries, or NULL if it has none. */
-static const struct caller *caller_of(struct server *s, const struct decoded *d,
-                                      const struct request *r)
+static const struct caller_permissions *caller_of(struct server *s, const struct decoded *d,
+                                                  const struct request *r)
 {
     if (LIKELY(d->caller.len == 0)) return NULL;
     if (s->config.mutant == MUTANT_caller_dropped && r->origin == FROM_PEER) return NULL;
@@ -199,7 +199,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .pressure = request_pressure(s, gs),
         .log_full = request_lacks_space(s, gs),
         .log_low = request_may_still_delete(s),
-        .log_behind = !wal_room(s->wal),
+        .log_behind = !wal_has_space(s->wal),
         .ticket = r->serial,
         .settles = r->logged || r->tries >= SETTLES_AFTER,
         .clock_off = request_clock_off(s, policy),
@@ -222,7 +222,7 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &a->far;
         q.verification = &r->verification;
         q.fetch = fetch_wait_target(s, r);
-        q.dedup = f.dedup;
+        q.dedup = f.dedup_id;
         q.position = position;
         refusal = request_belongs_here(s, r->group, &d)
                       ? shard_run(gs->shard, &q, &reply, condition)
@@ -242,8 +242,8 @@ enum shard_refusal run_watch(struct server *s, struct group_state *gs, const str
 {
     const uint32_t n = f.n_watches;
     enum shard_refusal refusal = SHARD_TAKEN;
-    struct shard_watch *watches = mem_zero(s->mem, n * sizeof *watches);
-    struct log_index *changes = mem_zero(s->mem, n * sizeof *changes);
+    struct shard_watch *watches = mem_alloc_zeroed(s->mem, n * sizeof *watches);
+    struct log_index *changes = mem_alloc_zeroed(s->mem, n * sizeof *changes);
     for (uint32_t i = 0; i < n; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
@@ -279,8 +279,8 @@ enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct req
     if (store_has_staged(shard_store(gs->shard)) || !s->meta.founded) return SHARD_BUSY;
     if (f.n_commands != 1) return SHARD_NOT_LEADER;
 
-    const uint32_t n = forward_peek_args(&f);
-    struct bytes *args = mem_zero(s->mem, n * sizeof *args);
+    const uint32_t n = forward_peek_n_args(&f);
+    struct bytes *args = mem_alloc_zeroed(s->mem, n * sizeof *args);
     forward_next_command(&f, args);
     struct buf effects = buf_new(s->mem);
     struct reply reply = {&a->bytes, r->resp};

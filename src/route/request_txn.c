@@ -25,7 +25,7 @@ bool txn_decode(struct bytes in, struct txn *out)
     if (!get_u32(&at, &out->id.server.v) || !get_u64(&at, &out->id.incarnation.v) ||
         !get_u64(&at, &out->id.number))
         return false;
-    out->groups = (struct bytes){at.at, cursor_left(&at)};
+    out->groups = (struct bytes){at.at, cursor_remaining(&at)};
     return out->groups.len % sizeof(uint32_t) == 0;
 }
 
@@ -54,7 +54,7 @@ void prepare_head_encode(struct buf *out, const struct prepare_head *h)
  * unless the command has exactly `n` arguments. */
 static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
 {
-    if (f->n_commands == 0 || forward_peek_args(f) != n) return false;
+    if (f->n_commands == 0 || forward_peek_n_args(f) != n) return false;
     forward_next_command(f, args);
     f->n_commands--;
     return true;
@@ -76,7 +76,7 @@ static const struct reservation_request *reservation_decode(struct bytes in, str
     struct cursor at = cursor_of(in);
 
     if (!get_u64(&at, &id.number)) return NULL;
-    *out = (struct reservation_request){id, {at.at, cursor_left(&at)}};
+    *out = (struct reservation_request){id, {at.at, cursor_remaining(&at)}};
     return out;
 }
 
@@ -95,13 +95,13 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
         return SHARD_NOT_LEADER;
     /* The transaction's coordinator sets how long this PREPARE may wait for keys that
      * other transactions have locked. */
-    if (wait_ms > 0 && !r->claimed) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * MS_NS;
+    if (wait_ms > 0 && !r->claimed) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
-        q.dedup = f.dedup;
+        q.dedup = f.dedup_id;
         q.asked = load_u64le(head[2].at);
         q.expects = head[3];
         q.origins = head[4];
@@ -142,7 +142,7 @@ static enum shard_refusal look_at_keys(struct group_state *gs, const struct shar
                                        struct buf *out, struct shard_reply_condition *condition)
 {
     const size_t size = q->n_watches * sizeof(struct log_index);
-    struct log_index *changes = mem_zero(out->mem, size);
+    struct log_index *changes = mem_alloc_zeroed(out->mem, size);
     uint64_t unchanged_ns = UINT64_MAX;
     const enum shard_refusal refusal = shard_watch(gs->shard, q, changes, condition);
 
@@ -213,8 +213,8 @@ static void condition_join(struct shard_reply_condition *all,
 enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
                             struct pending_reply *a, struct shard_reply_condition *condition)
 {
-    const uint32_t n = f.n_commands > 0 ? forward_peek_args(&f) : 0;
-    struct bytes *asks = mem_zero(s->mem, n * sizeof *asks);
+    const uint32_t n = f.n_commands > 0 ? forward_peek_n_args(&f) : 0;
+    struct bytes *asks = mem_alloc_zeroed(s->mem, n * sizeof *asks);
     enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_TAKEN : SHARD_NOT_LEADER;
 
     for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {

@@ -39,7 +39,7 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
  * could overtake a request that is sent in pieces or that waits at the leader. */
 static bool goes_alone(const struct request *r)
 {
-    return r->body.len > PIECE_BYTES / 2 || r->waits;
+    return r->body.len > PIECE_BYTES_MAX / 2 || r->waits;
 }
 
 /* ---- creation and state changes ---- */
@@ -64,7 +64,7 @@ static void rounds_take(struct group_state *gs, struct request *r)
 struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
                             uint8_t resp)
 {
-    struct request *r = mem_zero(s->mem, sizeof *r);
+    struct request *r = mem_alloc_zeroed(s->mem, sizeof *r);
     r->serial = ++s->route->next_serial;
     r->kind = kind;
     r->group = group;
@@ -80,7 +80,7 @@ struct request *request_new(struct server *s, enum forward_kind kind, struct gro
 static struct request *to_meta(struct server *s, uint8_t resp)
 {
     struct request *r = request_new(s, FORWARD_META, (struct group_id){META_GROUP}, resp);
-    const struct forward head = {.kind = FORWARD_META, .resp = resp, .n_commands = 1};
+    const struct forward head = {.kind = FORWARD_META, .resp_version = resp, .n_commands = 1};
 
     forward_encode(&r->body, &head);
     r->origin = FROM_SERVER;
@@ -172,7 +172,7 @@ static bool may_hurry(const struct server *s, const struct request *r)
 /* Shortens the timeout of a waiting request because no leader is expected soon. */
 static void hurry(struct server *s, struct request *r)
 {
-    if (r->hurried.ns == 0) r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
+    if (r->hurried.ns == 0) r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
     if (r->hurried.ns < r->timer.key) heap_set(&s->route->timers, &r->timer, r->hurried.ns);
 }
 
@@ -180,7 +180,7 @@ static void hurry(struct server *s, struct request *r)
  * to check whether the target server still responds. */
 static void set_timer(struct server *s, struct request *r)
 {
-    const uint64_t look_ns = s->now.ns + SENT_LOOK_MS * MS_NS;
+    const uint64_t look_ns = s->now.ns + SENT_LOOK_MS * NS_PER_MS;
     const bool looks = r->state == REQUEST_SENT && r->reads_only && look_ns < r->deadline.ns;
 
     heap_set(&s->route->timers, &r->timer, looks ? look_ns : r->deadline.ns);
@@ -215,7 +215,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     case REQUEST_SENT:
         /* During an outage, the time for trying a replica is part of the short wait. */
         if (UNLIKELY(gs->route->leaderless.ns != 0) && r->hurried.ns == 0 && outage_lasts(s, gs))
-            r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
+            r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
         hmap_put(&s->route->sent, r->id, r);
         break;
     case REQUEST_ASKS: break;
@@ -244,10 +244,11 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
     /* The reply cannot be sent. The server that forwarded the request will time out, and
      * will report UNCERTAIN if the request was a write. */
     if (body == NULL) return;
-    struct far far = out.far;
-    far.at += body->len + FORWARD_REPLY_HEAD;
+    struct external_section far = out.external;
+    far.insert_offset += body->len + FORWARD_REPLY_HEADER_BYTES;
     struct buf released = buf_new(s->mem);
-    if (far.block == NULL && error_for_peer(out.bytes, s->meta.cluster.feature, &released))
+    if (far.block == NULL &&
+        error_translate_for_old_peer(out.bytes, s->meta.cluster.feature, &released))
         out.bytes = buf_bytes(&released);
     forward_reply_encode(body, &out);
     buf_free(&released);
@@ -260,7 +261,7 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
 static void error_bytes(struct buf *out, uint8_t resp, enum error_code o)
 {
     struct reply reply = {out, resp};
-    reply_error(&reply, error_row(o)->text);
+    reply_error(&reply, error_by_code(o)->text);
 }
 
 /* Returns whether a forwarded request may have changed data. The reply does not state
@@ -287,7 +288,7 @@ static bool may_have_written(const struct server *s, const struct request *r,
  * as the text of a reply. */
 static bool is_error(const struct forward_reply *reply, enum error_code o, enum error_code wanted)
 {
-    return o == ERROR_NONE ? error_is_reply(wanted, reply->bytes) : o == wanted;
+    return o == ERROR_NONE ? error_matches_reply(wanted, reply->bytes) : o == wanted;
 }
 
 static bool is_uncertain(const struct forward_reply *reply, enum error_code o)
@@ -308,7 +309,7 @@ static void note_uncertain(const struct request *r)
 static bool delay_noquorum(struct server *s, struct request *r, const struct forward_reply *reply,
                            enum error_code o)
 {
-    const uint64_t due_ns = r->born.ns + OUTAGE_WAIT_MS * MS_NS;
+    const uint64_t due_ns = r->born.ns + OUTAGE_WAIT_MS * NS_PER_MS;
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
     if (!is_error(reply, o, ERROR_NOQUORUM)) return false;
@@ -350,8 +351,8 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
         else if (r->waits)
             undo_request(s, r, reply->bytes);
         buf_put(&r->answer->bytes, reply->bytes.at, reply->bytes.len);
-        r->answer->far = reply->far;
-        block_ref(reply->far.block);
+        r->answer->far = reply->external;
+        block_ref(reply->external.block);
         r->answer->replies = 1;
         pending_reply_ready(s, r->answer);
         break;
@@ -363,7 +364,7 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
             out.bytes = buf_bytes(&text);
         } else {
             out.bytes = reply->bytes;
-            out.far = reply->far;
+            out.external = reply->external;
             out.position = reply->position;
         }
         reply_to_peer(s, r, &out);
@@ -430,7 +431,7 @@ void request_condition_result(struct server *s, struct request *r, struct pendin
 {
     struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply reply = {
-        .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .far = a->far};
+        .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .external = a->far};
 
     if (r->state == REQUEST_ASKS) {
         if (o == ERROR_PREEMPTED) o = ERROR_NOLEADER;
@@ -537,7 +538,7 @@ void requests_term_changed(struct server *s, struct group_state *gs)
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
-        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * MS_NS, GRACE_ROUND_TRIPS,
+        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * NS_PER_MS, GRACE_ROUND_TRIPS,
                                                          peer_rtt_ns(s, r->target));
         if (r->timer.key > soon || r->reads_only) heap_set(&s->route->timers, &r->timer, soon);
     }
@@ -552,7 +553,7 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
 {
     if (r->state != REQUEST_SENT) return false;
     if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v) return false;
-    return peer_is_moving(s, r->target) || wal_backlog(s->wal) >= WAL_SYNC_BYTES;
+    return peer_is_moving(s, r->target) || wal_backlog_bytes(s->wal) >= WAL_SYNC_BYTES;
 }
 
 /* Handles the early timer of a forwarded read. Retries the read elsewhere if the target
@@ -624,12 +625,12 @@ static bool waits_for_busy_server(struct server *s, const struct group_state *gs
     if (r->state == REQUEST_SENT && gs->shard != NULL && r->term.v != 0 &&
         r->term.v < shard_term(gs->shard).v) {
         if (s->now.ns >= gs->patient_until.ns ||
-            s->now.ns >= peer_heard(s, r->target).ns + ALIVE_MS * MS_NS)
+            s->now.ns >= peer_heard(s, r->target).ns + ALIVE_MS * NS_PER_MS)
             return false;
     } else if (s->now.ns < r->deadline.ns) {
         return false;
     }
-    heap_set(&s->route->timers, &r->timer, s->now.ns + AGAIN_MS * MS_NS);
+    heap_set(&s->route->timers, &r->timer, s->now.ns + AGAIN_MS * NS_PER_MS);
     return true;
 }
 
@@ -672,7 +673,7 @@ void request_timeout(struct server *s, struct request *r)
      * value. */
     if (r->given_up.ns == 0) r->given_up = server_deadline(s, VALUE_MAX);
     if (s->now.ns < r->given_up.ns && is_delayed_by_bulk_data(s, gs, r)) {
-        heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
+        heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
         return;
     }
     switch (r->state) {
@@ -697,7 +698,7 @@ void request_timeout(struct server *s, struct request *r)
                                       : ERROR_NOQUORUM);
         return;
     case REQUEST_ASKS:
-        heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
+        heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
         /* The request does not time out here. Its pending reply, which waits for a
          * majority to confirm the read, has a separate deadline. */
         return;

@@ -12,7 +12,7 @@
 /* Converts a log position from the wire format. */
 static inline struct shard_position position_in(const struct forward_position *p)
 {
-    return (struct shard_position){p->index, p->term, p->settled};
+    return (struct shard_position){p->index, p->term, p->is_committed};
 }
 
 /* Converts a log position to the wire format. */

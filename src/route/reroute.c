@@ -50,7 +50,7 @@ static enum placement place(struct server *s, const struct request *r, struct gr
 
 void request_restart_lock_wait(struct server *s, struct request *r)
 {
-    const uint64_t waited_ms = (s->now.ns - r->born.ns) / MS_NS;
+    const uint64_t waited_ms = (s->now.ns - r->born.ns) / NS_PER_MS;
     const struct forward f = body_of(r);
     struct buf body = buf_new(s->mem);
     char text[I64_TEXT_MAX];
@@ -59,7 +59,7 @@ void request_restart_lock_wait(struct server *s, struct request *r)
 
     check(known);
     uint64_t ms = shard_patience(d.commands[0], d.flat, d.n_flat);
-    if (f.dedup.len == 0 && r->shared == NULL) {
+    if (f.dedup_id.len == 0 && r->shared == NULL) {
         ms = ms > waited_ms ? ms - waited_ms : 1;
         for (uint32_t i = 4; i + 1 < d.n_flat; i += 2)
             if (bytes_equal_nocase(d.flat[i], "wait"))
@@ -73,7 +73,7 @@ void request_restart_lock_wait(struct server *s, struct request *r)
     decoded_free(s, &d);
     r->born = s->now;
     /* Once the wait is over, further refusals must not postpone the timeout. */
-    if (ms > 1) r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * MS_NS;
+    if (ms > 1) r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * NS_PER_MS;
 }
 
 /* Takes `r` out of its queue, and resets everything that refers to the old shard. That
@@ -271,7 +271,7 @@ void reroute_returned(struct server *s, struct request *r)
     r->closed = true;
     /* The leader's metadata differs from this server's. Newer metadata reroutes the request
      * immediately. The pause is for the case that the leader is the one that lags. */
-    r->resend_at.ns = s->now.ns + PAUSE_MS_MIN * MS_NS +
+    r->resend_at.ns = s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
                       (r->waits ? 0 : (s->now.ns - r->born.ns) / AGE_PART);
     request_enter(s, r, REQUEST_WAITING);
     r->queue->deferred = true;

@@ -10,7 +10,7 @@
 void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
                  transact_fn *transact)
 {
-    struct route *r = s->route = mem_zero(s->mem, sizeof *r);
+    struct route *r = s->route = mem_alloc_zeroed(s->mem, sizeof *r);
 
     r->evaluate_meta_command = evaluate_meta_command;
     r->transact = transact;
@@ -35,7 +35,7 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     script_cache_begin(s);
 }
 
-const struct outbox *route_outbox(struct server *s)
+const struct pubsub_outbox *route_outbox(struct server *s)
 {
     s->route->said.len = 0;
     return &s->route->outbox;

@@ -164,7 +164,7 @@ struct route {
     /* Two destinations for the pub/sub messages that a command produces. `outbox`
      * collects the messages in the buffer `said`. `counts` discards them, and only counts
      * the subscribers. */
-    struct outbox outbox, counts;
+    struct pubsub_outbox outbox, counts;
     /* Callback that delivers the pub/sub messages in `said`, which commands have
      * produced, to their subscribers. */
     void (*publish)(struct server *s, struct bytes said);
@@ -175,8 +175,8 @@ static inline uint8_t request_pressure(const struct server *s, const struct grou
 {
     const struct throttle *t = &s->route->throttle;
 
-    return LIKELY(s->mem->used < t->ceiling + s->mem->spare) ? t->pressure
-                                                             : throttle_pressure(s, gs);
+    return LIKELY(s->mem->used < t->ceiling + s->mem->reclaimable) ? t->pressure
+                                                                   : throttle_pressure(s, gs);
 }
 
 /* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may
@@ -202,7 +202,7 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
 /* Returns the emptied outbox for the pub/sub messages of one request. After evaluation,
  * either route_publish() sends them immediately, or pending_reply_hold() sends them once
  * the reply condition is met. */
-const struct outbox *route_outbox(struct server *s);
+const struct pubsub_outbox *route_outbox(struct server *s);
 /* Sends the pub/sub messages in the outbox and empties it. */
 void route_publish(struct server *s);
 /* Initializes the zeroed routing state of a group. */

@@ -19,7 +19,7 @@ static void keep(struct server *s, struct bytes text)
 {
     struct buf why = buf_new(s->mem);
 
-    (void)scripts_keep(s->scripts, text, &why);
+    (void)script_cache_add(s->scripts, text, &why);
     buf_free(&why);
 }
 
@@ -61,7 +61,7 @@ static void prepare(struct server *s, struct server_id to, const struct command 
         keep(s, script);
         return;
     }
-    const struct script *known = scripts_find(s->scripts, script);
+    const struct script *known = script_cache_find(s->scripts, script);
     if (known != NULL) tell(s, to, known);
 }
 
@@ -87,14 +87,15 @@ void script_cache_tell(struct server *s, const struct request *r)
 
 bool script_cache_has_function(const struct server *s, struct bytes name)
 {
-    struct function f;
+    struct library_function f;
 
-    return !s->scripts->functions_stale && functions_find(&s->scripts->functions, name, &f);
+    return !s->scripts->functions_stale &&
+           library_set_find_function(&s->scripts->functions, name, &f);
 }
 
 static void forget(struct server *s)
 {
-    scripts_forget(s->scripts);
+    script_cache_clear(s->scripts);
     hmap_free(&s->route->told);
 }
 
@@ -124,7 +125,7 @@ static bool script_message(struct server *s, const struct heard *heard)
     if (what == FORGET)
         forget(s);
     else
-        keep(s, (struct bytes){in.at, cursor_left(&in)});
+        keep(s, (struct bytes){in.at, cursor_remaining(&in)});
     return true;
 }
 

@@ -43,7 +43,7 @@ struct request *source_positions_request(struct server *s, const struct client_c
                                          struct group_id destination, bool writes)
 {
     struct request *r = request_new(s, FORWARD_POSITIONS, destination, 2);
-    struct forward f = {.kind = FORWARD_POSITIONS, .resp = 2};
+    struct forward f = {.kind = FORWARD_POSITIONS, .resp_version = 2};
     struct buf watches = buf_new(s->mem);
     struct reshard_origin origin;
     const bool has_origin = meta_reshard_origin(&s->meta, destination, &origin);
@@ -76,7 +76,7 @@ enum shard_refusal run_positions(struct server *s, struct group_state *gs, const
         if (w.key.len != KEY_BYTES) return SHARD_LOST;
         const struct group_id source = {load_u32le(w.key.at)};
         const struct shard_position p = {
-            w.change, {load_u64le(w.key.at + 4)}, w.key.at[KEY_BYTES - 1] != 0};
+            w.last_change, {load_u64le(w.key.at + 4)}, w.key.at[KEY_BYTES - 1] != 0};
         if (shard_reshard_position(gs->shard, source, &p) == POSITION_LOST) return SHARD_LOST;
     }
     return shard_watch(gs->shard, &q, NULL, condition);
@@ -141,7 +141,7 @@ static void on_confirmed(struct server *s, struct request *r, const struct forwa
     struct client_ctx *c = r->ctx;
 
     c->confirmation = NULL;
-    if (o == ERROR_LOST || (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes))) {
+    if (o == ERROR_LOST || (o == ERROR_NONE && error_matches_reply(ERROR_LOST, reply->bytes))) {
         client_ctx_note_lost_in_source(c, r->group);
     } else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
         const struct shard_position seen = position_in(&reply->position);

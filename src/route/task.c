@@ -47,7 +47,7 @@ static void move(struct server *s, struct task *t, enum task_state state)
 static struct task *task_of(struct server *s, const struct task_kind *kind,
                             struct pending_reply *answer, uint8_t resp)
 {
-    struct task *t = mem_zero(s->mem, kind->size);
+    struct task *t = mem_alloc_zeroed(s->mem, kind->size);
 
     t->kind = kind;
     t->answer = answer;
@@ -88,8 +88,8 @@ static bool is_uncertain_write(const struct task *t)
     const struct command *command = a->client_ctx->last_command;
     const struct bytes reply = buf_bytes(&a->bytes);
     const bool uncertain = failure == ERROR_UNCERTAIN || failure == ERROR_UNCERTAIN_LATE ||
-                           error_is_reply(ERROR_UNCERTAIN, reply) ||
-                           error_is_reply(ERROR_UNCERTAIN_LATE, reply);
+                           error_matches_reply(ERROR_UNCERTAIN, reply) ||
+                           error_matches_reply(ERROR_UNCERTAIN_LATE, reply);
 
     if (!uncertain || t->is_rerouted) return uncertain;
     return command != NULL && ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
@@ -225,7 +225,7 @@ void task_result(struct server *s, const struct request *r, const struct forward
         const struct forward_position *p = &reply->position;
         buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
         t->last.bytes = buf_bytes(&t->reply);
-        t->last.seen = (struct shard_position){p->index, p->term, p->settled};
+        t->last.seen = (struct shard_position){p->index, p->term, p->is_committed};
     }
     move(s, t, TASK_DUE);
 }

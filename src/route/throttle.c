@@ -31,7 +31,7 @@ enum {
 
 static bool is_within(const struct server *s, struct instant then, uint64_t ms)
 {
-    return then.ns != 0 && s->now.ns < then.ns + ms * MS_NS;
+    return then.ns != 0 && s->now.ns < then.ns + ms * NS_PER_MS;
 }
 
 static bool disk_has_space(const struct server *s)
@@ -44,7 +44,7 @@ static uint64_t draining_bytes(const struct server *s)
     const struct throttle *t = &s->route->throttle;
 
     if (!disk_has_space(s) || s->wal == NULL) return 0;
-    return t->memtable_bytes + t->uncommitted_bytes + wal_backlog(s->wal);
+    return t->memtable_bytes + t->uncommitted_bytes + wal_backlog_bytes(s->wal);
 }
 
 static uint64_t engine_bytes(const struct server *s)
@@ -259,7 +259,7 @@ static void assess(struct server *s, bool drains)
     struct throttle *t = &s->route->throttle;
     const uint64_t sixteenth = throttle_share(s, 16);
     const uint64_t checkpoint = disk_has_space(s) ? largest_checkpoint_bytes(s) : 0;
-    const uint64_t unwritten = t->memtable_bytes + (s->wal != NULL ? wal_backlog(s->wal) : 0);
+    const uint64_t unwritten = t->memtable_bytes + (s->wal != NULL ? wal_backlog_bytes(s->wal) : 0);
     const bool was_short = t->is_short;
 
     if (!drains) t->drains_all = false;

@@ -4,7 +4,7 @@
  * A write occupies memory only until a checkpoint has stored it. So a server that is
  * short of memory need not refuse writes: it can wait for the disk.
  *
- * Terms. A write is "growing" if it may add data (command_may_grow()). "Draining" memory
+ * Terms. A write is "growing" if it may add data (command_may_add_data()). "Draining" memory
  * is released without any client's help: memtables, uncommitted log entries and the WAL
  * backlog. "Queued" memory holds writes that are waiting or have been forwarded.
  *
@@ -106,7 +106,7 @@ struct throttle {
 /* Returns the memory in use that counts against the limit. */
 static inline uint64_t throttle_needed(const struct server *s)
 {
-    return s->mem->used > s->mem->spare ? s->mem->used - s->mem->spare : 0;
+    return s->mem->used > s->mem->reclaimable ? s->mem->used - s->mem->reclaimable : 0;
 }
 
 /* Returns the memory limit divided by `parts`. Without a limit, the result is too large

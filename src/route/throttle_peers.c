@@ -72,7 +72,7 @@ bool throttle_message(struct server *s, const struct heard *heard)
     uint8_t signal, disk = DISK_OK;
 
     if (!get_u8(&in, &signal)) return false;
-    if (cursor_left(&in) > 0 && (!get_u8(&in, &disk) || disk >= DISK_STATE_END)) return false;
+    if (cursor_remaining(&in) > 0 && (!get_u8(&in, &disk) || disk >= DISK_STATE_END)) return false;
     if (find(s, heard->from) == NULL) {
         const struct throttle_peer fresh = {.id = heard->from};
         buf_put(&s->route->throttle.peers, &fresh, sizeof fresh);
@@ -154,8 +154,8 @@ void throttle_signal(struct server *s, uint8_t signal, bool periodic)
 
     for (size_t i = 0; periodic && i < count_peers(s); i++) {
         struct throttle_peer *p = peer_at(s, i);
-        if (s->now.ns > p->heard.ns + SIGNAL_LASTS_MS * MS_NS) set_signal(s, p, 0);
-        if (s->now.ns > p->heard.ns + DISK_STATE_LASTS_MS * MS_NS) set_disk(s, p, DISK_OK);
+        if (s->now.ns > p->heard.ns + SIGNAL_LASTS_MS * NS_PER_MS) set_signal(s, p, 0);
+        if (s->now.ns > p->heard.ns + DISK_STATE_LASTS_MS * NS_PER_MS) set_disk(s, p, DISK_OK);
     }
     if (signal != t->signal || disk != t->disk || (periodic && (signal != 0 || disk != DISK_OK)))
         send_signal(s, signal, disk);
@@ -206,7 +206,7 @@ uint8_t throttle_space_signal(const struct server *s, struct server_id id)
 
     if (id.v == s->identity.server.v)
         return s->route->throttle.signal & (SIGNAL_FULL | SIGNAL_LOG_FULL);
-    return p != NULL && s->now.ns <= p->heard.ns + SIGNAL_LASTS_MS * MS_NS ? p->space : 0;
+    return p != NULL && s->now.ns <= p->heard.ns + SIGNAL_LASTS_MS * NS_PER_MS ? p->space : 0;
 }
 
 enum disk_state throttle_peer_disk(const struct server *s, struct server_id id)

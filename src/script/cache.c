@@ -22,17 +22,17 @@ void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1])
         snprintf(out + 2 * i, 3, "%02x", digest[i]);
 }
 
-static uint64_t key_of(const char *sha)
+static uint64_t sha_to_map_key(const char *sha)
 {
     return hash64((struct bytes){(const uint8_t *)sha, SCRIPT_SHA_LEN});
 }
 
-static size_t bytes_of(const struct script *script)
+static size_t script_size_bytes(const struct script *script)
 {
     return sizeof *script + script->text.len;
 }
 
-static void link_newest(struct scripts *s, struct script *script)
+static void link_newest(struct script_cache *s, struct script *script)
 {
     script->newer = NULL;
     script->older = s->newest;
@@ -40,75 +40,76 @@ static void link_newest(struct scripts *s, struct script *script)
     s->newest = script;
 }
 
-static void unlink_script(struct scripts *s, struct script *script)
+static void unlink_script(struct script_cache *s, struct script *script)
 {
     *(script->older != NULL ? &script->older->newer : &s->oldest) = script->newer;
     *(script->newer != NULL ? &script->newer->older : &s->newest) = script->older;
 }
 
-static void drop(struct scripts *s, struct script *script)
+static void evict_script(struct script_cache *s, struct script *script)
 {
     unlink_script(s, script);
-    hmap_remove(&s->by_sha, key_of(script->sha));
+    hmap_remove(&s->by_sha, sha_to_map_key(script->sha));
     for (uint32_t i = 0; script->sandbox != NULL && i < SCRIPT_SANDBOXES_MAX; i++)
         if (s->sandboxed[i] == script) s->sandboxed[i] = NULL;
     sandbox_free(script->sandbox);
-    s->bytes -= bytes_of(script);
+    s->bytes -= script_size_bytes(script);
     mem_free(s->mem, (void *)(uintptr_t)script->text.at, script->text.len);
     mem_free(s->mem, script, sizeof *script);
 }
 
 /* Assigns `sandbox` to `script`. If the ring of sandboxes is full, frees the oldest
  * sandbox to make space. */
-static void take_sandbox(struct scripts *s, struct script *script, struct sandbox *sandbox)
+static void assign_sandbox(struct script_cache *s, struct script *script, struct sandbox *sandbox)
 {
-    struct script **place = &s->sandboxed[s->next_sandbox++ % SCRIPT_SANDBOXES_MAX];
+    struct script **ring_entry = &s->sandboxed[s->next_sandbox++ % SCRIPT_SANDBOXES_MAX];
 
-    if (*place != NULL) {
-        sandbox_free((*place)->sandbox);
-        (*place)->sandbox = NULL;
+    if (*ring_entry != NULL) {
+        sandbox_free((*ring_entry)->sandbox);
+        (*ring_entry)->sandbox = NULL;
     }
-    *place = script;
+    *ring_entry = script;
     script->sandbox = sandbox;
 }
 
-static struct sandbox *sandbox_of_text(const struct scripts *s, struct bytes text, struct buf *why)
+static struct sandbox *compile_in_new_sandbox(const struct script_cache *s, struct bytes text,
+                                              struct buf *why)
 {
     struct sandbox *sandbox = sandbox_new(s->mem);
 
-    sandbox_add(sandbox, s->open);
-    if (sandbox_load(sandbox, SCRIPT_NAME, shebang_skip(text), why)) return sandbox;
+    sandbox_add_globals(sandbox, s->add_globals);
+    if (sandbox_compile(sandbox, SCRIPT_NAME, shebang_skip(text), why)) return sandbox;
     sandbox_free(sandbox);
     return NULL;
 }
 
-struct sandbox *script_sandbox(struct scripts *s, struct script *script)
+struct sandbox *script_get_sandbox(struct script_cache *s, struct script *script)
 {
     if (script->sandbox != NULL) return script->sandbox;
     struct buf why = buf_new(s->mem);
-    struct sandbox *sandbox = sandbox_of_text(s, script->text, &why);
-    /* Compiling cannot fail, because scripts_keep() has compiled the same text before. */
+    struct sandbox *sandbox = compile_in_new_sandbox(s, script->text, &why);
+    /* Compiling cannot fail, because script_cache_add() has compiled the same text before. */
     check(sandbox != NULL);
     buf_free(&why);
-    take_sandbox(s, script, sandbox);
+    assign_sandbox(s, script, sandbox);
     return sandbox;
 }
 
-struct script *scripts_find(struct scripts *s, struct bytes sha)
+struct script *script_cache_find(struct script_cache *s, struct bytes sha)
 {
     char lower[SCRIPT_SHA_LEN];
 
     if (sha.len != sizeof lower) return NULL;
     for (size_t i = 0; i < sizeof lower; i++)
         lower[i] = (char)(sha.at[i] | 0x20);
-    struct script *script = hmap_find(&s->by_sha, key_of(lower));
+    struct script *script = hmap_find(&s->by_sha, sha_to_map_key(lower));
     if (script == NULL || memcmp(script->sha, lower, sizeof lower) != 0) return NULL;
     unlink_script(s, script);
     link_newest(s, script);
     return script;
 }
 
-struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *why)
+struct script *script_cache_add(struct script_cache *s, struct bytes text, struct buf *why)
 {
     char sha[SCRIPT_SHA_LEN + 1];
 
@@ -117,56 +118,56 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
         return NULL;
     }
     script_sha(text, sha);
-    struct script *script = scripts_find(s, bytes_of_str(sha));
+    struct script *script = script_cache_find(s, bytes_of_str(sha));
     if (script != NULL) return script;
     uint8_t flags;
-    if (!shebang_of_script(text, &flags, why)) return NULL;
-    struct sandbox *sandbox = sandbox_of_text(s, text, why);
+    if (!shebang_parse_script_flags(text, &flags, why)) return NULL;
+    struct sandbox *sandbox = compile_in_new_sandbox(s, text, why);
     if (sandbox == NULL) return NULL;
-    struct script *other = hmap_find(&s->by_sha, key_of(sha));
+    struct script *other = hmap_find(&s->by_sha, sha_to_map_key(sha));
     /* The map is keyed by only 64 bits derived from the SHA1, and a different script has
      * the same 64 bits. That happens only if a client crafts a collision. Evict the
      * cached script to make way for the new one. */
-    if (other != NULL) drop(s, other);
+    if (other != NULL) evict_script(s, other);
 
-    script = mem_zero(s->mem, sizeof *script);
+    script = mem_alloc_zeroed(s->mem, sizeof *script);
     uint8_t *copy = mem_alloc(s->mem, text.len);
     if (text.len > 0) memcpy(copy, text.at, text.len);
     script->text = (struct bytes){copy, text.len};
     script->flags = flags;
     memcpy(script->sha, sha, sizeof sha);
-    take_sandbox(s, script, sandbox);
+    assign_sandbox(s, script, sandbox);
     link_newest(s, script);
-    s->bytes += bytes_of(script);
-    hmap_put(&s->by_sha, key_of(sha), script);
-    while (s->bytes > SCRIPTS_BYTES_MAX)
-        drop(s, s->oldest);
+    s->bytes += script_size_bytes(script);
+    hmap_put(&s->by_sha, sha_to_map_key(sha), script);
+    while (s->bytes > SCRIPT_CACHE_BYTES_MAX)
+        evict_script(s, s->oldest);
     return script;
 }
 
-void scripts_forget(struct scripts *s)
+void script_cache_clear(struct script_cache *s)
 {
     while (s->oldest != NULL)
-        drop(s, s->oldest);
+        evict_script(s, s->oldest);
 }
 
-struct scripts *scripts_new(struct mem *mem, lua_CFunction open)
+struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals)
 {
     static const uint64_t default_limit_ns = SCRIPT_LIMIT_DEFAULT_NS;
-    struct scripts *s = mem_zero(mem, sizeof *s);
+    struct script_cache *s = mem_alloc_zeroed(mem, sizeof *s);
 
     s->mem = mem;
     s->limit_ns = &default_limit_ns;
-    s->open = open;
+    s->add_globals = add_globals;
     s->functions.mem = mem;
     s->by_sha = hmap_new(mem);
     return s;
 }
 
-void scripts_free(struct scripts *s)
+void script_cache_free(struct script_cache *s)
 {
-    scripts_forget(s);
-    functions_clear(&s->functions);
+    script_cache_clear(s);
+    library_set_clear(&s->functions);
     hmap_free(&s->by_sha);
     mem_free(s->mem, s, sizeof *s);
 }

@@ -2,19 +2,19 @@
 /* A server's cache of the Lua scripts for EVAL and EVALSHA, indexed by the SHA1 of their
  * text. Each script runs in its own sandbox (sandbox.h).
  *
- *      struct script *script = scripts_keep(scripts, text, &why);    compile and cache
- *      script = scripts_find(scripts, sha);                          look up later
- *      sandbox_run(script_sandbox(scripts, script), bound, f, &job, &why);
+ *      struct script *script = script_cache_add(scripts, text, &why);    compile and cache
+ *      script = script_cache_find(scripts, sha);                          look up later
+ *      sandbox_run(script_get_sandbox(scripts, script), bound, f, &job, &why);
  *
  * The callback f() finds the compiled script in the Lua registry under SCRIPT_NAME.
  *
  * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed
- * SCRIPTS_BYTES_MAX, the least recently used scripts are evicted. At most
+ * SCRIPT_CACHE_BYTES_MAX, the least recently used scripts are evicted. At most
  * SCRIPT_SANDBOXES_MAX scripts have a sandbox, which typically takes 0.2 MB. The other
  * scripts are compiled again when needed.
  *
- * A pointer to a script is valid until the next call of scripts_keep() or
- * scripts_forget(). Only the event loop thread may use the cache. */
+ * A pointer to a script is valid until the next call of script_cache_add() or
+ * script_cache_clear(). Only the event loop thread may use the cache. */
 #pragma once
 
 #include "base/buf.h"
@@ -31,24 +31,24 @@ enum {
     SCRIPT_TEXT_MAX = 128 * 1024,
     SCRIPT_SHA_LEN = 40,
     SCRIPT_SANDBOXES_MAX = 64,
-    SCRIPTS_BYTES_MAX = 32 << 20,
+    SCRIPT_CACHE_BYTES_MAX = 32 << 20,
 };
 
-#define SCRIPT_LIMIT_DEFAULT_NS (400 * MS_NS)
+#define SCRIPT_LIMIT_DEFAULT_NS (400 * NS_PER_MS)
 
 struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
     uint8_t flags; /* Bits of enum script_flag. */
     /* The Lua state that holds the compiled script, or NULL if that state was evicted.
-     * script_sandbox() then creates a new one. */
+     * script_get_sandbox() then creates a new one. */
     struct sandbox *sandbox;
     struct script *older, *newer; /* Links in the list ordered by last use. */
 };
 
-struct scripts {
+struct script_cache {
     struct mem *mem;
-    lua_CFunction open; /* Adds further globals, such as `redis`, to each new sandbox. */
+    lua_CFunction add_globals; /* Adds further globals, such as `redis`, to each new sandbox. */
     /* Receives the level and text of each redis.log() call. May be NULL. */
     void (*log)(void *ctx, int level, struct bytes text);
     /* Receives each command that a script executes, for MONITOR. NULL if no server has a
@@ -75,38 +75,38 @@ struct scripts {
     struct script *sandboxed[SCRIPT_SANDBOXES_MAX];
     uint32_t next_sandbox;
     /* The libraries from FUNCTION LOAD, which are replicated with the cluster metadata.
-     * scripts_forget() does not remove them. */
-    struct functions functions;
+     * script_cache_clear() does not remove them. */
+    struct library_set functions;
     /* True after a restart, until this server has caught up with the cluster metadata.
      * Until then, `functions` may be older than the libraries that this server had before
      * the restart. */
     bool functions_stale;
 };
 
-/* Returns an empty cache. `open` is called in each new sandbox to add globals. */
-struct scripts *scripts_new(struct mem *mem, lua_CFunction open);
+/* Returns an empty cache. `add_globals` is called in each new sandbox to add globals. */
+struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals);
 /* Frees the cache with all scripts and function libraries. */
-void scripts_free(struct scripts *s);
+void script_cache_free(struct script_cache *s);
 /* Returns the cached script with this text, compiling and adding the script if necessary.
  * Returns NULL and appends the reason to `why` if the text is too long or invalid. */
-struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *why);
+struct script *script_cache_add(struct script_cache *s, struct bytes text, struct buf *why);
 /* Returns the script with this hexadecimal SHA1 and marks the script as recently used.
  * Returns NULL if the script is not cached. */
-struct script *scripts_find(struct scripts *s, struct bytes sha);
+struct script *script_cache_find(struct script_cache *s, struct bytes sha);
 /* Returns the script's sandbox, compiling the script again if the sandbox was evicted. */
-struct sandbox *script_sandbox(struct scripts *s, struct script *script);
-void scripts_forget(struct scripts *s); /* Removes all scripts from the cache. */
+struct sandbox *script_get_sandbox(struct script_cache *s, struct script *script);
+void script_cache_clear(struct script_cache *s); /* Removes all scripts from the cache. */
 
 /* Returns whether further scripts must wait for the next event loop iteration. Without
  * this pause, many slow scripts in a row would delay heartbeats and cause an election. */
-static inline bool scripts_must_yield(const struct scripts *s)
+static inline bool scripts_must_yield(const struct script_cache *s)
 {
-    return s->spent_ns >= 50 * MS_NS;
+    return s->spent_ns >= 50 * NS_PER_MS;
 }
 
 /* Counts the steps of glob matching (base/glob.h) as run time, so that a pipeline with expensive
  * patterns yields as a pipeline of slow scripts does. Accepts NULL. */
-static inline void scripts_charge_matching(struct scripts *s, uint64_t steps)
+static inline void scripts_charge_glob_time(struct script_cache *s, uint64_t steps)
 {
     enum { STEP_NS = 8 }; /* A high estimate, so that matching yields sooner than scripts. */
 

@@ -7,13 +7,13 @@
 
 /* Setting the bit LOWER converts a letter to lowercase. Among the bytes allowed in names,
  * only the two cases of a letter become equal that way. */
-enum { RECORD_VERSION = 1, LOWER = 0x20 };
+enum { RECORD_VERSION = 1, LOWERCASE_BIT = 0x20 };
 
-bool function_name_good(struct bytes name)
+bool function_name_is_valid(struct bytes name)
 {
     if (name.len == 0 || name.len > FUNCTION_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
-        const uint8_t c = name.at[i], letter = c | LOWER;
+        const uint8_t c = name.at[i], letter = c | LOWERCASE_BIT;
         if ((letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '_') return false;
     }
     return true;
@@ -24,7 +24,7 @@ uint64_t function_name_hash(struct bytes name)
     uint8_t lower[FUNCTION_NAME_MAX] = {0};
 
     for (size_t i = 0; i < name.len; i++)
-        lower[i] = name.at[i] | LOWER;
+        lower[i] = name.at[i] | LOWERCASE_BIT;
     return hash64((struct bytes){lower, name.len});
 }
 
@@ -32,20 +32,20 @@ static bool is_same_name(struct bytes a, struct bytes b)
 {
     if (a.len != b.len) return false;
     for (size_t i = 0; i < a.len; i++)
-        if ((a.at[i] | LOWER) != (b.at[i] | LOWER)) return false;
+        if ((a.at[i] | LOWERCASE_BIT) != (b.at[i] | LOWERCASE_BIT)) return false;
     return true;
 }
 
 /* ---- records ---- */
 
-void library_encode(struct buf *record, struct bytes name, struct bytes code)
+void library_encode_header(struct buf *record, struct bytes name, struct bytes code)
 {
     buf_put_u8(record, RECORD_VERSION);
     buf_put_blob(record, name);
     buf_put_blob(record, code);
 }
 
-void function_encode(struct buf *record, const struct function *f)
+void function_encode(struct buf *record, const struct library_function *f)
 {
     buf_put_blob(record, f->name);
     buf_put_u8(record, f->flags);
@@ -53,7 +53,7 @@ void function_encode(struct buf *record, const struct function *f)
     buf_put_blob(record, f->description);
 }
 
-bool function_next(struct cursor *in, struct function *out)
+bool function_decode_next(struct cursor *in, struct library_function *out)
 {
     uint8_t described;
 
@@ -64,25 +64,25 @@ bool function_next(struct cursor *in, struct function *out)
     return true;
 }
 
-static bool library_decode(struct library *l)
+static bool library_decode(struct function_library *l)
 {
     struct cursor in = cursor_of(buf_bytes(&l->record));
     uint8_t version;
 
     if (!get_u8(&in, &version) || version != RECORD_VERSION || !get_blob(&in, &l->name) ||
-        !function_name_good(l->name) || !get_blob(&in, &l->code))
+        !function_name_is_valid(l->name) || !get_blob(&in, &l->code))
         return false;
     l->functions = in;
-    while (cursor_left(&in) > 0) {
-        uint8_t *at = l->record.at + l->record.len - cursor_left(&in);
-        struct function f;
-        if (!function_next(&in, &f) || !function_name_good(f.name)) return false;
+    while (cursor_remaining(&in) > 0) {
+        uint8_t *at = l->record.at + l->record.len - cursor_remaining(&in);
+        struct library_function f;
+        if (!function_decode_next(&in, &f) || !function_name_is_valid(f.name)) return false;
         if (hmap_put(&l->by_name, function_name_hash(f.name), at) != NULL) return false;
     }
     return true;
 }
 
-static void library_free(struct mem *mem, struct library *l)
+static void library_free(struct mem *mem, struct function_library *l)
 {
     sandbox_free(l->sandbox);
     hmap_free(&l->by_name);
@@ -94,7 +94,7 @@ static void library_free(struct mem *mem, struct library *l)
 
 /* Returns the index of the library with this name in the sorted array, or the index at
  * which such a library would be inserted. */
-static uint32_t place_of(const struct functions *set, struct bytes name)
+static uint32_t library_lower_bound(const struct library_set *set, struct bytes name)
 {
     uint32_t at = 0;
 
@@ -103,38 +103,38 @@ static uint32_t place_of(const struct functions *set, struct bytes name)
     return at;
 }
 
-struct library *functions_library(const struct functions *set, struct bytes name)
+struct function_library *library_set_find(const struct library_set *set, struct bytes name)
 {
-    const uint32_t at = place_of(set, name);
+    const uint32_t at = library_lower_bound(set, name);
 
     return at < set->n && bytes_equal(set->libraries[at]->name, name) ? set->libraries[at] : NULL;
 }
 
-void functions_remove(struct functions *set, struct bytes library)
+void library_set_remove(struct library_set *set, struct bytes library)
 {
-    struct library *l = functions_library(set, library);
+    struct function_library *l = library_set_find(set, library);
 
     if (l == NULL) return;
-    for (uint32_t i = place_of(set, library) + 1; i < set->n; i++)
+    for (uint32_t i = library_lower_bound(set, library) + 1; i < set->n; i++)
         set->libraries[i - 1] = set->libraries[i];
     set->n--;
     set->bytes -= l->record.len;
     library_free(set->mem, l);
 }
 
-bool functions_put(struct functions *set, struct bytes record)
+bool library_set_put(struct library_set *set, struct bytes record)
 {
-    struct library *l = mem_alloc(set->mem, sizeof *l);
+    struct function_library *l = mem_alloc(set->mem, sizeof *l);
 
-    *l = (struct library){.record = buf_new(set->mem), .by_name = hmap_new(set->mem)};
+    *l = (struct function_library){.record = buf_new(set->mem), .by_name = hmap_new(set->mem)};
     buf_put(&l->record, record.at, record.len);
-    const bool good = record.len > 0 && library_decode(l);
-    if (good) functions_remove(set, l->name);
-    if (!good || set->n == LIBRARIES_MAX) {
+    const bool is_valid = record.len > 0 && library_decode(l);
+    if (is_valid) library_set_remove(set, l->name);
+    if (!is_valid || set->n == LIBRARIES_MAX) {
         library_free(set->mem, l);
         return false;
     }
-    const uint32_t at = place_of(set, l->name);
+    const uint32_t at = library_lower_bound(set, l->name);
     for (uint32_t i = set->n++; i > at; i--)
         set->libraries[i] = set->libraries[i - 1];
     set->libraries[at] = l;
@@ -142,22 +142,24 @@ bool functions_put(struct functions *set, struct bytes record)
     return true;
 }
 
-void functions_clear(struct functions *set)
+void library_set_clear(struct library_set *set)
 {
     while (set->n > 0)
         library_free(set->mem, set->libraries[--set->n]);
     set->bytes = 0;
 }
 
-bool functions_find(const struct functions *set, struct bytes name, struct function *out)
+bool library_set_find_function(const struct library_set *set, struct bytes name,
+                               struct library_function *out)
 {
-    if (!function_name_good(name)) return false;
+    if (!function_name_is_valid(name)) return false;
 
     const uint64_t hash = function_name_hash(name);
     for (uint32_t i = 0; i < set->n; i++) {
         out->library = set->libraries[i];
         struct cursor in = {hmap_find(&out->library->by_name, hash), out->library->functions.end};
-        if (in.at != NULL && function_next(&in, out) && is_same_name(out->name, name)) return true;
+        if (in.at != NULL && function_decode_next(&in, out) && is_same_name(out->name, name))
+            return true;
     }
     return false;
 }

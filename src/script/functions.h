@@ -24,10 +24,10 @@ enum {
     FUNCTION_NAME_MAX = 128, /* Maximum length of a function name or library name. */
 };
 
-struct library {
+struct function_library {
     struct buf record;
     struct bytes name, code;
-    /* The encoded list of the library's functions; read with function_next(). */
+    /* The encoded list of the library's functions; read with function_decode_next(). */
     struct cursor functions;
     /* Maps the hash of a function's name (function_name_hash()) to the function's entry
      * in `record`, the library's stored form. */
@@ -37,44 +37,45 @@ struct library {
     struct sandbox *sandbox;
 };
 
-struct function {
-    /* The function's library. Only functions_find() sets this field. */
-    struct library *library;
+struct library_function {
+    /* The function's library. Only library_set_find_function() sets this field. */
+    struct function_library *library;
     struct bytes name;
     struct bytes description; /* `description.at` is NULL if there is no description. */
     uint8_t flags;
 };
 
-struct functions {
+struct library_set {
     struct mem *mem;
-    struct library *libraries[LIBRARIES_MAX]; /* Sorted by name. */
+    struct function_library *libraries[LIBRARIES_MAX]; /* Sorted by name. */
     uint32_t n;
     size_t bytes; /* Total size of the libraries in their stored form. */
 };
 
 /* Returns whether `name` consists of 1 to FUNCTION_NAME_MAX letters, digits and
  * underscores. */
-bool function_name_good(struct bytes name);
-/* Returns a case-insensitive hash of `name`, which must pass function_name_good(). */
+bool function_name_is_valid(struct bytes name);
+/* Returns a case-insensitive hash of `name`, which must pass function_name_is_valid(). */
 uint64_t function_name_hash(struct bytes name);
 
 /* Appends the start of a function library's stored form (its record): the library's name
  * and code. The caller must then call function_encode() for each function. */
-void library_encode(struct buf *record, struct bytes name, struct bytes code);
+void library_encode_header(struct buf *record, struct bytes name, struct bytes code);
 /* Appends one function to a library record. */
-void function_encode(struct buf *record, const struct function *f);
+void function_encode(struct buf *record, const struct library_function *f);
 /* Reads the next function of a record. Returns false at the end or on malformed input. */
-MUST_USE bool function_next(struct cursor *in, struct function *out);
+MUST_USE bool function_decode_next(struct cursor *in, struct library_function *out);
 
 /* Adds a copy of the library in `record`, replacing any library with the same name.
  * Returns false and changes nothing if the record is corrupt or the set already has
  * LIBRARIES_MAX other libraries. */
-MUST_USE bool functions_put(struct functions *set, struct bytes record);
+MUST_USE bool library_set_put(struct library_set *set, struct bytes record);
 /* Removes the library with this name, if there is one. */
-void functions_remove(struct functions *set, struct bytes library);
+void library_set_remove(struct library_set *set, struct bytes library);
 /* Removes all libraries. */
-void functions_clear(struct functions *set);
+void library_set_clear(struct library_set *set);
 /* Returns the library with this name, or NULL if there is none. */
-struct library *functions_library(const struct functions *set, struct bytes name);
+struct function_library *library_set_find(const struct library_set *set, struct bytes name);
 /* Looks up a function by name in all libraries. Returns false if there is none. */
-MUST_USE bool functions_find(const struct functions *set, struct bytes name, struct function *out);
+MUST_USE bool library_set_find_function(const struct library_set *set, struct bytes name,
+                                        struct library_function *out);

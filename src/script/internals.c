@@ -40,14 +40,14 @@ struct vm_state { /* Mirrors lua_State. */
     const uint32_t *pc;
 };
 
-static const struct vm_state *state_of(lua_State *L)
+static const struct vm_state *vm_state_of(lua_State *L)
 {
     return (const struct vm_state *)(void *)L;
 }
 
-static struct vm_string **bucket_of(lua_State *L, unsigned hash)
+static struct vm_string **string_table_bucket(lua_State *L, unsigned hash)
 {
-    const struct vm_string_table *strings = state_of(L)->strings;
+    const struct vm_string_table *strings = vm_state_of(L)->strings;
 
     return &strings->buckets[hash & ((unsigned)strings->n_buckets - 1)];
 }
@@ -55,14 +55,14 @@ static struct vm_string **bucket_of(lua_State *L, unsigned hash)
 /* Replaces the string's stored hash and moves the string to the matching bucket. Lua
  * reads the stored hash when resizing the string table or using the string as a table
  * key. */
-static void change_hash(lua_State *L, struct vm_string *string, unsigned hash)
+static void rehash_string(lua_State *L, struct vm_string *string, unsigned hash)
 {
-    struct vm_string **link = bucket_of(L, string->hash);
+    struct vm_string **link = string_table_bucket(L, string->hash);
 
     while (*link != string)
         link = &(*link)->next;
     *link = string->next;
-    link = bucket_of(L, hash);
+    link = string_table_bucket(L, hash);
     string->hash = hash;
     string->next = *link;
     *link = string;
@@ -70,21 +70,21 @@ static void change_hash(lua_State *L, struct vm_string *string, unsigned hash)
 
 /* Lua's own lookup must check whether the garbage collector is about to free the string
  * that it found. A sandbox never collects garbage, so that check is not needed here. */
-void *internals_intern(lua_State *L, const char *text, size_t len, size_t *compared_bytes)
+void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes)
 {
     const unsigned hash = (unsigned)hash64((struct bytes){(const uint8_t *)text, len});
 
-    for (struct vm_string *s = *bucket_of(L, hash); s != NULL; s = s->next) {
+    for (struct vm_string *s = *string_table_bucket(L, hash); s != NULL; s = s->next) {
         if (s->hash != hash || s->len != len) continue;
         *compared_bytes += len;
         if (memcmp(s->text, text, len) == 0) return s;
     }
     struct vm_string *created = internals_intern_sampled(L, text, len);
-    change_hash(L, created, hash);
+    rehash_string(L, created, hash);
     return created;
 }
 
-size_t internals_table_slots(lua_State *L, int at)
+size_t internals_table_capacity(lua_State *L, int at)
 {
     const struct vm_table *table = lua_topointer(L, at);
 
@@ -94,33 +94,33 @@ size_t internals_table_slots(lua_State *L, int at)
 /* A Lua instruction has these fields, from the lowest bit: opcode (6 bits), A (8), C (9),
  * B (9). B or C names a constant if its highest bit is set. Constants are ignored,
  * because a script's text is short and so are its string constants. */
-struct string_operation internals_next_operation(lua_State *L)
+struct string_operation internals_decode_next_instruction(lua_State *L)
 {
-    enum { ADD = 12, POW = 17, NEGATE = 18, LESS = 24, AT_MOST = 25, BEGIN_FOR = 32 };
-    enum { CONSTANT = 256 };
-    const uint32_t word = state_of(L)->pc[-1];
+    enum { ADD = 12, POW = 17, NEGATE = 18, LESS = 24, LESS_OR_EQUAL = 25, FOR_PREPARE = 32 };
+    enum { CONSTANT_BIT = 256 };
+    const uint32_t word = vm_state_of(L)->pc[-1];
     const int opcode = (int)(word & 63), a = (int)(word >> 6 & 255) + 1;
     const int c_field = (int)(word >> 14 & 511), b_field = (int)(word >> 23);
-    const int b = b_field < CONSTANT ? b_field + 1 : 0;
-    const int c = c_field < CONSTANT ? c_field + 1 : 0;
+    const int b = b_field < CONSTANT_BIT ? b_field + 1 : 0;
+    const int c = c_field < CONSTANT_BIT ? c_field + 1 : 0;
 
-    if (opcode == LESS || opcode == AT_MOST) return (struct string_operation){true, {b, c}};
+    if (opcode == LESS || opcode == LESS_OR_EQUAL) return (struct string_operation){true, {b, c}};
     if (opcode >= ADD && opcode <= POW) return (struct string_operation){false, {b, c}};
     if (opcode == NEGATE) return (struct string_operation){false, {b}};
-    if (opcode == BEGIN_FOR) return (struct string_operation){false, {a, a + 1, a + 2}};
+    if (opcode == FOR_PREPARE) return (struct string_operation){false, {a, a + 1, a + 2}};
     return (struct string_operation){.registers = {0}};
 }
 
-int internals_verify(lua_State *L)
+int internals_verify_layout(lua_State *L)
 {
     const struct vm_string *string = internals_intern_sampled(L, "and", 3);
-    const struct vm_string *found = *bucket_of(L, string->hash);
+    const struct vm_string *found = *string_table_bucket(L, string->hash);
 
     check(string->len == 3 && strcmp(string->text, "and") == 0);
     while (found != NULL && found != string)
         found = found->next;
     check(found == string);
     lua_createtable(L, 3, 2);
-    check(internals_table_slots(L, -1) == 3 + 2);
+    check(internals_table_capacity(L, -1) == 3 + 2);
     return 0;
 }

@@ -8,9 +8,9 @@
  *
  * The build therefore links Lua statically with `--wrap=luaS_newlstr`. Lua then creates
  * all strings through sandbox_create_string() in sandbox.c, which passes long strings to
- * internals_intern().
+ * internals_intern_string().
  *
- * The struct layouts are those of Lua 5.1.5, the final release of 5.1. internals_verify()
+ * The struct layouts are those of Lua 5.1.5, the final release of 5.1. internals_verify_layout()
  * checks them. */
 #pragma once
 
@@ -29,10 +29,10 @@ void *internals_intern_sampled(lua_State *L, const char *text,
 /* Returns the Lua string with this text, creating it if necessary. Unlike Lua's own
  * function, this hashes all bytes. Adds the length of each existing string that was
  * compared with the text to `*compared_bytes`. */
-void *internals_intern(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
+void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
 
 /* Returns the number of slots, used or free, of the table at stack index `at`. */
-size_t internals_table_slots(lua_State *L, int at);
+size_t internals_table_capacity(lua_State *L, int at);
 
 /* Describes a Lua instruction whose cost grows with the length of string operands. */
 struct string_operation {
@@ -46,8 +46,8 @@ struct string_operation {
 
 /* Decodes the Lua instruction that runs next. Call this only from Lua's instruction count
  * hook. */
-struct string_operation internals_next_operation(lua_State *L);
+struct string_operation internals_decode_next_instruction(lua_State *L);
 
 /* Aborts if Lua's strings or tables do not have the memory layout that internals.c
  * expects. This is a lua_CFunction. */
-int internals_verify(lua_State *L);
+int internals_verify_layout(lua_State *L);

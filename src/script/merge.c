@@ -7,50 +7,52 @@
 #include "script/sandbox.h"
 
 /* The Lua chunk name. Error messages start with this name and a line number. */
-#define NAME "merge"
+#define CHUNK_NAME "merge"
 
-struct merge {
+struct merge_function {
     struct mem *mem;
     struct sandbox *sandbox;
     bool legacy;
 };
 
-struct run {
+struct merge_args {
     struct bytes key;
     const struct bytes *values;
     uint32_t n;
     struct buf *out;
 };
 
-static struct merge *create(struct mem *mem, struct bytes text, bool legacy, struct buf *why)
+static struct merge_function *compile_merge_function(struct mem *mem, struct bytes text,
+                                                     bool legacy, struct buf *why)
 {
     if (text.len > MERGE_TEXT_MAX) {
-        buf_putf(why, NAME ": script too long: at most %d bytes", MERGE_TEXT_MAX);
+        buf_putf(why, CHUNK_NAME ": script too long: at most %d bytes", MERGE_TEXT_MAX);
         return NULL;
     }
-    struct merge *m = mem_alloc(mem, sizeof *m);
-    *m = (struct merge){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy};
-    if (sandbox_load(m->sandbox, NAME, text, why)) return m;
-    merge_free(m);
+    struct merge_function *m = mem_alloc(mem, sizeof *m);
+    *m = (struct merge_function){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy};
+    if (sandbox_compile(m->sandbox, CHUNK_NAME, text, why)) return m;
+    merge_function_free(m);
     return NULL;
 }
 
-struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why)
+struct merge_function *merge_function_new(struct mem *mem, struct bytes text, struct buf *why)
 {
-    return create(mem, text, false, why);
+    return compile_merge_function(mem, text, false, why);
 }
 
-struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why)
+struct merge_function *merge_function_new_legacy(struct mem *mem, struct bytes text,
+                                                 struct buf *why)
 {
-    return create(mem, text, true, why);
+    return compile_merge_function(mem, text, true, why);
 }
 
-bool merge_is_legacy(const struct merge *m)
+bool merge_function_is_legacy(const struct merge_function *m)
 {
     return m->legacy;
 }
 
-void merge_free(struct merge *m)
+void merge_function_free(struct merge_function *m)
 {
     if (m == NULL) return;
     sandbox_free(m->sandbox);
@@ -62,9 +64,9 @@ static void push_bytes(lua_State *L, struct bytes b)
     lua_pushlstring(L, (const char *)b.at, b.len);
 }
 
-static int run(lua_State *L)
+static int call_merge_script(lua_State *L)
 {
-    const struct run *r = lua_touserdata(L, 1);
+    const struct merge_args *r = lua_touserdata(L, 1);
     size_t len;
 
     lua_createtable(L, (int)r->n, 0);
@@ -76,27 +78,27 @@ static int run(lua_State *L)
     push_bytes(L, r->key);
     lua_setglobal(L, "key");
 
-    lua_getfield(L, LUA_REGISTRYINDEX, NAME);
+    lua_getfield(L, LUA_REGISTRYINDEX, CHUNK_NAME);
     lua_call(L, 0, 1);
     if (!lua_isstring(L, -1))
-        return luaL_error(L, NAME ": must return a string or a number, not %s",
+        return luaL_error(L, CHUNK_NAME ": must return a string or a number, not %s",
                           luaL_typename(L, -1));
     const char *text = lua_tolstring(L, -1, &len);
     buf_put(r->out, text, len);
     return 0;
 }
 
-bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, uint32_t n,
-               struct buf *out, struct buf *why)
+bool merge_function_run(struct merge_function *m, struct bytes key, const struct bytes *values,
+                        uint32_t n, struct buf *out, struct buf *why)
 {
-    struct run r = {key, values, n, out};
-    struct sandbox_bound bound = {MERGE_STEPS_MAX, MERGE_BYTES_MAX + key.len};
+    struct merge_args r = {key, values, n, out};
+    struct sandbox_limits limits = {MERGE_STEPS_MAX, MERGE_BYTES_MAX + key.len};
 
     for (uint32_t i = 0; i < n; i++)
-        bound.bytes += values[i].len;
+        limits.bytes += values[i].len;
     /* Raise the instruction limit in proportion to the input size, so that the Lua
      * function can copy and parse values of any length. */
     if (!m->legacy)
-        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP * 2;
-    return sandbox_run(m->sandbox, bound, run, &r, why);
+        limits.steps += (limits.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP * 2;
+    return sandbox_run(m->sandbox, limits, call_merge_script, &r, why);
 }

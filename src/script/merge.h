@@ -8,8 +8,8 @@
  * The script cannot access time, random numbers, files or memory addresses, and keeps no
  * state between runs.
  *
- *      struct merge *m = merge_new(mem, BYTES_OF("return values[1]"), &why);
- *      if (merge_run(m, key, values, n, &out, &why)) ...    `out` has the result
+ *      struct merge_function *m = merge_function_new(mem, BYTES_OF("return values[1]"), &why);
+ *      if (merge_function_run(m, key, values, n, &out, &why)) ...    `out` has the result
  *
  * A script has at most MERGE_TEXT_MAX bytes. One run may use MERGE_STEPS_MAX steps (Lua
  * instructions or equivalent library work) plus an allowance for long values. A run may
@@ -28,20 +28,22 @@ enum {
     MERGE_BYTES_MAX = 16 << 20,
 };
 
-struct merge;
+struct merge_function;
 
 /* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is
  * too long or is not valid Lua. */
-struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why);
-/* Like merge_new(), but counts the Lua function's work against its limits exactly as
+struct merge_function *merge_function_new(struct mem *mem, struct bytes text, struct buf *why);
+/* Like merge_function_new(), but counts the Lua function's work against its limits exactly as
  * older sennit releases (feature level 3) do. During a rolling upgrade, every run then
  * gives the same result on old and new servers. */
-struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why);
-/* Returns whether `m` was created by merge_new_legacy(). */
-bool merge_is_legacy(const struct merge *m);
-void merge_free(struct merge *m); /* Frees a merge function. Accepts NULL. */
+struct merge_function *merge_function_new_legacy(struct mem *mem, struct bytes text,
+                                                 struct buf *why);
+/* Returns whether `m` was created by merge_function_new_legacy(). */
+bool merge_function_is_legacy(const struct merge_function *m);
+void merge_function_free(struct merge_function *m); /* Frees a merge function. Accepts NULL. */
 /* Runs the Lua merge function on the `n` concurrently written values of `key`, and
  * appends the combined value to `out`. On failure, returns false and appends the Lua
  * error or the exceeded limit to `why`. */
-MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, uint32_t n,
-                        struct buf *out, struct buf *why);
+MUST_USE bool merge_function_run(struct merge_function *m, struct bytes key,
+                                 const struct bytes *values, uint32_t n, struct buf *out,
+                                 struct buf *why);

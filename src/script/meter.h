@@ -6,14 +6,14 @@
  * deterministic, so they limit the scripts that must behave identically on all servers.
  * Run time reflects the real cost, so it limits the scripts that only one server runs.
  *
- * The clock is read from Lua's instruction hook and from sandbox_count(). One instruction
+ * The clock is read from Lua's instruction hook and from sandbox_charge_steps(). One instruction
  * or library call can take time in proportion to the largest object of the run, so the
  * hook runs more often as that object grows. */
 #pragma once
 
 #include "script/sandbox.h"
 
-struct meter {
+struct script_meter {
     lua_State *lua;
     lua_Hook hook;
     /* Count a script's work exactly as older sennit releases (feature level 3) do, so
@@ -34,36 +34,36 @@ struct meter {
     size_t largest_bytes;
     /* Size of the largest allocation that the sandbox keeps between script runs.
      * `largest_bytes` is reset to this value at the start of each run. */
-    size_t largest_kept_bytes;
+    size_t largest_saved_bytes;
     /* `has_long_string`: a string of at least LONG_STRING_BYTES exists in the current
-     * script run. `keeps_long_string`: such a string exists at the start of every run. */
-    bool has_long_string, keeps_long_string;
+     * script run. `has_saved_long_string`: such a string exists at the start of every run. */
+    bool has_long_string, has_saved_long_string;
 };
 
 /* Begins a script run with the timer's full time limit and a budget of `steps` Lua
  * instructions or equivalent work. */
-void meter_begin(struct meter *m, size_t steps);
+void meter_begin_run(struct script_meter *m, size_t steps);
 /* Records that the Lua objects that exist now will also exist at the start of all later
  * script runs. Call this when the sandbox saves its state. */
-void meter_keep(struct meter *m);
+void meter_save_baseline(struct script_meter *m);
 /* Subtracts `steps` (Lua instructions or equivalent work) from the script's budget.
  * Returns false if the script has reached its instruction or time limit. */
-bool meter_count(struct meter *m, size_t steps);
+bool meter_charge_steps(struct script_meter *m, size_t steps);
 /* Raises the script's limits by `steps` and by `ns` of run time. */
-void meter_extend(struct meter *m, size_t steps, uint64_t ns);
+void meter_extend_limits(struct script_meter *m, size_t steps, uint64_t ns);
 /* Reads the clock, if the meter has a timer. Returns false if the script has exceeded its
  * time limit. */
-bool meter_has_time(struct meter *m);
+bool meter_has_time_left(struct script_meter *m);
 /* Records that the script allocates `bytes`. For a large allocation, also reads the
  * clock, and returns false if the script has exceeded its time limit. */
-bool meter_allocate(struct meter *m, size_t bytes);
+bool meter_record_allocation(struct script_meter *m, size_t bytes);
 /* Counts the work of looking up a string of `len` bytes in Lua's string table, which
  * compared `compared_bytes`. An error cannot be raised during the lookup, so if this work
- * reaches a limit, the next meter_count() reports that. */
-void meter_intern(struct meter *m, size_t len, size_t compared_bytes);
+ * reaches a limit, the next meter_charge_steps() reports that. */
+void meter_charge_string_lookup(struct script_meter *m, size_t len, size_t compared_bytes);
 /* Returns how much work to count, in steps (Lua instructions), for one call of Lua's
  * instruction hook. */
-size_t meter_hook_steps(const struct meter *m, const lua_Debug *frame);
+size_t meter_hook_steps(const struct script_meter *m, const lua_Debug *frame);
 /* Returns the cost, in steps (Lua instructions), of a traversal of the table at stack
  * index `at`. */
-size_t meter_walk_steps(const struct meter *m, int at);
+size_t meter_traversal_steps(const struct script_meter *m, int at);

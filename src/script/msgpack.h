@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The `cmsgpack` library for Lua scripts, compatible with Redis: pack(), unpack(),
- * unpack_one() and unpack_limit().
+ * cmsgpack_unpack_one() and cmsgpack_unpack_limit().
  *
  * As in Redis, tables nested more than 16 levels deep are packed as nil, and the
  * MessagePack types bin and ext cannot be unpacked. All work counts against the sandbox's

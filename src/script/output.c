@@ -4,32 +4,33 @@
 
 #include <string.h>
 
-enum { FIRST_BYTES = 64 };
+enum { INITIAL_CAP = 64 };
 
-struct output output_new(lua_State *L)
+struct string_builder string_builder_new(lua_State *L)
 {
-    char *at = lua_newuserdata(L, FIRST_BYTES);
+    char *at = lua_newuserdata(L, INITIAL_CAP);
 
-    return (struct output){.L = L, .slot = lua_gettop(L), .at = at, .cap = FIRST_BYTES};
+    return (struct string_builder){
+        .L = L, .stack_index = lua_gettop(L), .at = at, .cap = INITIAL_CAP};
 }
 
-char *output_extend(struct output *out, size_t more)
+char *string_builder_extend(struct string_builder *out, size_t n_bytes)
 {
-    if (out->cap - out->len < more) {
-        out->cap = (out->cap + more) * 2;
+    if (out->cap - out->len < n_bytes) {
+        out->cap = (out->cap + n_bytes) * 2;
         out->at = memcpy(lua_newuserdata(out->L, out->cap), out->at, out->len);
-        lua_replace(out->L, out->slot);
+        lua_replace(out->L, out->stack_index);
     }
-    out->len += more;
-    return out->at + out->len - more;
+    out->len += n_bytes;
+    return out->at + out->len - n_bytes;
 }
 
-void output_put(struct output *out, const void *bytes, size_t len)
+void string_builder_append(struct string_builder *out, const void *bytes, size_t len)
 {
-    memcpy(output_extend(out, len), bytes, len);
+    memcpy(string_builder_extend(out, len), bytes, len);
 }
 
-int output_push(const struct output *out)
+int string_builder_push_result(const struct string_builder *out)
 {
     lua_pushlstring(out->L, out->at, out->len);
     return 1;

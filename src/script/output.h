@@ -2,9 +2,9 @@
 /* A string builder for Lua library functions. The buffer is a Lua userdata, so the buffer
  * counts against the sandbox's memory limit.
  *
- *      struct output out = output_new(L);
- *      output_put(&out, bytes, len);
- *      return output_push(&out);
+ *      struct string_builder out = string_builder_new(L);
+ *      string_builder_append(&out, bytes, len);
+ *      return string_builder_push_result(&out);
  *
  * Unlike luaL_Buffer, the builder uses one fixed stack slot. The caller can therefore use
  * the top of the stack to traverse tables. */
@@ -12,19 +12,19 @@
 
 #include <lua.h>
 
-struct output {
+struct string_builder {
     lua_State *L;
-    int slot;
+    int stack_index;
     char *at;
     size_t len, cap;
 };
 
 /* Returns an empty builder, and pushes the userdata that holds the buffer. */
-struct output output_new(lua_State *L);
-/* Appends `more` uninitialized bytes and returns a pointer to them. */
-char *output_extend(struct output *out, size_t more);
+struct string_builder string_builder_new(lua_State *L);
+/* Appends `n_bytes` uninitialized bytes and returns a pointer to them. */
+char *string_builder_extend(struct string_builder *out, size_t n_bytes);
 /* Appends `len` bytes. */
-void output_put(struct output *out, const void *bytes, size_t len);
+void string_builder_append(struct string_builder *out, const void *bytes, size_t len);
 /* Pushes the contents as a Lua string. Returns 1, the result count for a
  * lua_CFunction. */
-int output_push(const struct output *out);
+int string_builder_push_result(const struct string_builder *out);

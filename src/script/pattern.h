@@ -3,7 +3,7 @@
  *
  * One call of Lua's original functions can run for years: each additional `.-` in a
  * pattern multiplies the time by the length of the text. The replacements count the bytes
- * that they examine as steps (sandbox_count()), and do not recurse. Each is a
+ * that they examine as steps (sandbox_charge_steps()), and do not recurse. Each is a
  * lua_CFunction that returns the number of Lua results. */
 #pragma once
 

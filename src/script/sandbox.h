@@ -5,7 +5,7 @@
  * the same duration.
  *
  *      struct sandbox *b = sandbox_new(mem);
- *      if (sandbox_load(b, "sum", text, &why))
+ *      if (sandbox_compile(b, "sum", text, &why))
  *          if (sandbox_run(b, bound, call_sum, &job, &why)) ...    result in `job`
  *
  * After each run, the memory of the Lua state is restored byte for byte. A run therefore
@@ -38,7 +38,7 @@ struct sandbox_timer {
     uint64_t limit_ns;             /* Maximum run time of each run. */
 };
 
-struct sandbox_bound {
+struct sandbox_limits {
     size_t steps; /* Maximum Lua instructions, including equivalent library work. */
     size_t bytes; /* Maximum total size of all allocations. */
 };
@@ -58,45 +58,46 @@ void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer);
 void sandbox_free(struct sandbox *b); /* Frees a sandbox. Accepts NULL. */
 /* Calls f(L) and keeps the changes for all later runs, for example to add globals. `f`
  * must not raise an error. */
-void sandbox_add(struct sandbox *b, lua_CFunction f);
+void sandbox_add_globals(struct sandbox *b, lua_CFunction f);
 
 /* Compiles `text`, and stores the resulting function in the Lua registry under `name` for
  * all later runs. Returns false if the text cannot be compiled. */
-MUST_USE bool sandbox_load(struct sandbox *b, const char *name, struct bytes text, struct buf *why);
+MUST_USE bool sandbox_compile(struct sandbox *b, const char *name, struct bytes text,
+                              struct buf *why);
 
-/* Calls f(L) within the limits of `bound`, with `arg` as a light userdata argument, and
+/* Calls f(L) within the limits of `limits`, with `arg` as a light userdata argument, and
  * then restores the Lua state. Returns false if `f` raises an error or reaches a limit. A
  * Lua error skips the rest of `f`, so `f` must not hold resources that need freeing. */
-MUST_USE bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f, void *arg,
-                          struct buf *why);
+MUST_USE bool sandbox_run(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f,
+                          void *arg, struct buf *why);
 /* Like sandbox_run(), but if the run succeeds, keeps the changes for all later runs. */
-MUST_USE bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
-                              void *arg, struct buf *why);
-/* Returns whether the last run was ended by a limit or by sandbox_stop(). */
-bool sandbox_was_stopped(const struct sandbox *b);
+MUST_USE bool sandbox_run_and_save(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f,
+                                   void *arg, struct buf *why);
+/* Returns whether the last run was ended by a limit or by sandbox_abort_script(). */
+bool sandbox_was_aborted(const struct sandbox *b);
 
 /* Charges `steps` against the script's instruction limit, for work done by a C function
  * that the script called. Raises a Lua error if the run has reached a limit. */
-void sandbox_count(lua_State *L, size_t steps);
+void sandbox_charge_steps(lua_State *L, size_t steps);
 /* Raises the limits of the running script by `steps` and by `ns` of run time. */
-void sandbox_extend(lua_State *L, size_t steps, uint64_t ns);
-/* Like sandbox_count(), but does nothing in a sandbox that imitates older sennit releases
+void sandbox_extend_limits(lua_State *L, size_t steps, uint64_t ns);
+/* Like sandbox_charge_steps(), but does nothing in a sandbox that imitates older sennit releases
  * (sandbox_new_legacy()). Use this for work that those releases do not count. */
-void sandbox_count_unless_legacy(lua_State *L, size_t steps);
+void sandbox_charge_unless_legacy(lua_State *L, size_t steps);
 /* Charges the script's instruction limit for a traversal of the table at stack index
  * `at`, including the table's free slots. */
-void sandbox_count_walk(lua_State *L, int at);
+void sandbox_charge_traversal(lua_State *L, int at);
 /* Returns the cost, in Lua instructions (steps), of converting the value at stack index
  * `at` to a number. */
-size_t sandbox_parse_steps(lua_State *L, int at);
+size_t sandbox_number_parse_steps(lua_State *L, int at);
 /* Stops the script if it has exceeded its time limit. Call this after work whose cost in
  * instructions can only be estimated. */
-void sandbox_check_time(lua_State *L);
+void sandbox_enforce_time_limit(lua_State *L);
 /* Ends the run with the error text `why`. As with a limit, the script cannot catch the
  * error. This function does not return. */
-int sandbox_stop(lua_State *L, const char *why);
+int sandbox_abort_script(lua_State *L, const char *why);
 
 /* These two functions replace Lua's pcall() and xpcall(). They do not catch the errors
- * that limits and sandbox_stop() raise. */
+ * that limits and sandbox_abort_script() raise. */
 int sandbox_pcall(lua_State *L);
 int sandbox_xpcall(lua_State *L);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The `struct` library for Lua scripts, compatible with Redis: pack(), unpack() and
- * size() for binary records. All work counts against the sandbox's limits. The format
+ * struct_size() for binary records. All work counts against the sandbox's limits. The format
  * letters are:
  *
  *    > <        big-endian, little-endian

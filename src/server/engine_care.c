@@ -23,7 +23,7 @@ void engine_care_renew_readers(struct server *s, struct engine_care *care)
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
     for (uint32_t i = 0; i < RENEWALS_MAX && i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[care->renew_at++ % s->n_slots];
-        if (gs->shard != NULL) store_renew(shard_store(gs->shard));
+        if (gs->shard != NULL) store_renew_reader(shard_store(gs->shard));
     }
 }
 
@@ -31,7 +31,7 @@ static void checkpoint_deletions(struct server *s, struct engine_care *care)
 {
     if (care->groups_left == 0 && s->now.ns >= care->search_at.ns) {
         care->groups_left = s->n_slots;
-        care->search_at.ns = s->now.ns + SEARCH_EVERY_MS * MS_NS;
+        care->search_at.ns = s->now.ns + SEARCH_EVERY_MS * NS_PER_MS;
     }
     for (uint32_t i = 0, started = 0;
          care->groups_left > 0 && i < SEARCHED_MAX && started < CHECKPOINTS_MAX; i++) {
@@ -49,7 +49,7 @@ static void sweep_garbage(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    if (gs != NULL && gs->shard != NULL && store_may_sweep(shard_store(gs->shard)))
+    if (gs != NULL && gs->shard != NULL && store_may_have_garbage(shard_store(gs->shard)))
         group_state_touch(s, gs);
 }
 

@@ -130,8 +130,8 @@ static void balance(struct server *s, struct balanced_keyspace *k, const struct 
     if (v.has_all) {
         set_budgets(s, k, p);
     } else if (k->is_changing || v.needs_budget || v.led_bytes != k->led_bytes ||
-               s->now.ns >= k->sampled_at.ns + IDLE_MS * MS_NS) {
-        k->gather = gather_open_with(s, REPORT_ASK_REPLICAS, k->id, BYTES_OF(""));
+               s->now.ns >= k->sampled_at.ns + IDLE_MS * NS_PER_MS) {
+        k->gather = gather_open_with(s, REPORT_GET_REPLICAS, k->id, BYTES_OF(""));
         k->sampled_at = s->now;
         k->led_bytes = v.led_bytes;
     }

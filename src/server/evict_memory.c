@@ -87,10 +87,10 @@ static bool limit_histories(const struct server *s, struct evicting_list all)
 
     for (size_t i = 0; i < all.n; i++)
         if (shard_history(all.at[i].gs->shard) != NULL)
-            total += store_count(shard_store(all.at[i].gs->shard));
+            total += store_key_count(shard_store(all.at[i].gs->shard));
     for (size_t i = 0; i < all.n; i++) {
         struct history *h = shard_history(all.at[i].gs->shard);
-        const uint64_t keys = store_count(shard_store(all.at[i].gs->shard));
+        const uint64_t keys = store_key_count(shard_store(all.at[i].gs->shard));
         if (h == NULL) continue;
         history_limit(h, s->mem->limit == 0 || total <= keys_max
                              ? UINT64_MAX
@@ -107,7 +107,7 @@ static void compare_policy(struct server *s, struct evict_memory *m)
     const enum evict_policy given = s->config.limits.evict_policy;
 
     if (k == NULL || s->phase != PHASE_RUNNING ||
-        s->now.ns < s->started.ns + COMPARE_AFTER_MS * MS_NS)
+        s->now.ns < s->started.ns + COMPARE_AFTER_MS * NS_PER_MS)
         return;
     m->has_compared_policy = true;
     if (given == EVICT_NONE || given == k->policy.evict) return;
@@ -123,7 +123,7 @@ void evict_memory_on_sweep(struct server *s, struct evict_memory *m)
     struct buf found = buf_new(s->mem);
 
     if (!m->has_compared_policy) compare_policy(s, m);
-    if (inputs == m->inputs && s->now.ns < m->computed_at.ns + IDLE_MS * MS_NS) return;
+    if (inputs == m->inputs && s->now.ns < m->computed_at.ns + IDLE_MS * NS_PER_MS) return;
     m->inputs = inputs;
     m->computed_at = s->now;
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)

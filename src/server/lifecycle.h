@@ -27,7 +27,7 @@ struct lifecycle {
     struct instant next_sweep;
     /* The cluster time (the time of day that the servers agree on) at the last periodic
      * check for timeouts and expired keys. */
-    struct wall swept_wall;
+    struct wall_time swept_wall;
     /* When expired keys were last removed outside the 100 ms periodic check. */
     struct instant expired_at;
     /* During a graceful shutdown: when it began, when this server last led a shard, and
@@ -70,7 +70,7 @@ void start_wal_out(struct server *s, const struct wal_out *out);
  * creates the cluster after SERVER INIT. */
 void start_on_iteration(struct server *s);
 /* Handles the reply to this server's join request. */
-void start_joined(struct server *s, const struct joined *j);
+void start_joined(struct server *s, const struct join_reply *j);
 /* Frees the write-ahead log, any job that is saving the server's identity, and the
  * storage engine reader. */
 void start_free(struct server *s);

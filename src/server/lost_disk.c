@@ -49,7 +49,7 @@ void server_member_addresses(const struct server *s, char *out, size_t out_bytes
 void claimed_suspect(struct server *s)
 {
     if (s->keys_at.ns <= s->now.ns || s->meta.n_servers > 1) return;
-    s->keys_at.ns = s->now.ns + 2 * WORD_MS * MS_NS;
+    s->keys_at.ns = s->now.ns + 2 * WORD_MS * NS_PER_MS;
 }
 
 void claimed_by(struct server *s, const char *by, struct bytes join)

@@ -36,12 +36,13 @@ static bool writers_starve(const struct server *s)
 {
     const struct throttle *t = &s->route->throttle;
 
-    return t->is_short && t->has_waiters && s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * MS_NS;
+    return t->is_short && t->has_waiters &&
+           s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * NS_PER_MS;
 }
 
 void multi_budget_check_log(struct server *s)
 {
-    s->site_budget.log_has_room = s->wal_full == 0 && wal_room(s->wal) &&
+    s->site_budget.log_has_room = s->wal_full == 0 && wal_has_space(s->wal) &&
                                   !s->route->throttle.is_over && !writers_starve(s);
 }
 

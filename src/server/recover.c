@@ -158,7 +158,7 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
     const bool voter = raft_members_has_voter(&info.config, s->identity.server);
     struct buf others = buf_new(s->mem);
     put_servers(s, &info.config, &others);
-    const uint64_t sure = store_base(shard_store(gs->shard)).index.v;
+    const uint64_t sure = store_checkpoint_base(shard_store(gs->shard)).index.v;
     server_log(
         s, LOG_INFO,
         "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
@@ -224,8 +224,8 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
 
     shard_save(gs->shard, &alone, &extra);
     const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
-    struct kv_job *job = store_checkpoint(shard_store(gs->shard), &base);
-    /* store_checkpoint() must return a job, because the shard runs no other storage job
+    struct kv_job *job = store_checkpoint_job(shard_store(gs->shard), &base);
+    /* store_checkpoint_job() must return a job, because the shard runs no other storage job
      * during `sennit recover`. */
     check(job != NULL);
     job->id = ++s->next_job;
@@ -256,7 +256,7 @@ static void skip_lost_keyspaces(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
-        struct key_place place = {0};
+        struct key_position place = {0};
         struct shard_closed closed;
         struct bytes name;
         uint32_t skip = 0;
@@ -304,7 +304,7 @@ void recover_begin(struct server *s)
 {
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    s->lifecycle->recover = mem_zero(s->mem, sizeof *s->lifecycle->recover);
+    s->lifecycle->recover = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle->recover);
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL) shard_replay(s->all_groups[i]->shard);
     if (has_replica(root)) reconcile_rebuild(s);

@@ -43,7 +43,7 @@ static bool is_change(const struct role_log *logged, const struct role_log *now)
 static bool take_line(struct server *s, struct group_id group)
 {
     struct instant *refilled = &s->lifecycle->role_lines_refilled;
-    const uint64_t line_ns = LINE_EVERY_MS * MS_NS;
+    const uint64_t line_ns = LINE_EVERY_MS * NS_PER_MS;
     const uint64_t burst = BURST_LINES + (group.v == META_GROUP ? META_EXTRA_LINES : 0u);
 
     if (refilled->ns < s->now.ns) *refilled = s->now;

@@ -80,7 +80,7 @@ static void log_role(struct server *s, struct group_state *gs)
 
 static struct group_state *group_state_new(struct server *s)
 {
-    struct group_allocation *w = mem_zero(s->mem, sizeof *w);
+    struct group_allocation *w = mem_alloc_zeroed(s->mem, sizeof *w);
 
     w->gs.route = &w->route;
     w->gs.controller = &w->controller;
@@ -126,11 +126,12 @@ static const struct peers_events peers_events = {
     .was_removed = holdings_on_removed,
 };
 
-struct server *server_new(const struct server_config *config, struct instant now, struct wall wall)
+struct server *server_new(const struct server_config *config, struct instant now,
+                          struct wall_time wall)
 {
-    struct server *s = mem_zero(config->mem, sizeof *s);
+    struct server *s = mem_alloc_zeroed(config->mem, sizeof *s);
     context_begin(s, config, now, wall);
-    s->mem->temporary = temporary_new(s->mem);
+    s->mem->temporary = temporary_mem_new(s->mem);
     s->group_state_new = group_state_new;
     users_begin(s, auth_update_clients);
     peers_begin(s, &peers_events);
@@ -144,7 +145,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     status_begin(s);
     clients_prepare(s);
     http_begin(s);
-    s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
+    s->lifecycle = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
     s->stores = (struct store_shared){.fetching = hmap_new(s->mem), .new_fetches = buf_new(s->mem)};
     multi_budget_begin(s);
@@ -180,14 +181,14 @@ void server_free(struct server *s)
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
     users_free(s);
     context_free(s);
-    temporary_free(s->mem->temporary);
+    temporary_mem_free(s->mem->temporary);
     s->mem->temporary = NULL;
     mem_free(s->mem, s, sizeof *s);
 }
 
 /* ---- events ---- */
 
-void server_time(struct server *s, struct instant now, struct wall wall)
+void server_time(struct server *s, struct instant now, struct wall_time wall)
 {
     check(now.ns >= s->now.ns);
     s->now = now;
@@ -202,7 +203,7 @@ void server_iteration_took(struct server *s, uint64_t ns)
 {
     uint32_t span = 0;
 
-    for (uint64_t upto_ns = MS_NS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS; span++)
+    for (uint64_t upto_ns = NS_PER_MS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS; span++)
         upto_ns *= 10;
     s->stats.turns_took[span]++;
     histogram_add(&s->stats.iteration, ns, 1);
@@ -237,7 +238,7 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     if (out->durable.v > s->durable.v) s->durable = out->durable;
     if (out->written.v > s->written.v) s->written = out->written;
     for (uint32_t i = 0; i < out->n_reads; i++) {
-        const struct wal_read_done *done = &out->reads[i];
+        const struct wal_read_result *done = &out->reads[i];
         if ((done->tag & FEED_READ_TAG) != 0) {
             feed_on_load(s, done);
             continue;
@@ -262,9 +263,9 @@ void server_take_wal(struct server *s, const struct wal_out *out)
                     "already synced is safe): %s",
                     out_of_space_path(s, "wal", path, sizeof path), out->failed_text);
     }
-    out_of_space_in_log(s, out->full);
-    s->wal_low = out->low;
-    s->lifecycle->wal_wake = out->wake;
+    out_of_space_in_log(s, out->shortage_errno);
+    s->wal_low = out->accepts_deletes;
+    s->lifecycle->wal_wake = out->wake_at;
     disk_failover_update(s);
 }
 
@@ -292,8 +293,8 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
 static void store_lacks_room(struct server *s, int error)
 {
     out_of_space_in_store(s, error);
-    s->store_room_at.ns = s->now.ns + STORE_ROOM_MS * MS_NS;
-    wal_make_way(s->wal, true);
+    s->store_room_at.ns = s->now.ns + STORE_ROOM_MS * NS_PER_MS;
+    wal_set_engine_out_of_space(s->wal, true);
     disk_failover_update(s);
 }
 
@@ -302,13 +303,13 @@ static void store_room_on_iteration(struct server *s)
     if (s->store_room_at.ns == 0 || s->now.ns < s->store_room_at.ns) return;
     s->store_room_at.ns = 0;
     out_of_space_in_store(s, 0);
-    wal_make_way(s->wal, false);
+    wal_set_engine_out_of_space(s->wal, false);
 }
 
 void server_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
-    struct group_state *gs = server_group_state_find(s, store_fetch_done(&s->stores, tag));
+    struct group_state *gs = server_group_state_find(s, store_finish_fetch(&s->stores, tag));
     if (gs != NULL) group_state_retry(s, gs);
 }
 
@@ -427,11 +428,11 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
             peer_said(s, out->msgs[i].to, start);
         else
             peer_said_around(s, out->msgs[i].to, start,
-                             &(struct far){
+                             &(struct external_section){
                                  .block = e->block,
-                                 .from = (uint64_t)(e->payload.at - e->block->bytes.at),
+                                 .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
                                  .len = e->payload.len,
-                                 .at = at,
+                                 .insert_offset = at,
                              });
         if (out->msgs[i].flags & RAFT_IDLE) vouch_said(s, gs, &out->msgs[i]);
     }
@@ -453,8 +454,8 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
             peer_said(s, m->to, start);
             continue;
         }
-        struct far rest = m->far;
-        rest.at = body->len;
+        struct external_section rest = m->far;
+        rest.insert_offset = body->len;
         peer_said_around(s, m->to, start, &rest);
     }
 }
@@ -462,7 +463,7 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
 static bool on_multi_message(struct server *s, const struct heard *heard)
 {
     struct group_state *gs = server_group_state_find(s, heard->group);
-    const bool has_room = s->wal_full == 0 && wal_room(s->wal) && !s->route->throttle.is_over;
+    const bool has_room = s->wal_full == 0 && wal_has_space(s->wal) && !s->route->throttle.is_over;
 
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
@@ -478,7 +479,7 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
 static void release(struct server *s, struct group_state *gs)
 {
     if (gs->controller->released.v == 0 || gs->controller->n_keeping > 0) return;
-    wal_release(s->wal, gs->group, gs->controller->released);
+    wal_release_entries(s->wal, gs->group, gs->controller->released);
     gs->controller->released.v = 0;
 }
 
@@ -542,7 +543,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     struct shard_out out;
     char name[META_LABEL_MAX];
     const bool time_known = !clock_waits(clocks_own(s), s->now);
-    const struct wall wall = time_known ? s->wall : (struct wall){0};
+    const struct wall_time wall = time_known ? s->wall : (struct wall_time){0};
     throttle_pause_followers(s, gs);
     integrity_look(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
@@ -626,7 +627,7 @@ static bool step_dirty_groups(struct server *s)
  * check. */
 static void expire(struct server *s, struct group_state *gs)
 {
-    struct wall first;
+    struct wall_time first;
 
     heap_remove(&s->due, &gs->due);
     if (gs->shard == NULL || !shard_leads(gs->shard)) return;
@@ -645,7 +646,7 @@ static void expire(struct server *s, struct group_state *gs)
         heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
-    if (!store_next_deadline(shard_store(gs->shard), &first)) return;
+    if (!store_next_expiry_time(shard_store(gs->shard), &first)) return;
     /* A key has expired but shard_expire() deleted nothing. Schedule the shard for the
      * next periodic expiry check instead of retrying immediately. */
     if (!expired && first.ms < s->wall.ms) first = s->wall;
@@ -663,7 +664,7 @@ static bool expiry_goes_on(const struct server *s)
  * the rate is limited so that clients are barely delayed. */
 static void expiry_on_iteration(struct server *s)
 {
-    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) / (EXPIRE_ENTRY_MS * MS_NS);
+    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) / (EXPIRE_ENTRY_MS * NS_PER_MS);
 
     if (entries == 0) return;
     s->lifecycle->expired_at = s->now;
@@ -715,11 +716,11 @@ static bool read_cache_on_iteration(struct server *s)
     struct lifecycle *lifecycle = s->lifecycle;
 
     for (uint32_t i = 0; i < TRIM_LOOKS; i++) {
-        if (k->bytes <= k->bytes_max && k->unused == 0) return false;
+        if (k->bytes <= k->bytes_max && k->unused_bytes == 0) return false;
         if (lifecycle->trim_in_vain >= s->n_slots) return false;
         const struct group_state *gs = s->all_groups[lifecycle->trim_at % s->n_slots];
         lifecycle->trim_in_vain++;
-        if (gs->shard != NULL && store_trim(shard_store(gs->shard))) {
+        if (gs->shard != NULL && store_trim_memory(shard_store(gs->shard))) {
             lifecycle->trim_in_vain = 0;
             return true;
         }
@@ -733,7 +734,7 @@ static void sweep_on_iteration(struct server *s)
     const struct heap_node *node;
 
     if (s->now.ns < s->lifecycle->next_sweep.ns) return;
-    s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * MS_NS;
+    s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
     s->lifecycle->swept_wall = s->wall;
     free_dropped_groups(s);
     for (node = heap_min(&s->due); node != NULL && (int64_t)node->key < s->wall.ms;
@@ -763,7 +764,7 @@ static void sweep_on_iteration(struct server *s)
     feed_sweep(s);
     pubsub_sweep(s);
     outage_on_iteration(s);
-    if (s->wal_full) wal_retry(s->wal);
+    if (s->wal_full) wal_allow_retry(s->wal);
     engine_care_on_sweep(s, &s->lifecycle->engine_care);
 }
 
@@ -773,8 +774,8 @@ static void sweep_on_iteration(struct server *s)
 static uint64_t log_growth_max(const struct server *s)
 {
     const uint64_t most = checkpoint_bound(s->config.limits.log_bytes_checkpoint,
-                                           s->kept.bytes + s->kept.changed);
-    const uint64_t share = mem_left(s->mem) / TABLES_PART;
+                                           s->kept.bytes + s->kept.dirty_bytes);
+    const uint64_t share = mem_available_bytes(s->mem) / TABLES_PART;
 
     if (s->wal_full || share == 0) return 1;
     return share < most ? share : most;
@@ -790,7 +791,8 @@ static void checkpoints_on_iteration(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        if (shard_applied(gs->shard).v == store_base(shard_store(gs->shard)).index.v) continue;
+        if (shard_applied(gs->shard).v == store_checkpoint_base(shard_store(gs->shard)).index.v)
+            continue;
         shard_want_checkpoint(gs->shard);
         group_state_touch(s, gs);
     }
@@ -804,7 +806,7 @@ static void sooner(struct instant *wake, struct instant other)
 static struct instant wake_of(struct server *s, bool more)
 {
     if (more) return s->now;
-    struct instant wake = {s->now.ns + SWEEP_MS * MS_NS};
+    struct instant wake = {s->now.ns + SWEEP_MS * NS_PER_MS};
     const struct heap_node *node = heap_min(&s->route->timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->next_sweep);
@@ -814,9 +816,9 @@ static struct instant wake_of(struct server *s, bool more)
     sooner(&wake, feed_wake(s));
     sooner(&wake, reshard_senders_wake(s));
     if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
-        sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
+        sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * NS_PER_MS / 4});
     if (expiry_goes_on(s))
-        sooner(&wake, (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * MS_NS});
+        sooner(&wake, (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * NS_PER_MS});
     node = heap_min(&s->group_state_timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->wal_wake);
@@ -832,7 +834,7 @@ static struct instant wake_of(struct server *s, bool more)
  * messages, which the scripts would otherwise delay. */
 static void scripts_resume(struct server *s)
 {
-    struct scripts *scripts = s->scripts;
+    struct script_cache *scripts = s->scripts;
 
     if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
     for (uint32_t i = 0; scripts->has_yielded && i < s->n_slots; i++)
@@ -905,7 +907,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
     if (s->phase != PHASE_ENDED) engine_care_end_iteration(s);
-    temporary_collect(s->mem->temporary);
+    temporary_free_abandoned(s->mem->temporary);
     context_hand_out(s, out);
     out->wake = wake;
 }
@@ -957,7 +959,7 @@ void server_verify(const struct server *s)
         request_queues_verify(gs);
         for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)
             /* Every waiting request has a timeout (invariant R1 in route/request.h). */
-            check(r->timer.place != 0);
+            check(r->timer.position != 0);
     }
     if (s->wal != NULL) wal_verify(s->wal);
 }

@@ -41,7 +41,8 @@ struct server;
 /* Creates a server, reads its identity from the storage engine, and starts recovering the
  * write-ahead log. Clients may connect only after the SERVER_READY action. Never returns
  * NULL: a startup failure produces a SERVER_EXIT action in the first iteration. */
-struct server *server_new(const struct server_config *config, struct instant now, struct wall wall);
+struct server *server_new(const struct server_config *config, struct instant now,
+                          struct wall_time wall);
 /* Frees the server, after SERVER_EXIT or a simulated crash. */
 void server_free(struct server *s);
 
@@ -74,7 +75,7 @@ void server_fetch_done(struct server *s, uint64_t tag);
 void server_stop(struct server *s);
 
 /* Sets the current time. Must be the first call of each iteration. */
-void server_time(struct server *s, struct instant now, struct wall wall);
+void server_time(struct server *s, struct instant now, struct wall_time wall);
 /* Finishes the iteration, and returns in `out` the actions that the caller must
  * perform. */
 void server_end_iteration(struct server *s, struct server_actions *out);

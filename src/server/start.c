@@ -84,7 +84,7 @@ void identity_save(struct server *s)
     if (s->identity.join[0] != 0 && s->identity.state != IDENTITY_SOUND)
         buf_put_blob(&value, bytes_of_str(s->identity.join));
 
-    struct identity_job *j = mem_zero(s->mem, sizeof *j);
+    struct identity_job *j = mem_alloc_zeroed(s->mem, sizeof *j);
     check(value.len <= sizeof j->value);
     memcpy(j->value, value.at, value.len);
     j->len = value.len;
@@ -141,7 +141,7 @@ static bool identity_load(struct server *s, bool *found)
         !get_blob(&in, &name) || name.len > META_NAME_MAX || !get_u8(&in, &state) ||
         state > IDENTITY_JOINS || !get_u64(&in, &s->identity.was.v))
         return false;
-    if (cursor_left(&in) > 0 && (!get_blob(&in, &join) || join.len > META_ADDRESS_MAX))
+    if (cursor_remaining(&in) > 0 && (!get_blob(&in, &join) || join.len > META_ADDRESS_MAX))
         return false;
     if (join.len > 0) memcpy(s->identity.join, join.at, join.len);
     s->identity.state = (enum identity_state)state;
@@ -211,13 +211,13 @@ static void wal_start(struct server *s)
         .keep_bytes = l->wal_keep_bytes,
         .batch_bytes_max = 64 << 20,
         .read_bytes_max = 4 << 20,
-        .idle_mark_ns = 50 * MS_NS,
-        .sync_every_ns = SEC_NS,
+        .idle_watermark_ns = 50 * NS_PER_MS,
+        .sync_every_ns = NS_PER_SEC,
         .mem = s->mem,
         .bug_durable_before_sync = s->config.mutant == MUTANT_durable_before_sync,
-        .bug_tail_damage_is_torn = s->config.mutant == MUTANT_tail_damage_is_torn,
+        .bug_corrupt_tail_is_torn = s->config.mutant == MUTANT_tail_damage_is_torn,
         .bug_full_is_synced = s->config.mutant == MUTANT_full_is_synced,
-        .bug_any_life = s->config.mutant == MUTANT_any_life,
+        .bug_accepts_any_seq = s->config.mutant == MUTANT_any_life,
     };
     s->wal = wal_new(&config);
     wal_set_time_source(s->wal, time_of_entry, s);
@@ -258,12 +258,12 @@ static void load_shards(struct server *s)
 
 static void restore(struct server *s, const struct wal_record *r)
 {
-    if (r->kind == WAL_MARK) return;
+    if (r->kind == WAL_WATERMARK) return;
     if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE && r->index.v == 0)
         return;
-    /* A WAL_FORGET record means that the group's earlier log records belong to a replica
+    /* A WAL_REMOVE_GROUP record means that the group's earlier log records belong to a replica
      * that was removed from this server. Discard what was restored from them. */
-    if (r->kind == WAL_FORGET) {
+    if (r->kind == WAL_REMOVE_GROUP) {
         struct group_state *gs = server_group_state_find(s, r->group);
         if (gs == NULL || gs->shard == NULL) return;
         /* If the storage engine still has data for the shard, the shard was assigned to
@@ -304,9 +304,9 @@ static bool log_is_gone(struct server *s)
 static bool may_have_lost_records(const struct server *s, const struct group_state *gs,
                                   const struct wal_out *out)
 {
-    for (uint32_t i = 0; i < out->n_damage; i++)
+    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
         if (!shard_is_site(gs->shard) ||
-            !wal_has_entry_after(s->wal, gs->group, out->damage[i].upto))
+            !wal_has_entry_after(s->wal, gs->group, out->corrupt_ranges[i].upto))
             return true;
     return false;
 }
@@ -315,23 +315,23 @@ static void opened(struct server *s, const struct wal_out *out)
 {
     s->wal_open = true;
     s->durable = s->checkpoint_lsn = out->durable;
-    if (out->torn)
+    if (out->has_torn_tail)
         server_log(s, LOG_INFO,
                    "truncated the write-ahead log: the last record was not written whole, which "
                    "is normal after a crash; that record was never acknowledged");
-    for (uint32_t i = 0; i < out->n_damage; i++)
+    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
         server_log(s, LOG_ERROR,
                    "corrupt write-ahead log in file wal-%08x at offset %llu: this server "
                    "may have lost acknowledged writes; its replicas do not vote until "
                    "other replicas have repaired them",
-                   out->damage[i].file, (unsigned long long)out->damage[i].offset);
+                   out->corrupt_ranges[i].file, (unsigned long long)out->corrupt_ranges[i].offset);
     const bool gone = log_is_gone(s);
     const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         /* The log of a replica without a checkpoint may continue one that was lost. */
-        if (lost_store && store_base(shard_store(gs->shard)).index.v == 0)
+        if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
         if (gone || may_have_lost_records(s, gs, out)) shard_doubt(gs->shard);
         if (s->config.recover != RECOVER_NOT) continue;
@@ -486,7 +486,7 @@ static void not_joined(struct server *s, struct bytes why)
     if (glob_match(BYTES_OF("*sennit cluster *"), why)) shell_log_tls_options(s);
 }
 
-void start_joined(struct server *s, const struct joined *j)
+void start_joined(struct server *s, const struct join_reply *j)
 {
     if (s->phase != PHASE_JOINING || s->identity.server.v != 0) return;
     if (!j->ok) {

@@ -73,7 +73,7 @@ static bool has_lagging_site(struct server *s, struct group_state *gs, struct in
 
     if (gs->shard == NULL || !shard_is_site(gs->shard)) return false;
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.up && other.behind_ns > 0 && other.behind_ns + MS_NS >= s->now.ns - before.ns)
+        if (other.up && other.behind_ns > 0 && other.behind_ns + NS_PER_MS >= s->now.ns - before.ns)
             return true;
     return false;
 }
@@ -198,6 +198,6 @@ void stop_on_iteration(struct server *s)
         note_commits(s);
         return;
     }
-    if (s->n_syncing > 0 && s->now.ns < deadline_ns + SEC_NS) return;
+    if (s->n_syncing > 0 && s->now.ns < deadline_ns + NS_PER_SEC) return;
     end(s, "stopped");
 }

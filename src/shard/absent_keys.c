@@ -36,7 +36,7 @@ struct log_index absent_keys_watch(struct shard *s, struct bytes key)
     return (struct log_index){SHARD_CHANGE_ABSENT | s->cleared.v};
 }
 
-bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch, struct wall now)
+bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch, struct wall_time now)
 {
     const uint64_t cleared = watch->change.v & ~SHARD_CHANGE_ABSENT;
 

@@ -29,7 +29,7 @@ enum {
     /* An entry is large if it has more than this many bytes per unit of the budget. */
     LARGE_BYTES_PER_UNIT = 8,
     VALUE_BYTES_PER_UNIT = 256,
-    SWEEP_UNITS = 256,          /* An EFFECT_SWEEP removes many pages. */
+    SWEEP_UNITS = 256,          /* An EFFECT_FREE_PAGES removes many pages. */
     CUT_ELEMENTS_PER_UNIT = 16, /* Most CUT effects remove whole pages. */
     /* A replica may use this part of the whole budget even if nothing is left. */
     LEAST_PART = 64,
@@ -54,15 +54,15 @@ static const uint8_t *expect_effects(struct shard *s, struct cursor in)
 {
     struct effect e;
 
-    for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
+    for (uint32_t i = 0; i < STORE_PREFETCH_BATCH && effect_decode(&in, &e) == EFFECT_OK; i++)
         store_prefetch_effect(s->store, &e);
-    store_expected(s->store);
+    store_finish_prefetch(s->store);
     return in.at;
 }
 
 static uint64_t units_of(const struct effect *e)
 {
-    if (e->kind == EFFECT_SWEEP) return SWEEP_UNITS;
+    if (e->kind == EFFECT_FREE_PAGES) return SWEEP_UNITS;
     /* A value of BLOCK_BYTES_MIN or more is not copied. */
     return 1 + (e->value.len < BLOCK_BYTES_MIN ? e->value.len / VALUE_BYTES_PER_UNIT : 0);
 }
@@ -72,20 +72,20 @@ static uint64_t count_elements(struct shard *s, struct bytes key)
     struct collection c;
     struct item item;
 
-    if (!store_find(s->store, key, &item) || !item_has_fields(item.type)) return 0;
+    if (!store_find(s->store, key, &item) || !item_is_tree_type(item.type)) return 0;
     collection_open(&c, item.value, NULL, s->config.mem);
     const uint64_t count = c.tree.count;
     collection_close(&c);
     return count;
 }
 
-/* Stages an EFFECT_CUT and returns the work done, which the effect's size does not show.
+/* Stages an EFFECT_REMOVE_RANGE and returns the work done, which the effect's size does not show.
  * A cut by score searches for each member, and removes two elements for it. */
 static uint64_t stage_cut(struct shard *s, struct log_index index, const struct effect *e)
 {
     const uint64_t before = count_elements(s, e->key);
 
-    store_stage_final(s->store, index, e);
+    store_stage_committed(s->store, index, e);
     return (before - count_elements(s, e->key)) /
            (e->field.at[0] == PART_SCORES ? 2 : CUT_ELEMENTS_PER_UNIT);
 }
@@ -108,25 +108,25 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
     const uint8_t *ahead = in->at;
     uint64_t work = 0, nodes = 0, cuts = 0;
 
-    while (cursor_left(in) > 0 && work + nodes + cuts < most.all && cuts < most.cuts) {
+    while (cursor_remaining(in) > 0 && work + nodes + cuts < most.all && cuts < most.cuts) {
         /* The entry has passed the checksum and term checks. An entry that still does not
          * decode comes from an incompatible version. Abort, because guessing would make
          * the replicas diverge. */
         const enum effect_result got = effect_decode(in, &e);
         check(got == EFFECT_OK);
-        if (in->at >= ahead && cursor_left(in) > 0) ahead = expect_effects(s, *in);
-        store_release(s->store);
+        if (in->at >= ahead && cursor_remaining(in) > 0) ahead = expect_effects(s, *in);
+        store_release_records(s->store);
         e.block = entry->block;
         work += units_of(&e);
-        if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
-            e.deadline_ms < s->wall.ms)
+        if (s->config.bug_expires_alone && !staged && e.expires_at_ms != 0 &&
+            e.expires_at_ms < s->wall.ms)
             continue;
         stages |= !staged && e.field.len > 0;
-        if (UNLIKELY(e.kind == EFFECT_CUT) && !staged)
+        if (UNLIKELY(e.kind == EFFECT_REMOVE_RANGE) && !staged)
             cuts += stage_cut(s, entry->index, &e);
         else if (!staged)
-            (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
-        if (stages) nodes = store_count_staged(s->store);
+            (stages ? store_stage_committed : store_apply)(s->store, entry->index, &e);
+        if (stages) nodes = store_staged_count(s->store);
         if (!staged && s->history != NULL) access_record_effect(s, &e);
         if (!staged) close_note(s, &e);
         if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_note(s, &e);
@@ -141,9 +141,9 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
 /* Applies a whole entry, and returns the work done. */
 static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry, bool staged)
 {
-    store_release(s->store);
+    store_release_records(s->store);
     if (s->site == NULL && s->acceptor == NULL) {
-        struct cursor in = entry_effects(entry->payload, NULL);
+        struct cursor in = entry_effects_cursor(entry->payload, NULL);
         return apply_effects(s, entry, &in, staged, (struct budget){UINT64_MAX, UINT64_MAX});
     }
     if (!staged) (s->site != NULL ? site_replay : acceptor_replay)(s, entry);
@@ -167,13 +167,13 @@ static void expect_entries(struct shard *s, uint64_t from)
     struct raft_entry entry;
     struct effect e;
 
-    for (uint64_t i = from; i < from + STORE_EXPECTED; i++) {
+    for (uint64_t i = from; i < from + STORE_PREFETCH_BATCH; i++) {
         if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
         if (entry.kind != RAFT_COMMAND) continue;
-        struct cursor in = entry_effects(entry.payload, NULL);
+        struct cursor in = entry_effects_cursor(entry.payload, NULL);
         if (effect_decode(&in, &e) == EFFECT_OK) store_prefetch_effect(s->store, &e);
     }
-    store_expected(s->store);
+    store_finish_prefetch(s->store);
 }
 
 static void note_applied(struct shard *s, const struct raft_entry *e)
@@ -202,10 +202,10 @@ static void report_applied(struct shard *s)
  * work done. */
 static uint64_t commit_staged(struct shard *s, struct log_index upto)
 {
-    const uint64_t before = store_count_staged(s->store);
+    const uint64_t before = store_staged_count(s->store);
 
     store_commit(s->store, upto);
-    return before - store_count_staged(s->store);
+    return before - store_staged_count(s->store);
 }
 
 /* Returns whether the entry may be applied in steps. The meta shard reports its effects
@@ -219,7 +219,8 @@ static bool has_steps(const struct shard *s, const struct raft_entry *e, bool st
 static void begin_steps(struct shard *s, const struct raft_entry *e, bool staged)
 {
     s->partial = (struct shard_partial){.index = e->index, .staged = staged};
-    if (!staged) s->partial.offset = (size_t)(entry_effects(e->payload, NULL).at - e->payload.at);
+    if (!staged)
+        s->partial.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at - e->payload.at);
 }
 
 /* Continues the large entry in s->partial with about `most` units of work, and returns
@@ -231,15 +232,15 @@ static uint64_t apply_step(struct shard *s, uint64_t most)
     bool is_done;
 
     if (s->partial.staged) {
-        const uint64_t before = store_count_staged(s->store);
-        is_done = store_commit_some(s->store, e.index, most);
-        work = before - store_count_staged(s->store);
+        const uint64_t before = store_staged_count(s->store);
+        is_done = store_commit_limited(s->store, e.index, most);
+        work = before - store_staged_count(s->store);
     } else {
         struct cursor in = cursor_of(
             (struct bytes){e.payload.at + s->partial.offset, e.payload.len - s->partial.offset});
         work = apply_effects(s, &e, &in, false, (struct budget){most, UINT64_MAX});
-        s->partial.offset = e.payload.len - cursor_left(&in);
-        is_done = cursor_left(&in) == 0;
+        s->partial.offset = e.payload.len - cursor_remaining(&in);
+        is_done = cursor_remaining(&in) == 0;
     }
     if (is_done) note_applied(s, &e);
     return work;
@@ -251,12 +252,12 @@ static uint64_t apply_small(struct shard *s, const struct raft_entry *e, bool st
 {
     if (staged || s->config.on_effect != NULL || s->site != NULL || s->acceptor != NULL)
         return apply_payload(s, e, staged);
-    struct cursor in = entry_effects(e->payload, NULL);
+    struct cursor in = entry_effects_cursor(e->payload, NULL);
     const uint64_t work = apply_effects(s, e, &in, false, (struct budget){UINT64_MAX, most});
 
-    if (UNLIKELY(cursor_left(&in) > 0))
+    if (UNLIKELY(cursor_remaining(&in) > 0))
         s->partial = (struct shard_partial){.index = e->index,
-                                            .offset = e->payload.len - cursor_left(&in)};
+                                            .offset = e->payload.len - cursor_remaining(&in)};
     return work;
 }
 
@@ -268,7 +269,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
      * memtable in one batch, which is cheaper, if all staged changes fit into the budget.
      * This is the last such entry so far. */
     struct log_index staged_upto = {0};
-    const bool fits = store_count_staged(s->store) <= most;
+    const bool fits = store_staged_count(s->store) <= most;
     uint64_t work = 0, weight = 0;
 
     for (uint32_t n = 0; s->applied.v < commit.v && work < most && weight < WEIGHT_MAX; n++) {
@@ -288,7 +289,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
         }
         if (e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL)) {
             work += commit_staged(s, staged_upto);
-            if (!staged && n % STORE_EXPECTED == 0) expect_entries(s, e.index.v);
+            if (!staged && n % STORE_PREFETCH_BATCH == 0) expect_entries(s, e.index.v);
             work += apply_small(s, &e, staged, most);
             if (UNLIKELY(shard_is_applying(s))) return work;
         }
@@ -307,7 +308,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
 static uint64_t allowance(const struct shard *s)
 {
     const struct shard_work *work = s->config.work;
-    const uint64_t staged = store_count_staged(s->store);
+    const uint64_t staged = store_staged_count(s->store);
 
     if (work == NULL || s->config.bug_apply_unlimited) return UINT64_MAX;
     const uint64_t least = 1 + work->apply_max / LEAST_PART;
@@ -328,7 +329,7 @@ void apply_committed(struct shard *s, struct log_index commit)
             work->apply_left -= done < work->apply_left ? done : work->apply_left;
         }
     }
-    s->staged_left = store_count_staged(s->store);
+    s->staged_left = store_staged_count(s->store);
     if (s->applied.v != before.v) report_applied(s);
 }
 

@@ -43,7 +43,7 @@ void shard_want_digest(struct shard *s)
     s->digest_needs_checkpoint = true;
 }
 
-bool shard_digest(const struct shard *s, struct digest *out)
+bool shard_digest(const struct shard *s, struct store_digest *out)
 {
     return !s->want_digest && store_digest_result(s->store, out);
 }
@@ -60,9 +60,9 @@ struct store_export *shard_export(struct shard *s)
     if (x != NULL) seal_filter_export(s, x);
     if (x == NULL || s->site == NULL) return x;
     const struct store_base base = store_export_base(x);
-    struct cells *cells = site_cells(s, &base);
-    cells->from_ms = s->wall.ms;
-    store_export_take_cells(x, &cells);
+    struct cell_decoder *cells = site_cells(s, &base);
+    cells->expiry_cutoff_ms = s->wall.ms;
+    store_export_set_cell_decoder(x, &cells);
     return x;
 }
 
@@ -89,7 +89,7 @@ static bool is_mixed(const struct shard *s)
 {
     struct term term;
 
-    return store_mixed(s->store, &term).v != 0;
+    return store_partial_checkpoint_index(s->store, &term).v != 0;
 }
 
 /* Returns the normal limit of the memtable in a shard with `data_bytes` in memory. */
@@ -132,7 +132,7 @@ void checkpoint_on_idle(struct shard *s)
 
 static bool checkpoint_due(const struct shard *s)
 {
-    return s->want_checkpoint || store_is_frozen(s->store) || is_mixed(s) ||
+    return s->want_checkpoint || store_has_frozen_memtable(s->store) || is_mixed(s) ||
            s->digest_needs_checkpoint || is_table_large(s) || store_quarantine_is_unsaved(s->store);
 }
 
@@ -153,7 +153,7 @@ void checkpoint_freeze(struct shard *s)
         term_history_save(s, &s->extra);
     }
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->extra)};
-    store_freeze(s->store, &base);
+    store_freeze_memtable(s->store, &base);
     s->frozen_at = s->appended;
     s->logged_frozen = s->logged;
     s->logged = 0;
@@ -166,18 +166,18 @@ void checkpoint_freeze(struct shard *s)
 static void start_checkpoint(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (site_recovery_delays_checkpoint(s)) {
-        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * MS_NS;
+        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
-    if (!store_is_frozen(s->store)) {
+    if (!store_has_frozen_memtable(s->store)) {
         if (s->site != NULL && !site_may_freeze(s)) return;
         checkpoint_freeze(s);
     }
-    if (store_wants_parts(s->store) && wal_durable(wal).v < s->frozen_at.v) {
-        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * MS_NS;
+    if (store_checkpoint_needs_parts(s->store) && wal_durable_lsn(wal).v < s->frozen_at.v) {
+        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
-    struct kv_job *job = store_checkpoint(s->store, NULL);
+    struct kv_job *job = store_checkpoint_job(s->store, NULL);
     if (job == NULL) return;
     s->want_checkpoint = false;
     s->digest_needs_checkpoint = false;
@@ -192,7 +192,7 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
      * until the memtable is frozen, and freezing is possible even while a storage job
      * runs. */
-    if (hold_is_due(s) && !store_is_frozen(s->store)) checkpoint_freeze(s);
+    if (hold_is_due(s) && !store_has_frozen_memtable(s->store)) checkpoint_freeze(s);
     if (s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;
     s->retry_at.ns = 0;
@@ -200,8 +200,9 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
     if (checkpoint_due(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
     if (s->job != NULL) return;
     if (s->want_digest && !s->digest_needs_checkpoint) {
-        struct kv_job *job = s->site != NULL ? site_digest(s)
-                                             : store_digest(s->store, NULL, s->acceptor != NULL);
+        struct kv_job *job = s->site != NULL
+                                 ? site_digest(s)
+                                 : store_digest_job(s->store, NULL, s->acceptor != NULL);
         if (job != NULL) start(s, job, SHARD_JOB_DIGEST, out);
         return;
     }
@@ -211,9 +212,9 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
         return;
     }
     if (s->now.ns < s->sweep_at.ns) return;
-    s->sweep_at.ns = s->now.ns + SWEEP_LOOK_MS * MS_NS;
-    struct kv_job *sweep = store_count_ttls(s->store);
-    if (sweep == NULL) sweep = store_sweep(s->store);
+    s->sweep_at.ns = s->now.ns + SWEEP_LOOK_MS * NS_PER_MS;
+    struct kv_job *sweep = store_count_ttls_job(s->store);
+    if (sweep == NULL) sweep = store_sweep_job(s->store);
     if (sweep != NULL) start(s, sweep, SHARD_JOB_SWEEP, out);
 }
 
@@ -226,7 +227,7 @@ static struct log_index entries_kept(const struct shard *s)
 
 struct log_index log_floor(const struct shard *s)
 {
-    struct log_index base = store_base(s->store).index;
+    struct log_index base = store_checkpoint_base(s->store).index;
 
     if (UNLIKELY(s->feed_floor.v != 0) && s->feed_floor.v < base.v) base = s->feed_floor;
     return s->site == NULL ? source_log_floor(s, base) : site_log_floor(s, base);
@@ -263,7 +264,7 @@ void checkpoint_done(struct shard *s, int error)
      * log still contain it all. The memtable stays frozen, and the job is retried. */
     s->disk_full = true;
     s->want_checkpoint = true;
-    s->retry_at.ns = s->now.ns + JOB_RETRY_MS * MS_NS;
+    s->retry_at.ns = s->now.ns + JOB_RETRY_MS * NS_PER_MS;
 }
 
 void shard_job_done(struct shard *s, struct kv_job *job, int error, struct instant now)
@@ -288,5 +289,5 @@ void shard_job_done(struct shard *s, struct kv_job *job, int error, struct insta
         s->want_digest = false;
         if (s->site != NULL) site_digest_done(s);
     }
-    if (kind == SHARD_JOB_SWEEP && error != 0) s->retry_at.ns = now.ns + JOB_RETRY_MS * MS_NS;
+    if (kind == SHARD_JOB_SWEEP && error != 0) s->retry_at.ns = now.ns + JOB_RETRY_MS * NS_PER_MS;
 }

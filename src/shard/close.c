@@ -5,7 +5,7 @@
  * A closed prefix is stored as a system item (data/item.h). The item is therefore staged,
  * committed, checkpointed and sent in snapshots like any key:
  *
- *    key    u8 SYSTEM_CLOSED, the name (empty for all keys)
+ *    key    u8 SYSTEM_CLOSED_PREFIX, the name (empty for all keys)
  *    value  u8 version 1, u32 keyspace, u8 level (enum shard_closing)
  *
  * Most requests use no closed prefix, so an in-memory set of hashes is checked first.
@@ -20,7 +20,7 @@ enum { CLOSED_VERSION = 1, NOTED_MAX = 4096 };
 static struct bytes item_key(uint8_t room[1 + META_NAME_MAX], struct bytes name)
 {
     check(name.len <= META_NAME_MAX);
-    room[0] = SYSTEM_CLOSED;
+    room[0] = SYSTEM_CLOSED_PREFIX;
     if (name.len > 0) memcpy(room + 1, name.at, name.len);
     return (struct bytes){room, 1 + name.len};
 }
@@ -36,7 +36,7 @@ static void read_item(const struct item *item, struct shard_closed *out)
     check(get_u32(&in, &out->keyspace));
     check(get_u8(&in, &level) && level > CLOSING_NOT && level < CLOSING_END);
     out->level = (enum shard_closing)level;
-    out->change = item->change;
+    out->change = item->changed_at_index;
 }
 
 static bool find(struct shard *s, struct bytes name, struct shard_closed *out)
@@ -44,7 +44,7 @@ static bool find(struct shard *s, struct bytes name, struct shard_closed *out)
     uint8_t room[1 + META_NAME_MAX];
     struct item item;
 
-    if (!store_find_system(s->store, item_key(room, name), &item)) return false;
+    if (!store_find_system_item(s->store, item_key(room, name), &item)) return false;
     read_item(&item, out);
     return true;
 }
@@ -66,7 +66,7 @@ static void note_name(struct shard *s, struct bytes name)
 
 void close_rebuild(struct shard *s)
 {
-    struct key_place place = {0};
+    struct key_position place = {0};
     uint32_t skip = 0;
     struct bytes name;
     struct shard_closed closed;
@@ -79,13 +79,13 @@ void close_rebuild(struct shard *s)
 
 bool close_is_sound(const struct shard *s)
 {
-    const struct key_place end = system_kind_place(SYSTEM_CLOSED + 1);
-    struct key_place from = system_kind_place(SYSTEM_CLOSED), at;
+    const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
+    struct key_position from = system_kind_start(SYSTEM_CLOSED_PREFIX), at;
     struct bytes key;
     struct item item;
     uint32_t skip = 0;
 
-    while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const uint64_t hash = hash64((struct bytes){key.at + 1, key.len - 1});
         if (hmap_find(&s->maybe_closed, hash) == NULL) return false;
         skip = at.v == from.v ? skip + 1 : 1;
@@ -97,7 +97,7 @@ bool close_is_sound(const struct shard *s)
 void close_note(struct shard *s, const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) == 0 || e->kind != EFFECT_PUT) return;
-    if (e->key.len == 0 || e->key.at[0] != SYSTEM_CLOSED) return;
+    if (e->key.len == 0 || e->key.at[0] != SYSTEM_CLOSED_PREFIX) return;
     note_name(s, (struct bytes){e->key.at + 1, e->key.len - 1});
 }
 
@@ -166,16 +166,16 @@ bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out)
     return find(s, name, out);
 }
 
-bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip, struct bytes *name,
-                       struct shard_closed *out)
+bool shard_closed_next(struct shard *s, struct key_position *place, uint32_t *skip,
+                       struct bytes *name, struct shard_closed *out)
 {
-    const struct key_place end = system_kind_place(SYSTEM_CLOSED + 1);
-    struct key_place from = *place, at;
+    const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
+    struct key_position from = *place, at;
     struct bytes key;
     struct item item;
 
-    if (from.v == 0) from = system_kind_place(SYSTEM_CLOSED);
-    if (!store_walk(s->store, from, *skip, &at, &key, &item) || at.v >= end.v) return false;
+    if (from.v == 0) from = system_kind_start(SYSTEM_CLOSED_PREFIX);
+    if (!store_next_key(s->store, from, *skip, &at, &key, &item) || at.v >= end.v) return false;
     *skip = at.v == place->v ? *skip + 1 : 1;
     *place = at;
     *name = (struct bytes){key.at + 1, key.len - 1};
@@ -191,7 +191,7 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
     struct shard_closed old;
     struct shard_reply_condition condition;
     struct effect e = {
-        .kind = level == CLOSING_NOT ? EFFECT_CLEAR : EFFECT_PUT,
+        .kind = level == CLOSING_NOT ? EFFECT_DELETE : EFFECT_PUT,
         .flags = EFFECT_SYSTEM,
         .type = level == CLOSING_NOT ? ITEM_NONE : ITEM_STRING,
         .key = item_key(room, name),
@@ -211,27 +211,27 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
     return refusal;
 }
 
-static void count_key(struct bytes key, const struct item *item, struct bytes name, struct wall now,
-                      struct shard_count *c)
+static void count_key(struct bytes key, const struct item *item, struct bytes name,
+                      struct wall_time now, struct shard_count *c)
 {
     struct bytes prefix;
 
     if (!meta_key_prefix(key, &prefix) || !bytes_equal(prefix, name)) return;
-    if (item->deadline_ms != 0 && item->deadline_ms < now.ms)
+    if (item->expires_at_ms != 0 && item->expires_at_ms < now.ms)
         c->due++;
     else
         c->keys++;
 }
 
-void shard_count_prefix(struct shard *s, struct bytes name, struct wall now, uint32_t steps,
+void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now, uint32_t steps,
                         struct shard_count *c)
 {
-    struct key_place at;
+    struct key_position at;
     struct bytes key;
     struct item item;
     uint32_t skip = 0;
 
-    for (uint32_t i = 0; store_walk(s->store, c->place, skip, &at, &key, &item); i++) {
+    for (uint32_t i = 0; store_next_key(s->store, c->place, skip, &at, &key, &item); i++) {
         /* Keys are ordered by hash, and several keys may share a hash position (`place`).
          * Stop only between positions. Resuming within one would require knowing which of
          * its keys were deleted meanwhile. */

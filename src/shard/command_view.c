@@ -23,7 +23,8 @@ static bool shows_uncommitted(const struct shard *s)
 
 void evaluation_saw(struct shard *s, bool found, const struct item *item)
 {
-    if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
+    if (found && item->changed_at_index.v > s->acked.v &&
+        txn_has_decided(s, item->changed_at_index)) {
         /* A cross-shard transaction that is already committed wrote this item. If the log
          * entry with the write is lost, the next leader applies the write again from the
          * transaction's PREPARED record. So the reply need not wait for that entry. */
@@ -32,7 +33,7 @@ void evaluation_saw(struct shard *s, bool found, const struct item *item)
     }
     /* A key may be absent because of an uncommitted delete, so the reply waits for all
      * uncommitted entries. This can be longer than necessary but is never too short. */
-    const uint64_t saw = found                  ? item->change.v
+    const uint64_t saw = found                  ? item->changed_at_index.v
                          : shows_uncommitted(s) ? s->next_index.v - !s->open
                                                 : 0;
     if (saw > s->seen.v) s->seen.v = saw;
@@ -43,13 +44,13 @@ static void count_read(const struct shard *s, bool found, const struct item *ite
 {
     struct shard_counts *counts = s->config.counts;
     if (s->reads_at.ms == 0 || counts == NULL) return;
-    if (found && (item->deadline_ms == 0 || item->deadline_ms >= s->reads_at.ms))
+    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->reads_at.ms))
         counts->hits++;
     else
         counts->misses++;
 }
 
-/* The arguments and the result of site_find() or site_show(), for store_try(). Both may read
+/* The arguments and the result of site_find() or site_show(), for store_try_read(). Both may read
  * pages, also outside a command. */
 struct site_lookup {
     struct shard *s;
@@ -78,7 +79,8 @@ static bool find(struct shard *s, struct bytes key, struct item *out)
 
     if (s->site == NULL) return store_find(s->store, key, out);
     if (s->request != NULL) return site_find(s, key, out);
-    return store_try(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) && found;
+    return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
+           found;
 }
 
 /* Ends the running command if it has read a corrupt record and shares its log entry. The
@@ -90,7 +92,7 @@ static void stop_if_corrupt(struct shard *s)
 
 static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
 {
-    return store_try(((struct shard *)ctx)->store, run, arg);
+    return store_try_read(((struct shard *)ctx)->store, run, arg);
 }
 
 static bool view_find(void *ctx, struct bytes key, struct item *out)
@@ -99,8 +101,8 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     const bool found = find(s, key, out);
     evaluation_saw(s, found, out);
     count_read(s, found, out);
-    if (found && out->deadline_ms != 0 && notifications_is_tracked(s))
-        notifications_read(s, key, out->deadline_ms);
+    if (found && out->expires_at_ms != 0 && notifications_is_tracked(s))
+        notifications_read(s, key, out->expires_at_ms);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
     return found;
 }
@@ -127,7 +129,7 @@ static bool emit_in_place(struct shard *s, const struct effect *e, const struct 
     if (at < lent_at || e->value.len < whole.len / 2) return false;
 
     const size_t before = s->entry.len;
-    effect_encode_head(&s->entry, e);
+    effect_encode_header(&s->entry, e);
     if (s->entry.len > at - lent_at) {
         s->entry.len = before;
         return false;
@@ -154,12 +156,12 @@ static bool emit_in_place(struct shard *s, const struct effect *e, const struct 
 static void entry_block_own(struct shard *s)
 {
     if (s->entry_block == NULL) {
-        s->entry_block = block_take(&s->entry);
+        s->entry_block = block_from_buf(&s->entry);
     } else if (s->entry_lent.len > 0) {
         struct buf copy = buf_new(s->config.mem);
         buf_put(&copy, s->entry_lent.at, s->entry_lent.len);
         block_unref(s->entry_block);
-        s->entry_block = block_take(&copy);
+        s->entry_block = block_from_buf(&copy);
         s->entry_lent.len = 0;
     }
 }
@@ -220,7 +222,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
     if (s->site == NULL || !site_applies(s, staged)) store_stage(s->store, s->next_index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
         s->cleared = s->next_index;
-    if (UNLIKELY(staged->kind == EFFECT_WIPE)) source_note_flush(s);
+    if (UNLIKELY(staged->kind == EFFECT_FLUSH)) source_note_flush(s);
     txn_note(s, s->next_index, staged, false);
 }
 
@@ -245,39 +247,39 @@ static void view_emit(void *ctx, const struct effect *e)
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
     if (UNLIKELY(s->events != NULL) && (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
-        event_effect(s->events, e);
+        event_record_effect(s->events, e);
     shard_emit(s, e);
 }
 
-static bool view_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
-                      struct bytes *key, struct item *out)
+static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
+                      struct key_position *place, struct bytes *key, struct item *out)
 {
     struct shard *s = ctx;
-    const bool found = store_walk(s->store, from, skip, place, key, out);
+    const bool found = store_next_key(s->store, from, skip, place, key, out);
     evaluation_saw(s, false, NULL);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
-    return found && (s->site == NULL ||
-                     store_try(s->store, run_site_show, &(struct site_lookup){s, *key, out, NULL}));
+    return found && (s->site == NULL || store_try_read(s->store, run_site_show,
+                                                       &(struct site_lookup){s, *key, out, NULL}));
 }
 
 static uint64_t view_count(void *ctx)
 {
     struct shard *s = ctx;
     evaluation_saw(s, false, NULL);
-    if (s->acceptor != NULL) acceptor_walked(s, (struct key_place){0}, NULL);
-    return store_count(s->store);
+    if (s->acceptor != NULL) acceptor_walked(s, (struct key_position){0}, NULL);
+    return store_key_count(s->store);
 }
 
 static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     const struct shard *s = ctx;
-    store_read(s->store, key, from, len, out);
+    store_read_value(s->store, key, from, len, out);
 }
 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct shard *s = ctx;
-    return store_page(s->store, id, number);
+    return store_get_page(s->store, id, number);
 }
 
 static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
@@ -292,10 +294,10 @@ static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number
     return store_peek_page(s->store, id, number);
 }
 
-static struct tree_finger *view_finger(void *ctx)
+static struct tree_search_cache *view_finger(void *ctx)
 {
     const struct shard *s = ctx;
-    return store_finger(s->store);
+    return store_search_cache(s->store);
 }
 
 /* Returns whether collections are available. They are not before all servers support
@@ -342,8 +344,8 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
     bool needs_verification = false;
 
     if (q->verification != NULL && value_verification_covers(*q->verification, key, item))
-        return store_share(s->store, key, item, NULL);
-    struct block *block = store_share(s->store, key, item, &needs_verification);
+        return store_start_value_load(s->store, key, item, NULL);
+    struct block *block = store_start_value_load(s->store, key, item, &needs_verification);
     /* The earlier commands of a request cannot be undone in a shared entry. */
     if (!needs_verification || has_used_lent(s) || (s->shares && q->n_commands > 1)) return block;
     if (q->verification != NULL) {
@@ -449,45 +451,45 @@ void evaluation_open(struct shard *s)
         .ctx = s,
         .find = view_find,
         .emit = view_emit,
-        .walk = view_walk,
-        .count = view_count,
-        .read = view_read,
-        .chunk = view_page,
+        .next_key = view_walk,
+        .count_keys = view_count,
+        .read_value = view_read,
+        .get_string_page = view_page,
         .read_page = view_read_page,
-        .finger = view_finger,
+        .search_cache = view_finger,
         .peek_page = view_peek_page,
-        .share = view_share,
+        .share_value = view_share,
         .database = view_database,
         .keyspace = view_keyspace,
         .lock = lock_run,
         .mirror = mirror_run,
-        .touch = view_touch,
+        .check_undeclared_key = view_touch,
         .await_memory = view_await_memory,
-        .may_list = listing_check,
-        .will_separate = source_will_separate,
+        .check_key_listing = listing_check,
+        .reshard_separates = source_will_separate,
         .entry_bytes = view_entry_bytes,
-        .guard = view_guard,
-        .bugs = s->config.data_bugs,
+        .run_guarded = view_guard,
+        .mutants = s->config.data_bugs,
     };
 }
 
 void evaluation_refresh_view(struct shard *s)
 {
-    s->view.page = has_collections(s) ? view_page : NULL;
+    s->view.get_page = has_collections(s) ? view_page : NULL;
     s->view.in_paxos = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
-    s->view.batches = has_batches(s);
+    s->view.allows_batches = has_batches(s);
     s->view.scratch = mem_temporary(s->config.mem);
-    s->view.has_left = NULL;
+    s->view.is_moved_out = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);
 }
 
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now)
+struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall_time now)
 {
     struct item item;
     const bool found = find(s, key, &item);
     evaluation_saw(s, found, &item);
-    const bool there = found && !item_is_over(&item, now);
-    const struct log_index change = {there ? item.change.v : 0};
+    const bool there = found && !item_is_fully_expired(&item, now);
+    const struct log_index change = {there ? item.changed_at_index.v : 0};
     return s->site == NULL && s->acceptor == NULL ? change : site_change(s, change);
 }

@@ -7,14 +7,14 @@
 
 bool shard_is_corrupt(const struct shard *s)
 {
-    const struct store_corruption c = store_corruption(s->store);
+    const struct store_corruption c = store_corruption_status(s->store);
 
-    return c.count > 0 || c.lacks_records || c.halted;
+    return c.count > 0 || c.has_missing_records || c.is_halted;
 }
 
 bool shard_is_halted(const struct shard *s)
 {
-    return store_corruption(s->store).halted;
+    return store_corruption_status(s->store).is_halted;
 }
 
 void shard_scrub_start(struct shard *s)
@@ -29,25 +29,25 @@ bool shard_is_scrubbing(const struct shard *s)
 
 uint64_t shard_scrubbed(const struct shard *s)
 {
-    return store_scrubbed(s->store);
+    return store_scrubbed_record_count(s->store);
 }
 
 void corruption_check_system_items(struct shard *s)
 {
-    const struct key_place end = system_kind_place(SYSTEM_TXN + 1);
-    struct key_place from = system_kind_place(SYSTEM_TXN), at;
+    const struct key_position end = system_kind_start(SYSTEM_TXN + 1);
+    struct key_position from = system_kind_start(SYSTEM_TXN), at;
     struct bytes key;
     struct item item;
 
     /* The store halts when the walk meets a corrupt item of this kind. */
-    for (uint32_t skip = 0; store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v;
+    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v;
          from = at)
         skip = at.v == from.v ? skip + 1 : 1;
 }
 
 bool corruption_was_met(const struct shard *s)
 {
-    return UNLIKELY(store_failures(s->store) != s->failures_before);
+    return UNLIKELY(store_read_failure_count(s->store) != s->failures_before);
 }
 
 bool corruption_makes_wait(const struct shard *s)
@@ -68,7 +68,7 @@ bool corruption_is_replaced_by(const struct shard_request *q)
 static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uint32_t *at)
 {
     while ((*at = command_next_key(q->commands[0], *at, q->args[0], q->n_args[0])) != 0)
-        if (q->args[0][*at].len <= KEY_MAX && !store_is_readable(s->store, q->args[0][*at]))
+        if (q->args[0][*at].len <= KEY_MAX && !store_is_key_readable(s->store, q->args[0][*at]))
             return true;
     return false;
 }
@@ -76,10 +76,10 @@ static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uin
 /* The key may be a collection, whose pages every replica that can read the key must free. */
 static void emit_clear(struct shard *s, struct bytes key)
 {
-    const uint8_t flags = (s->view.page != NULL ? EFFECT_ELEMENTS : 0) |
-                          (store_count(s->store) == 0 ? EFFECT_ABSENT : 0);
+    const uint8_t flags = (s->view.get_page != NULL ? EFFECT_WAS_COLLECTION : 0) |
+                          (store_key_count(s->store) == 0 ? EFFECT_WAS_TOMBSTONE : 0);
 
-    shard_emit(s, &(struct effect){.kind = EFFECT_CLEAR, .flags = flags, .key = key});
+    shard_emit(s, &(struct effect){.kind = EFFECT_DELETE, .flags = flags, .key = key});
 }
 
 /* DEL reports a key as deleted only if the key exists, so an empty string replaces it. */
@@ -118,7 +118,7 @@ void corruption_replace_keys(struct shard *s, const struct shard_request *q)
         emit_placeholder(s, q, q->args[0][at]);
     }
     /* The removal has tried to read the key, in order to free its pages. */
-    s->failures_before = store_failures(s->store);
+    s->failures_before = store_read_failure_count(s->store);
 }
 
 /* ---- undoing ---- */
@@ -133,9 +133,9 @@ void corruption_cut_entry(struct shard *s, size_t len)
         s->entry_block = NULL;
     }
     s->entry.len = len;
-    store_unstage(s->store, s->next_index);
+    store_discard_staged_from(s->store, s->next_index);
     if (len == 0) return;
-    for (struct cursor in = entry_effects(buf_bytes(&s->entry), NULL);
+    for (struct cursor in = entry_effects_cursor(buf_bytes(&s->entry), NULL);
          effect_decode(&in, &e) == EFFECT_OK;)
         store_stage(s->store, s->next_index, &e);
 }
@@ -143,10 +143,10 @@ void corruption_cut_entry(struct shard *s, size_t len)
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg)
 {
     struct store *const store = s->store;
-    const uint64_t before = store_failures(store);
+    const uint64_t before = store_read_failure_count(store);
 
     if (shard_is_halted(s)) return false;
-    if (!store_try(store, run, arg) || store_failures(store) != before) {
+    if (!store_try_read(store, run, arg) || store_read_failure_count(store) != before) {
         /* A MODE multi state transfer points s->store to another store while it works. */
         s->store = store;
         store_halt(store);
@@ -159,10 +159,10 @@ bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const
 
 bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg)
 {
-    if (store_try(s->store, run, arg)) return true;
+    if (store_try_read(s->store, run, arg)) return true;
     /* Discard the entry that the call was building. Later calls skip the key. */
     if (!s->open && !site_is_applying(s)) {
-        store_unstage(s->store, (struct log_index){raft_last(s->raft).v + 1});
+        store_discard_staged_from(s->store, (struct log_index){raft_last(s->raft).v + 1});
         s->entry.len = 0;
     }
     return false;
@@ -170,7 +170,7 @@ bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const vo
 
 struct site_expiry_call {
     struct shard *s;
-    struct wall now;
+    struct wall_time now;
     bool has_more;
 };
 
@@ -181,7 +181,7 @@ static void expire_site(const void *arg)
     call->has_more = site_expire(call->s, call->now);
 }
 
-bool corruption_site_expire(struct shard *s, struct wall now)
+bool corruption_site_expire(struct shard *s, struct wall_time now)
 {
     struct site_expiry_call call = {.s = s, .now = now}, *arg = &call;
 

@@ -51,7 +51,7 @@ bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const
  * abandons the entry of that work and returns false. */
 bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg);
 /* Calls site_expire() through corruption_site_try(). */
-bool corruption_site_expire(struct shard *s, struct wall now);
+bool corruption_site_expire(struct shard *s, struct wall_time now);
 /* These call acceptor_receive(), acceptor_on_iteration() and site_state_step() through
  * corruption_run_or_halt(). The last returns false if the replica is halted. */
 bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,

@@ -28,7 +28,7 @@ struct entry_time entry_time_of(struct bytes payload)
     struct entry_time t = {0};
     struct bytes meta;
 
-    (void)entry_effects(payload, &meta);
+    (void)entry_effects_cursor(payload, &meta);
     if (meta.len >= TIME_BYTES) t.time_ms = load_time(meta.at);
     if (meta.len >= RESOLVING_BYTES) {
         t.prepared_ms = load_time(meta.at + TIME_BYTES);
@@ -56,7 +56,7 @@ void entry_time_put(const struct shard *s, struct buf *out, const struct entry_t
         store_time(meta + TIME_BYTES, prepare->prepared_ms);
         store_u64le(meta + RESOLVING_BYTES - 8, prepare->prepared_index.v);
     }
-    entry_put_meta(out, (struct bytes){meta, prepare != NULL ? sizeof meta : TIME_BYTES});
+    entry_encode_meta(out, (struct bytes){meta, prepare != NULL ? sizeof meta : TIME_BYTES});
 }
 
 void entry_time_update(const struct shard *s, struct bytes payload)
@@ -64,16 +64,16 @@ void entry_time_update(const struct shard *s, struct bytes payload)
     struct bytes meta;
 
     if (!has_one_log(s)) return;
-    (void)entry_effects(payload, &meta);
+    (void)entry_effects_cursor(payload, &meta);
     if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
 }
 
 void entry_time_note(struct shard *s, struct bytes payload)
 {
-    if (has_one_log(s)) entry_time_advance(s, (struct wall){entry_time_of(payload).time_ms});
+    if (has_one_log(s)) entry_time_advance(s, (struct wall_time){entry_time_of(payload).time_ms});
 }
 
-struct shard_watermark shard_watermark(struct shard *s, struct wall now)
+struct shard_watermark shard_watermark(struct shard *s, struct wall_time now)
 {
     const struct txn_open *o, *oldest = NULL;
     uint64_t at = 0;

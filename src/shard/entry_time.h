@@ -44,7 +44,7 @@ struct shard_watermark {
 /* Returns the watermark of a ready leader, and keeps later entries from getting an earlier
  * time. The result is valid once `last` is committed and a majority has confirmed the
  * leader. */
-struct shard_watermark shard_watermark(struct shard *s, struct wall now);
+struct shard_watermark shard_watermark(struct shard *s, struct wall_time now);
 
 /* ---- for src/shard ---- */
 

@@ -68,7 +68,7 @@ static bool writes(const struct shard_request *q)
 static bool may_grow(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_may_grow(q->commands[i], q->args[i], q->n_args[i])) return true;
+        if (command_may_add_data(q->commands[i], q->args[i], q->n_args[i])) return true;
     return false;
 }
 
@@ -145,11 +145,11 @@ static bool watches_hold(struct shard *s, const struct shard_request *q)
     return true;
 }
 
-bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now)
+bool evaluation_is_past(struct shard *s, struct bytes key, struct wall_time now)
 {
     struct item item;
 
-    return store_find(s->store, key, &item) && item_is_due(&item, now);
+    return store_find(s->store, key, &item) && item_has_expired_data(&item, now);
 }
 
 /* The next leader's clock may be behind ours, so it may still consider an expired key
@@ -158,11 +158,11 @@ bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now)
 bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 {
     enum { KEYS_MAX = 256 };
-    struct wall first;
+    struct wall_time first;
     /* In MODE multi each replica treats a key as absent once its expiry time has passed,
      * without first logging a removal. */
     if (s->site != NULL || s->limit.mirror) return false;
-    if (!store_next_deadline(s->store, &first) || first.ms >= q->now.ms) return false;
+    if (!store_next_expiry_time(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct bytes *args = q->args[i];
@@ -182,7 +182,7 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 {
     if (s->config.evict_bugs.rollback_counted && s->eviction != NULL) (void)size_add_entry(s);
     if (!s->config.data_bugs.script_stays) {
-        store_unstage(s->store, s->next_index);
+        store_discard_staged_from(s->store, s->next_index);
         absent_keys_undone(s);
         s->entry.len = s->entry_lent.len = 0;
         block_unref(s->entry_block);
@@ -194,8 +194,8 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     /* The reply may depend on data that the undone commands had read, so make the reply
      * wait for all earlier log entries. */
     s->seen.v = s->saw.v = s->next_index.v - 1;
-    if (q->far != NULL) far_drop(q->far);
-    if (q->outbox != NULL && q->outbox->said != NULL) q->outbox->said->len = 0;
+    if (q->far != NULL) external_section_release(q->far);
+    if (q->outbox != NULL && q->outbox->messages != NULL) q->outbox->messages->len = 0;
     if (s->refused != SHARD_TAKEN) at = out->len;
     memmove(out->at + start, out->at + at, out->len - at);
     out->len -= at - start;
@@ -217,7 +217,7 @@ static NOT_INLINED void refuse_corrupt(struct shard *s, const struct shard_reque
     const bool wrote = s->entry.len != entry_len || s->entry_block != NULL;
 
     reply->out->len = start;
-    if (q->far != NULL) far_drop(q->far);
+    if (q->far != NULL) external_section_release(q->far);
     if (s->shares && wrote && s->site != NULL) {
         /* MODE multi has merged the earlier effects, which cannot be undone. */
         shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
@@ -252,7 +252,7 @@ static bool refuse_too_large(struct shard *s, const struct shard_request *q, str
     const size_t at = reply->out->len;
     bool exceeds = false;
 
-    (void)store_try(s->store, check_paxos_limits, &(struct limits_call){s, &exceeds});
+    (void)store_try_read(s->store, check_paxos_limits, &(struct limits_call){s, &exceeds});
     if (!exceeds) return false;
     shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
     undo(s, q, reply->out, start, at);
@@ -272,8 +272,8 @@ static bool script_lacked_space(const struct command_call *call, size_t at)
 {
     const struct buf *out = call->reply->out;
 
-    if (LIKELY(call->full == ERROR_NONE) || !command_is_script(call->command)) return false;
-    const struct bytes text = bytes_of_str(error_row(call->full)->text);
+    if (LIKELY(call->full_error == ERROR_NONE) || !command_is_script(call->command)) return false;
+    const struct bytes text = bytes_of_str(error_by_code(call->full_error)->text);
     return out->len > at + text.len && out->at[at] == '-' &&
            memcmp(out->at + at + 1, text.at, text.len) == 0;
 }
@@ -299,22 +299,22 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .prng = &s->prng,
             .view = &s->view,
             .reply = reply,
-            .far = q->far,
-            .reply_from = from,
+            .external = q->far,
+            .reply_start = from,
             .may_write = may_write_now,
-            .imports = q->imports,
-            .steps_max = 4096,
+            .is_import = q->imports,
+            .scan_keys_max = 4096,
             .strict = s->site != NULL && s->site->strict,
-            .many_write = s->site != NULL,
+            .is_multi_master = s->site != NULL,
             .scripts = s->config.scripts,
             .outbox = q->outbox,
             .caller = q->caller,
             .events = s->events,
-            .full = full_error(s, q),
-            .stopped = &stopped,
+            .full_error = full_error(s, q),
+            .aborted = &stopped,
         };
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
-        if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
+        if (UNLIKELY(s->events != NULL)) event_begin_command(s->events);
         if (s->history != NULL) access_next_command(s);
         command_run(&call);
         stopped |= fails_import(q, reply->out, at) || script_lacked_space(&call, at);
@@ -404,8 +404,8 @@ static void propose(struct shard *s)
     if (UNLIKELY(s->eviction != NULL) && size_add_entry(s)) size_log(s, false);
     /* The Raft log and the WAL share an entry in a block, but copy any other entry. */
     if (UNLIKELY(s->entry.len > ENTRY_KEPT_BYTES) && s->entry_block == NULL)
-        s->entry_block = block_take(&s->entry);
-    if (s->entry_block != NULL && s->entry_lent.len == 0) block_trim(s->entry_block);
+        s->entry_block = block_from_buf(&s->entry);
+    if (s->entry_block != NULL && s->entry_lent.len == 0) block_shrink_to_fit(s->entry_block);
     const struct bytes payload = entry_payload(s);
     if (s->site != NULL) site_count(s, payload);
     entry_time_update(s, payload);
@@ -421,7 +421,7 @@ void evaluation_close(struct shard *s)
     if (s->open) propose(s);
 }
 
-void evaluation_begin(struct shard *s, struct wall now)
+void evaluation_begin(struct shard *s, struct wall_time now)
 {
     evaluation_close(s);
     if (s->site != NULL) site_finish_entry(s);
@@ -429,7 +429,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->seen.v = s->saw.v = 0;
     s->proves = false;
     s->refused = SHARD_TAKEN;
-    s->failures_before = store_failures(s->store);
+    s->failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
     s->entry.len = 0;
     entry_time_advance(s, now);
@@ -508,7 +508,7 @@ static void condition_watches(const struct shard *s, const struct shard_request 
 static bool reaches_keys(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_reaches_keys(q->commands[i])) return true;
+        if (command_uses_undeclared_keys(q->commands[i])) return true;
     return false;
 }
 
@@ -583,7 +583,7 @@ static void run_shared(struct shard *s, const struct shard_request *q, struct re
 
     const size_t before = s->entry.len;
     entry_time_advance(s, q->now);
-    s->failures_before = store_failures(s->store);
+    s->failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
     s->shares = true;
@@ -666,7 +666,7 @@ static enum txn_vote try_deduplicated(struct shard *s, const struct shard_reques
     if (dedup_repeat_reply(s, q, reply))
         return reply->out->at[start] == '-' ? TXN_REFUSED : TXN_KNOWN;
     if (dedup_has_space(s)) return TXN_YES;
-    reply_error(reply, error_row(ERROR_REQUEST_FULL)->text);
+    reply_error(reply, error_by_code(ERROR_REQUEST_FULL)->text);
     return TXN_REFUSED;
 }
 
@@ -677,7 +677,7 @@ static bool is_as_expected(struct bytes expects, struct bytes replies)
     uint32_t number, next = 0;
 
     while (get_u32(&in, &number) && get_blob(&in, &expected)) {
-        while (next <= number && reply_read_whole(&rest, &reply))
+        while (next <= number && reply_read_any(&rest, &reply))
             next++;
         if (next != number + 1 || !bytes_equal(reply, expected)) return false;
     }
@@ -711,9 +711,9 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, str
     enum txn_vote vote = q->dedup.len > 0 ? try_deduplicated(s, q, reply) : TXN_YES;
     if (vote == TXN_YES) vote = try_run(s, q, reply);
     if (vote != TXN_YES || !has_effects(s)) return vote;
-    const struct cursor in = entry_effects(entry_payload(s), NULL);
-    buf_put(effects, in.at, cursor_left(&in));
-    store_unstage(s->store, s->next_index);
+    const struct cursor in = entry_effects_cursor(entry_payload(s), NULL);
+    buf_put(effects, in.at, cursor_remaining(&in));
+    store_discard_staged_from(s->store, s->next_index);
     absent_keys_undone(s);
     entry_end(s);
     return TXN_YES;
@@ -840,7 +840,7 @@ enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *q)
     return may_run(s, q);
 }
 
-const struct view *shard_view(struct shard *s, struct wall now)
+const struct view *shard_view(struct shard *s, struct wall_time now)
 {
     if (!s->open || s->site != NULL) evaluation_begin(s, now);
     return &s->view;
@@ -873,7 +873,7 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
     if (ends != SHARD_TAKEN) return ends;
     evaluation_begin(s, q->now);
     for (uint32_t i = 0; s->site == NULL && !s->limit.mirror && i < q->n_watches; i++)
-        (void)command_expire(&s->view, q->watches[i].key, q->now);
+        (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
     const bool lost = watches_lost(s, q);
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
@@ -896,7 +896,7 @@ uint64_t shard_unchanged(const struct shard *s, struct log_index *change)
 
 void evaluation_mark(struct shard *s, struct log_index applied)
 {
-    if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * MS_NS) return;
+    if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * NS_PER_MS) return;
     s->moments[0] = s->moments[1];
     s->moments[1] = (struct shard_moment){s->now, applied};
 }

@@ -8,10 +8,11 @@
 
 enum { STAGED = 200 }; /* The number of changed items at which an entry is complete. */
 
-static bool is_due(struct shard *s, struct wall now)
+static bool is_due(struct shard *s, struct wall_time now)
 {
-    struct wall first;
-    return !mirror_keeps_expired(s) && store_next_deadline(s->store, &first) && first.ms < now.ms;
+    struct wall_time first;
+    return !mirror_keeps_expired(s) && store_next_expiry_time(s->store, &first) &&
+           first.ms < now.ms;
 }
 
 void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
@@ -20,27 +21,28 @@ void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
     struct bytes key;
     struct item item;
 
-    while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
+    while (store_staged_count(s->store) < staged_max && store_find_deleted_tree(s->store, &key)) {
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
         key.at = memcpy(copy, key.at, key.len);
-        shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
-        if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
+        shard_emit(s,
+                   &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
+        if (s->config.counts != NULL && !store_find_system_item(s->store, key, &item))
             s->config.counts->swept++;
     }
 }
 
 /* Logs an entry that removes pages of deleted collections from a MODE paxos replica.
  * Pages are local to a replica, so the entry is not replicated. */
-static bool sweep_dead_locally(struct shard *s, struct wall now)
+static bool sweep_dead_locally(struct shard *s, struct wall_time now)
 {
-    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
+    const uint64_t staged_max = store_staged_count(s->store) + STAGED;
     struct shard_reply_condition condition;
 
     if (shard_is_tidying(s) || shard_remembered(s) == 0) return false;
     evaluation_begin(s, now);
     expiry_sweep_dead(s, staged_max);
-    if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
+    if (store_staged_count(s->store) >= staged_max) s->tidying = s->next_index;
     evaluation_end(s, READ_ANY, &condition);
     return condition.wrote;
 }
@@ -50,10 +52,10 @@ bool shard_is_tidying(const struct shard *s)
     return s->tidying.v != 0;
 }
 
-bool shard_expire(struct shard *s, struct wall now, struct instant at)
+bool shard_expire(struct shard *s, struct wall_time now, struct instant at)
 {
     enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
-    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
+    const uint64_t staged_max = store_staged_count(s->store) + STAGED;
     uint32_t steps = STEPS;
     struct bytes key;
     dedup_age(s, at);
@@ -67,19 +69,21 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     }
     /* A key expires only when `now` is after its expiry time, so look for expiry times up
      * to 1 ms before `now`. */
-    const struct wall due = {mirror_keeps_expired(s) ? 0 : now.ms - 1};
-    if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key)) return is_due(s, now);
+    const struct wall_time due = {mirror_keeps_expired(s) ? 0 : now.ms - 1};
+    if (shard_remembered(s) == 0 && !store_next_expired_key(s->store, due, &steps, &key))
+        return is_due(s, now);
 
     evaluation_begin(s, now);
     uint32_t gone = 0;
-    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key); n += gone) {
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_next_expired_key(s->store, due, &steps, &key);
+         n += gone) {
         const bool must_stay = txn_has_claimed(s, key) || reshard_is_frozen(s, key);
-        gone = must_stay ? 0 : command_expire(&s->view, key, now);
+        gone = must_stay ? 0 : command_delete_if_expired(&s->view, key, now);
         if (gone == 0) break;
     }
     if (!shard_is_tidying(s)) {
-        expiry_sweep_dead(s, store_count_staged(s->store) + STAGED);
-        if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
+        expiry_sweep_dead(s, store_staged_count(s->store) + STAGED);
+        if (store_staged_count(s->store) >= staged_max) s->tidying = s->next_index;
     }
     /* The last key was a hash that may have more expired fields. Those are found only
      * after this log entry is committed, so request another pass. */

@@ -39,7 +39,7 @@ uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
 
 bool fetch_delays_request(struct shard *s, const struct shard_request *q)
 {
-    store_release(s->store);
+    store_release_records(s->store);
     if (q->fetch == NULL || !store_has_keys_on_disk(s->store)) return false;
     *q->fetch = shard_fetch_keys(s, q);
     return *q->fetch != 0;
@@ -74,7 +74,7 @@ static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *lef
     struct effect e;
     uint64_t last = 0;
 
-    for (struct cursor in = entry_effects(payload, NULL);
+    for (struct cursor in = entry_effects_cursor(payload, NULL);
          *left > 0 && effect_decode(&in, &e) == EFFECT_OK; --*left) {
         const uint64_t tag = store_fetch_effect(s->store, &e, s->site != NULL);
         if (tag != 0) last = tag;
@@ -105,7 +105,7 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
         shard_is_applying(s) || shard_is_halted(s) || s->install.active)
         return commit;
     if (fetch_delays_entries(s)) return s->applied;
-    if (s->fetch == 0 && !store_is_cold(s->store)) return commit;
+    if (s->fetch == 0 && !store_recently_read_engine(s->store)) return commit;
     for (struct log_index i = {s->applied.v + 1};
          left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
         const uint64_t its = e.kind == RAFT_COMMAND && !received_is_staged(s, &e)
@@ -123,6 +123,6 @@ bool fetch_delays_remote_entry(struct shard *s, struct bytes payload)
 {
     uint32_t left = ROUND_RECORDS_MAX;
 
-    store_release(s->store);
+    store_release_records(s->store);
     return store_has_keys_on_disk(s->store) && await(s, fetch_entry(s, payload, &left));
 }

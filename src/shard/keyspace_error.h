@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Builds the error texts that name a keyspace and its mode (see data/error_code.def) from
- * the cluster metadata. Command implementations use eval_refuse() instead. */
+ * the cluster metadata. Command implementations use eval_reply_error() instead. */
 #pragma once
 
 #include "data/error_code.h"

@@ -9,7 +9,7 @@
 #include "shard/paxos/acceptor.h"
 
 /* Bit offset of the hash slot within a position in the store's key order (struct
- * key_place). */
+ * key_position). */
 enum { SLOT_SHIFT = 48 };
 
 static bool may_match_elsewhere(const struct shard *s, const struct key_pattern *pattern)
@@ -46,8 +46,8 @@ static bool must_wait(struct shard *s)
     return s->refused != SHARD_TAKEN;
 }
 
-enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
-                              struct key_place *end)
+enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_position *begin,
+                              struct key_position *end)
 {
     struct shard *s = ctx;
     struct key_pattern pattern;

@@ -63,7 +63,7 @@ bool log_reader_wants_load(struct log_reader *r)
 }
 
 /* The result may belong to a read that an earlier reader of the same log has started. */
-void log_reader_loaded(struct log_reader *r, const struct wal_read_done *done)
+void log_reader_loaded(struct log_reader *r, const struct wal_read_result *done)
 {
     struct raft_entry entry;
 

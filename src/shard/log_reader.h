@@ -36,4 +36,4 @@ void log_reader_advance(struct log_reader *r);
  * wal_read(). */
 bool log_reader_wants_load(struct log_reader *r);
 /* Takes the result of that read. If the entries are gone, r->load becomes LOAD_FAILED. */
-void log_reader_loaded(struct log_reader *r, const struct wal_read_done *done);
+void log_reader_loaded(struct log_reader *r, const struct wal_read_result *done);

@@ -12,17 +12,17 @@ struct shard_memory_use shard_memory_use(const struct shard *s)
 
     /* A replica writes no checkpoint while it receives a snapshot. Writers must not wait
      * for its memtable, because the transfer may take hours. */
-    if (s->install.active || s->applied.v == store_base(s->store).index.v) return use;
+    if (s->install.active || s->applied.v == store_checkpoint_base(s->store).index.v) return use;
     use.memtable_bytes = store_memtable_bytes(s->store);
     use.checkpoint_bytes = store_checkpoint_bytes(s->store);
     if (s->job != NULL)
-        use.log_bytes = s->logged + (store_is_frozen(s->store) ? s->logged_frozen : 0);
+        use.log_bytes = s->logged + (store_has_frozen_memtable(s->store) ? s->logged_frozen : 0);
     return use;
 }
 
 bool shard_hasten_checkpoint(struct shard *s)
 {
-    if (s->want_checkpoint || store_is_frozen(s->store)) return false;
+    if (s->want_checkpoint || store_has_frozen_memtable(s->store)) return false;
     s->want_checkpoint = true;
     return true;
 }
@@ -48,5 +48,5 @@ bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx)
 
 uint64_t shard_send_space(const struct shard *s, struct server_id to)
 {
-    return backpressure_space(&s->config.raft.backpressure, to);
+    return backpressure_allowed_bytes(&s->config.raft.backpressure, to);
 }

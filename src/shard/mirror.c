@@ -22,7 +22,8 @@ static struct effect put_effect(struct bytes key, struct bytes value, bool exist
 
 static enum write_record record_find(struct shard *s, struct item *item)
 {
-    if (!store_find_system(s->store, (struct bytes){record_key, 1}, item)) return RECORD_ABSENT;
+    if (!store_find_system_item(s->store, (struct bytes){record_key, 1}, item))
+        return RECORD_ABSENT;
     return bytes_equal(item->value, BYTES_OF("\1")) ? RECORD_WRITTEN : RECORD_UNWRITTEN;
 }
 
@@ -51,7 +52,8 @@ static enum shard_refusal record_create(struct shard *s)
  * An uncommitted record may still be undone. */
 static bool is_final(const struct shard *s, enum write_record record, const struct item *item)
 {
-    return record == RECORD_ABSENT || (record == RECORD_WRITTEN && item->change.v <= s->applied.v);
+    return record == RECORD_ABSENT ||
+           (record == RECORD_WRITTEN && item->changed_at_index.v <= s->applied.v);
 }
 
 bool mirror_tracks_writes(struct shard *s)
@@ -103,7 +105,7 @@ bool mirror_was_written(struct shard *s)
     struct item item;
     const enum write_record record = record_find(s, &item);
 
-    return record == RECORD_WRITTEN || (record == RECORD_ABSENT && store_count(s->store) > 0);
+    return record == RECORD_WRITTEN || (record == RECORD_ABSENT && store_key_count(s->store) > 0);
 }
 
 void mirror_set_write_record(struct shard *s, bool is_written)
@@ -163,7 +165,7 @@ static void run_position(struct shard *s, const struct command_call *call)
     }
     memcpy(room + 1, name.at, name.len);
     const struct bytes key = {room, 1 + name.len};
-    const bool found = store_find_system(s->store, key, &item);
+    const bool found = store_find_system_item(s->store, key, &item);
     const struct bytes stored = found ? item.value : BYTES_OF("");
 
     evaluation_saw(s, found, &item);
@@ -195,7 +197,7 @@ void mirror_run(void *ctx, const struct command_call *call)
     struct shard *s = ctx;
 
     s->proves = true;
-    if ((call->command->flags & CF_WRITE) != 0 && !call->imports)
+    if ((call->command->flags & CF_WRITE) != 0 && !call->is_import)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
         mirror_apply(s, call);

@@ -62,7 +62,7 @@ static enum error_code key_refusal(void *ctx, const struct effect *e)
     struct shard *s = ctx;
     struct shard_seal seal;
 
-    if (e->kind == EFFECT_WIPE) return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
+    if (e->kind == EFFECT_FLUSH) return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
     const enum error_code refusal = refusal_of_key(s, e->key);
     if (refusal != ERROR_NONE || e->kind != EFFECT_RENAME) return refusal;
     if (source_will_separate(s, e->key, e->value)) return ERROR_CLOSED;
@@ -72,7 +72,7 @@ static enum error_code key_refusal(void *ctx, const struct effect *e)
 static void put_item(struct shard *s, struct bytes key, struct bytes value)
 {
     struct item old;
-    const bool exists = store_find_system(s->store, key, &old);
+    const bool exists = store_find_system_item(s->store, key, &old);
 
     shard_emit(s, &(struct effect){.kind = EFFECT_PUT,
                                    .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
@@ -100,7 +100,7 @@ static enum error_code cursor_refusal(struct shard *s, const struct command_call
 
     if (!bytes_equal(call->args[2], own_name(s, name))) return ERROR_CURSOR_NAME;
     if (call->args[4].len > MIRROR_CURSOR_MAX) return ERROR_POSITION_SIZE;
-    const bool found = store_find_system(s->store, item_key(key, call->args[2], false), &item);
+    const bool found = store_find_system_item(s->store, item_key(key, call->args[2], false), &item);
     evaluation_saw(s, found, &item);
     return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
                    s->config.mirror_bugs.ignores_cursor
@@ -110,17 +110,18 @@ static enum error_code cursor_refusal(struct shard *s, const struct command_call
 
 static enum error_code apply(struct shard *s, const struct command_call *call)
 {
-    struct mirror_effects effects = {.call = call, .key_refusal = key_refusal};
+    struct mirror_effects effects = {.call = call, .check_key = key_refusal};
     int64_t source_ms = 0;
 
     if (call->n_args > 7) return ERROR_SYNTAX;
     if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
     enum error_code refusal = cursor_refusal(s, call);
     if (refusal == ERROR_NONE)
-        refusal = bulk_refusal(call, call->args[2], (struct bulk_size){.bytes = call->args[5].len});
+        refusal = bulk_check_limits(call, call->args[2],
+                                    (struct bulk_size){.bytes = call->args[5].len});
     if (refusal == ERROR_NONE) refusal = mirror_effects_emit(&effects, call->args[5]);
     if (refusal != ERROR_NONE) return refusal;
-    if (effects.has_wiped) mirror_set_write_record(s, false);
+    if (effects.has_flushed) mirror_set_write_record(s, false);
     put_progress(s, call, source_ms);
     return ERROR_NONE;
 }
@@ -132,7 +133,7 @@ void mirror_apply(struct shard *s, const struct command_call *call)
     /* The request does not name its keys, so it waits for every prepared transaction. */
     if (txn_meets_any_write(s)) s->refused = SHARD_CLAIMED;
     const enum error_code refusal = s->refused != SHARD_TAKEN ? ERROR_CLAIMED : apply(s, call);
-    *call->stopped = refusal != ERROR_NONE;
+    *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
         shard_reply_error(s, call->reply, refusal, NULL);
     else
@@ -141,13 +142,13 @@ void mirror_apply(struct shard *s, const struct command_call *call)
 
 /* ---- progress ---- */
 
-static void read_contact(struct shard *s, struct bytes name, struct wall now,
+static void read_contact(struct shard *s, struct bytes name, struct wall_time now,
                          struct mirror_progress *out)
 {
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
 
-    if (!store_find_system(s->store, item_key(key, name, true), &item) ||
+    if (!store_find_system_item(s->store, item_key(key, name, true), &item) ||
         item.value.len != CONTACT_BYTES)
         return;
     const uint64_t at_ms = load_u64le(item.value.at), now_ms = (uint64_t)now.ms;
@@ -159,20 +160,20 @@ static void read_contact(struct shard *s, struct bytes name, struct wall now,
 /* The shard may also have cursors for another number of shards. The function uses such a
  * cursor only if an operator has resharded the mirror, which then cannot continue. The
  * cursor still shows whether the data is complete, and how old the data is. */
-struct mirror_progress shard_mirror_progress(struct shard *s, struct wall now)
+struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time now)
 {
     struct mirror_progress progress = {MIRROR_NONE, -1, -1};
-    struct key_place from = system_kind_place(SYSTEM_MIRROR), at;
+    struct key_position from = system_kind_start(SYSTEM_MIRROR), at;
     uint8_t name[MIRROR_NAME_MAX];
     size_t name_len = 0;
     struct bytes key;
     struct item item;
 
     for (uint32_t skip = 0;
-         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
+         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
-        const uint32_t n = mirror_cursor_name_shards((struct bytes){key.at + 1, key.len - 1});
+        const uint32_t n = mirror_cursor_name_shard_count((struct bytes){key.at + 1, key.len - 1});
         const bool is_current = n == count_shards(s);
         if (n == 0 || key.len > sizeof name || item.value.len == 0) continue;
         if (!is_current && progress.state == MIRROR_SNAPSHOT) continue;
@@ -194,20 +195,21 @@ void mirror_reply_status(struct shard *s, const struct command_call *call)
     char name[MIRROR_NAME_MAX];
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
-    const bool found = store_find_system(s->store, item_key(key, own_name(s, name), false), &item);
+    const bool found = store_find_system_item(s->store, item_key(key, own_name(s, name), false),
+                                              &item);
 
     evaluation_saw(s, false, NULL);
     reply_map(r, PAIRS);
-    reply_pair_str(r, "name", name);
+    reply_map_field_str(r, "name", name);
     reply_bulk_str(r, "cursor");
     reply_bulk(r, found ? item.value : BYTES_OF(""));
-    reply_pair_str(r, "state", mirror_state_name(progress.state));
-    reply_pair_int(r, "lag-ms", progress.lag_ms);
-    reply_pair_int(r, "contact-ms", progress.contact_ms);
-    reply_pair_uint(r, "shard", s->config.group.v);
-    reply_pair_uint(r, "database", s->view.database(s));
-    reply_pair_uint(r, "first-slot", record.slot_first);
-    reply_pair_uint(r, "last-slot", record.slot_last);
-    reply_pair_uint(r, "keys", store_count(s->store));
-    reply_pair_uint(r, "written", mirror_was_written(s));
+    reply_map_field_str(r, "state", mirror_state_name(progress.state));
+    reply_map_field_int(r, "lag-ms", progress.lag_ms);
+    reply_map_field_int(r, "contact-ms", progress.contact_ms);
+    reply_map_field_uint(r, "shard", s->config.group.v);
+    reply_map_field_uint(r, "database", s->view.database(s));
+    reply_map_field_uint(r, "first-slot", record.slot_first);
+    reply_map_field_uint(r, "last-slot", record.slot_last);
+    reply_map_field_uint(r, "keys", store_key_count(s->store));
+    reply_map_field_uint(r, "written", mirror_was_written(s));
 }

@@ -25,4 +25,4 @@ void mirror_apply(struct shard *s, const struct command_call *call);
 /* Replies with this shard's part of MIRROR STATUS. */
 void mirror_reply_status(struct shard *s, const struct command_call *call);
 /* Returns the replica's progress as a mirror of another cluster. */
-struct mirror_progress shard_mirror_progress(struct shard *s, struct wall now);
+struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time now);

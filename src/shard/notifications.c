@@ -64,11 +64,11 @@ void notifications_note(struct shard *s, const struct effect *e)
     struct notifications_change c = {.key = e->key, .site = site_group(s)};
 
     if ((e->flags & EFFECT_SYSTEM) != 0) return;
-    if (e->kind == EFFECT_WIPE) {
+    if (e->kind == EFFECT_FLUSH) {
         n->all_changed = true;
         return;
     }
-    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->by_fields)
+    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)
         c.writer = s->request->writer;
     note(n, &c);
     c.key = e->value;
@@ -109,18 +109,18 @@ void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms)
     struct lapse *l = hmap_find(&n->lapses, hash);
     if (l != NULL && l->due.key <= (uint64_t)deadline_ms) return;
     if (l == NULL) {
-        l = mem_zero(s->config.mem, sizeof *l + key.len);
+        l = mem_alloc_zeroed(s->config.mem, sizeof *l + key.len);
         l->site = site_group(s);
         l->len = key.len;
         if (key.len > 0) memcpy(l->key, key.at, key.len);
         hmap_put(&n->lapses, hash, l);
     }
     heap_set(&n->lapses_due, &l->due, (uint64_t)deadline_ms);
-    if (n->lapses.count > LAPSES_MAX || !mem_room(s->config.mem, 0))
+    if (n->lapses.count > LAPSES_MAX || !mem_has_space(s->config.mem, 0))
         lapse_end(n, heap_min(&n->lapses_due));
 }
 
-void notifications_sweep(struct notifications *n, struct wall now)
+void notifications_sweep(struct notifications *n, struct wall_time now)
 {
     struct heap_node *due;
 
@@ -128,7 +128,7 @@ void notifications_sweep(struct notifications *n, struct wall now)
         lapse_end(n, due);
     if (n->changed.len == 0 && n->changed.cap > KEPT_BYTES) buf_free(&n->changed);
     if (n->events.out.cap + n->events.changes.cap + n->events.keys.cap > KEPT_BYTES)
-        events_free(&n->events);
+        event_collector_free(&n->events);
 }
 
 /* ---- events ---- */
@@ -137,9 +137,10 @@ void notifications_sweep(struct notifications *n, struct wall now)
  * replica in the list sends the `expired` event. */
 void notifications_site_expired(struct shard *s, struct bytes key)
 {
-    const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
+    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_EXPIRED, .key = key};
 
-    if (s->events != NULL && s->site->ids[0].v == s->config.self.v) event_effect(s->events, &e);
+    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
+        event_record_effect(s->events, &e);
 }
 
 /* The header that precedes one request's events in shard.held_events. */
@@ -205,7 +206,7 @@ bool shard_events(struct shard *s, struct bytes *events)
     /* Remove the events that were already returned from the buffer only when they fill
      * half of it, so that the rest is rarely moved. */
     if (s->held_at < all->len / 2) return false;
-    buf_cut_front(all, s->held_at);
+    buf_remove_prefix(all, s->held_at);
     s->held_at = 0;
     if (all->len == 0) buf_free(all);
     return false;
@@ -215,7 +216,7 @@ bool shard_events(struct shard *s, struct bytes *events)
 
 struct notifications notifications_new(struct mem *mem)
 {
-    return (struct notifications){.events = events_new(mem),
+    return (struct notifications){.events = event_collector_new(mem),
                                   .changed = buf_new(mem),
                                   .lapses = hmap_new(mem),
                                   .lapses_due = heap_new(mem)};
@@ -224,8 +225,8 @@ struct notifications notifications_new(struct mem *mem)
 void notifications_free(struct notifications *n)
 {
     n->tracked = false;
-    notifications_sweep(n, (struct wall){0});
-    events_free(&n->events);
+    notifications_sweep(n, (struct wall_time){0});
+    event_collector_free(&n->events);
     buf_free(&n->changed);
     hmap_free(&n->lapses);
     heap_free(&n->lapses_due);

@@ -36,7 +36,7 @@ struct notifications_change {
 struct notifications {
     /* Keyspace events of the request being evaluated. No events are created if
      * `events.flags` is 0. */
-    struct events events;
+    struct event_collector events;
 
     bool tracked; /* A client on some server uses client-side caching. */
     /* Any key may have changed, so clients must drop all keys that they have cached. */
@@ -62,11 +62,11 @@ void notifications_free(struct notifications *n);
 bool notifications_next(struct cursor *in, struct notifications_change *out);
 /* Reports the keys in `lapses` that have expired by `now` as changed, and frees oversized
  * buffers. */
-void notifications_sweep(struct notifications *n, struct wall now);
+void notifications_sweep(struct notifications *n, struct wall_time now);
 
 /* Returns whether the shard has events that shard_events() has not returned yet. */
 bool shard_holds_events(const struct shard *s);
-/* Gets the events of the next committed request, to be decoded with event_next(). Returns
+/* Gets the events of the next committed request, to be decoded with event_decode_next(). Returns
  * false if none are ready. Call this after shard_end_iteration(). The events are valid
  * until the next call on the shard. */
 bool shard_events(struct shard *s, struct bytes *events);

@@ -28,7 +28,7 @@ enum shard_position_state site_position_state(const struct shard *s, const struc
 {
     const struct dot dot = {p->term.v, p->index.v};
 
-    if (vector_sees(causal_vector(s->site->causal), dot)) return POSITION_HERE;
+    if (version_vector_includes(causal_vector(s->site->causal), dot)) return POSITION_HERE;
     return !p->settled && is_lost(s, p) ? POSITION_LOST : POSITION_AHEAD;
 }
 
@@ -81,7 +81,8 @@ enum shard_position_state shard_logged(const struct shard *s, const struct shard
     if (s->acceptor != NULL) {
         logged = acceptor_has_logged(s, p);
     } else if (s->site != NULL) {
-        logged = vector_of(causal_durable_vector(s->site->causal), p->term.v) >= p->index.v;
+        logged = version_vector_get(causal_durable_vector(s->site->causal), p->term.v) >=
+                 p->index.v;
     } else {
         const enum shard_position_state state = shard_position(s, p);
         if (state != POSITION_HERE) return state;

@@ -21,7 +21,7 @@ enum { AHEAD_MAX = 2000 };
 
 void received_forget(struct shard *s)
 {
-    if (s->received.upto.v > s->applied.v) store_drop_staged(s->store);
+    if (s->received.upto.v > s->applied.v) store_discard_staged(s->store);
     s->received = (struct shard_received){.term = s->received.term};
 }
 
@@ -46,7 +46,7 @@ bool received_is_staged(struct shard *s, const struct raft_entry *entry)
  * size are exceptions, because only a leader acts on them. */
 static bool waits_for_commit(const struct effect *e)
 {
-    return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_REQUEST &&
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_DEDUP &&
            e->key.at[0] != SYSTEM_SIZE;
 }
 
@@ -55,24 +55,24 @@ static bool waits_for_commit(const struct effect *e)
  * does not decode; apply_payload() handles that once the entry is committed. */
 static bool stage(struct shard *s, const struct raft_entry *entry)
 {
-    struct cursor in = entry_effects(entry->payload, NULL);
+    struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e;
     enum effect_result got;
 
     if (entry->kind != RAFT_COMMAND) return true;
     if (apply_is_large(s, entry)) return false;
-    const uint64_t before = store_count_staged(s->store);
+    const uint64_t before = store_staged_count(s->store);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
         /* A removal of a large range is applied in steps, after its commit. */
-        if (e.kind == EFFECT_CUT && s->config.work != NULL &&
-            store_count_staged(s->store) - before > s->config.work->apply_max / 2)
+        if (e.kind == EFFECT_REMOVE_RANGE && s->config.work != NULL &&
+            store_staged_count(s->store) - before > s->config.work->apply_max / 2)
             break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
         if (s->history != NULL) access_record_effect(s, &e);
     }
     if (got == EFFECT_END) return true;
-    store_unstage(s->store, entry->index);
+    store_discard_staged_from(s->store, entry->index);
     return false;
 }
 

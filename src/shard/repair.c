@@ -40,7 +40,7 @@ struct shard_repair {
 
 static struct shard_repair *repair_of(struct shard *s)
 {
-    if (s->repair == NULL) s->repair = mem_zero(s->config.mem, sizeof *s->repair);
+    if (s->repair == NULL) s->repair = mem_alloc_zeroed(s->config.mem, sizeof *s->repair);
     return s->repair;
 }
 
@@ -170,7 +170,7 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
         s->repair->recounted_for = index;
         size_restart_count(s);
     }
-    if (store_base(s->store).index.v >= index.v)
+    if (store_checkpoint_base(s->store).index.v >= index.v)
         transfer_wanted(s, to);
     else
         s->want_checkpoint = true;
@@ -228,12 +228,13 @@ void shard_confirm_digest(struct shard *s)
 bool repair_delays_checkpoint(const struct shard *s)
 {
     return s->repair != NULL && s->repair->step == STEP_APPLIES && s->lead_term.v != 0 &&
-           !store_is_frozen(s->store);
+           !store_has_frozen_memtable(s->store);
 }
 
 static void freeze_at_index(struct shard *s, struct shard_repair *r)
 {
-    if (s->applied.v < r->index.v || shard_is_applying(s) || store_is_frozen(s->store)) return;
+    if (s->applied.v < r->index.v || shard_is_applying(s) || store_has_frozen_memtable(s->store))
+        return;
     checkpoint_freeze(s);
     r->index = s->applied;
     r->step = STEP_CHECKPOINTS;
@@ -241,15 +242,15 @@ static void freeze_at_index(struct shard *s, struct shard_repair *r)
 
 static void start_hashing(struct shard *s, struct shard_repair *r, struct shard_out *out)
 {
-    if (s->job != NULL || store_is_frozen(s->store)) return;
-    out->job = s->job = store_digest(s->store, NULL, false);
+    if (s->job != NULL || store_has_frozen_memtable(s->store)) return;
+    out->job = s->job = store_digest_job(s->store, NULL, false);
     r->step = s->job == NULL ? STEP_NONE : STEP_HASHES;
     if (s->job != NULL) s->job_kind = SHARD_JOB_DIGEST;
 }
 
 static void take_hash(struct shard *s, struct shard_repair *r)
 {
-    struct digest digest;
+    struct store_digest digest;
 
     if (s->job_kind == SHARD_JOB_DIGEST) return;
     const bool has_result = store_digest_result(s->store, &digest);
@@ -263,8 +264,8 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
 
     if (LIKELY(r == NULL) || r->step == STEP_NONE || r->step == STEP_DONE) return;
     /* A replica that only lacks records takes part, because its count may be wrong. */
-    const struct store_corruption c = store_corruption(s->store);
-    if (s->install.active || s->disk_full || c.count > 0 || c.halted)
+    const struct store_corruption c = store_corruption_status(s->store);
+    if (s->install.active || s->disk_full || c.count > 0 || c.is_halted)
         r->step = STEP_NONE;
     else if (r->step == STEP_APPLIES)
         freeze_at_index(s, r);

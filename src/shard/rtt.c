@@ -11,13 +11,13 @@ uint64_t shard_rtt_ns(const struct shard *s)
 
     if (rtts == NULL) return 0;
     /* On a LAN the differences between servers do not justify the search. */
-    if (rtts->max_ns < MS_NS || s->config.meta == NULL) return rtts->max_ns;
+    if (rtts->max_ns < NS_PER_MS || s->config.meta == NULL) return rtts->max_ns;
     const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
     if (record == NULL) return rtts->max_ns;
 
-    const uint64_t each_ns[] = {rtt_max_of(rtts, record->voters, record->n_voters),
-                                rtt_max_of(rtts, record->learners, record->n_learners),
-                                rtt_max_of(rtts, record->old, record->n_old)};
+    const uint64_t each_ns[] = {rtt_max_estimate_ns(rtts, record->voters, record->n_voters),
+                                rtt_max_estimate_ns(rtts, record->learners, record->n_learners),
+                                rtt_max_estimate_ns(rtts, record->old, record->n_old)};
     uint64_t max_ns = 0;
     for (size_t i = 0; i < sizeof each_ns / sizeof *each_ns; i++)
         if (each_ns[i] > max_ns) max_ns = each_ns[i];
@@ -26,5 +26,5 @@ uint64_t shard_rtt_ns(const struct shard *s)
 
 uint64_t shard_peer_rtt_ns(const struct shard *s, struct server_id peer)
 {
-    return rtt_of(s->config.raft.rtts, peer);
+    return rtt_estimate_ns(s->config.raft.rtts, peer);
 }

@@ -25,7 +25,7 @@ enum { APPLIED_MS = 20 };
 
 struct shard *shard_new(const struct shard_config *config, struct instant now)
 {
-    struct shard *s = mem_zero(config->mem, sizeof *s);
+    struct shard *s = mem_alloc_zeroed(config->mem, sizeof *s);
     s->config = *config;
     s->now = now;
     s->prng = prng_seed(config->raft.seed ^ 0x73686172);
@@ -59,7 +59,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
 
     struct raft_start start = {.now = now};
     if (found) {
-        const struct store_base base = store_base(s->store);
+        const struct store_base base = store_checkpoint_base(s->store);
         start.base = base.index;
         start.base_term = base.term;
         start.state.term = base.term;
@@ -193,8 +193,8 @@ void shard_restore(struct shard *s, const struct wal_record *r)
         if (s->site != NULL) site_replicated_restore(s, r->body);
         return;
     }
-    case WAL_FORGET:
-    case WAL_MARK:
+    case WAL_REMOVE_GROUP:
+    case WAL_WATERMARK:
     case WAL_KIND_END: return;
     }
 }
@@ -231,7 +231,7 @@ void shard_return(struct shard *s, struct bytes promises)
  * of an epoch) is exempt, because that term begins without an election. */
 bool shard_lacks_log(const struct shard *s)
 {
-    const struct term term = store_base(s->store).term;
+    const struct term term = store_checkpoint_base(s->store).term;
 
     return term.v != term_of_epoch(term_epoch(term)).v && !s->state_found;
 }
@@ -242,7 +242,7 @@ bool shard_lacks_log(const struct shard *s)
 static void restore_whole(struct shard *s)
 {
     struct term term;
-    const struct log_index upto = store_mixed(s->store, &term);
+    const struct log_index upto = store_partial_checkpoint_index(s->store, &term);
 
     if (upto.v == 0) return;
     if (!raft_restore_commit(s->raft, upto, term)) {
@@ -375,7 +375,7 @@ void shard_durable(struct shard *s, struct lsn durable, struct lsn written, bool
     raft_step(s->raft, &ev);
 }
 
-void shard_tick(struct shard *s, struct instant now, struct wall wall)
+void shard_tick(struct shard *s, struct instant now, struct wall_time wall)
 {
     s->now = now;
     s->wall = wall;
@@ -383,7 +383,7 @@ void shard_tick(struct shard *s, struct instant now, struct wall wall)
     raft_step(s->raft, &ev);
 }
 
-void shard_loaded(struct shard *s, const struct wal_read_done *done, struct instant now)
+void shard_loaded(struct shard *s, const struct wal_read_result *done, struct instant now)
 {
     s->now = now;
     if (s->site != NULL) {
@@ -455,7 +455,7 @@ static void follow_role(struct shard *s)
         /* The rest of a partly applied entry must not be dropped. */
         apply_finish(s);
         const bool had_staged = store_has_staged(s->store);
-        store_drop_staged(s->store);
+        store_discard_staged(s->store);
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
         reshard_term_ends(s);
@@ -547,7 +547,7 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
 {
     struct lsn lsn = {0};
     if (s->log_base_wanted) {
-        const struct store_base base = store_base(s->store);
+        const struct store_base base = store_checkpoint_base(s->store);
         const uint8_t clears = s->log_base_clears;
         const struct wal_record record = {
             .kind = WAL_BASE,
@@ -651,7 +651,7 @@ static struct instant sooner(struct instant a, struct instant b)
  * The work is spread over several iterations, so that other shards are not delayed. */
 static bool free_idle_memory(struct shard *s)
 {
-    const bool rests = raft_rest(s->raft) && store_rest(s->store);
+    const bool rests = raft_rest(s->raft) && store_trim_idle(s->store);
 
     if (s->n_held > 0 || s->n_pending > 0) return rests;
     mem_free(s->config.mem, s->held, s->held_cap * sizeof *s->held);
@@ -687,8 +687,8 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
     pass_discarded(&r, out);
 }
 
-void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, struct wall wall,
-                         struct shard_out *out)
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
+                         struct wall_time wall, struct shard_out *out)
 {
     s->now = now;
     s->wall = wall;
@@ -764,11 +764,11 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, s
     if (floor.v > s->released.v) out->released = s->released = floor;
     out->wake = sooner(out->wake, sooner(r.wake, transfer_wake(s)));
     out->wake = sooner(out->wake, retry_wake(s));
-    if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
+    if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + NS_PER_MS});
     if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active &&
         !shard_is_halted(s) && !fetch_delays_entries(s))
         out->wake = now;
-    if (store_fill(s->store)) out->wake = now;
+    if (store_continue_value_loads(s->store)) out->wake = now;
     if (store_resume_verifications(s->store)) {
         out->progressed = true;
         out->wake = now;
@@ -779,12 +779,12 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, s
     const bool settled = s->lead_term.v == 0 || (s->ready && ready_before);
     if (s->applied.v != applied_before.v)
         out->wake = sooner(out->wake,
-                           (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
+                           (struct instant){now.ns + (settled ? APPLIED_MS * NS_PER_MS : 0)});
     out->wake = sooner(out->wake, sooner(lock_wake(s), lock_carry_wake(s)));
     if (s->site != NULL) site_on_iteration(s, out);
     if (s->site != NULL) site_replicated_save(s, wal, out);
     if (s->acceptor != NULL) corruption_acceptor_on_iteration(s, out);
-    store_release(s->store);
+    store_release_records(s->store);
 }
 
 /* ---- inspection ---- */

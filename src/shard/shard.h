@@ -225,7 +225,7 @@ struct shard_config {
     struct site_budget *budget;  /* Shared by the server's MODE multi replicas. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
-    struct scripts *scripts; /* The server's script cache. */
+    struct script_cache *scripts; /* The server's script cache. */
     /* Cluster metadata, which maps keys to shards. If NULL, this shard owns every key. */
     const struct meta *meta;
     bool without_entry_times; /* Only the simulator sets this (context/config.h). */
@@ -293,8 +293,8 @@ struct shard_config {
     bool bug_diverged_serves, bug_verdict_unsaved, bug_digest_late;
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
-    struct tree_bugs tree_bugs;
-    struct data_bugs data_bugs;
+    struct store_bugs tree_bugs;
+    struct data_mutants data_bugs;
     struct txn_bugs txn_bugs;
     struct evict_bugs evict_bugs;
     struct reshard_bugs reshard_bugs;
@@ -368,7 +368,7 @@ struct shard_request {
      * position that WATCH saw. If a failover has discarded that position, all watched
      * keys count as changed. */
     struct shard_position position;
-    struct wall now;
+    struct wall_time now;
     /* Current monotonic time, used to check whether leases have ended. If 0, the time of
      * the shard's last event is used. */
     struct instant at;
@@ -379,7 +379,7 @@ struct shard_request {
     struct block *lent;
     size_t lent_at;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
-    struct far *far;
+    struct external_section *far;
     /* The request's verification of that value (store/disk/verification.h). The shard replaces
      * the verification if necessary, and refuses the request with SHARD_BUSY. If this field is
      * NULL, the shard only refuses. */
@@ -388,10 +388,10 @@ struct shard_request {
     uint64_t *fetch;
     /* Collects the messages that the request's PUBLISH commands send. The buffer
      * outbox->said must be empty when the request is passed to the shard. */
-    const struct outbox *outbox;
+    const struct pubsub_outbox *outbox;
     /* The permissions of the client's user (data/caller.h). NULL for an unrestricted
      * user. */
-    const struct caller *caller;
+    const struct caller_permissions *caller;
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */
@@ -500,7 +500,7 @@ uint64_t shard_locks(const struct shard *s);
 MUST_USE enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *request);
 /* Returns a read-only view of the leader's data, valid until the next call on the shard.
  * The view may contain uncommitted data, which must not be sent to a client. */
-const struct view *shard_view(struct shard *s, struct wall now);
+const struct view *shard_view(struct shard *s, struct wall_time now);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
 /* Calls `staged` for each change that the leader logs from now on, before the change is
  * committed. Blocking commands such as BLPOP use this to notice new data. Writes of
@@ -588,8 +588,8 @@ bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out);
 /* Iterates over the key prefixes that the shard refuses, and returns false at the end.
  * Start with `place` and `skip` set to 0, and do not call shard_close() during the
  * iteration. `name` is valid until the next call. */
-bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip, struct bytes *name,
-                       struct shard_closed *out);
+bool shard_closed_next(struct shard *s, struct key_position *place, uint32_t *skip,
+                       struct bytes *name, struct shard_closed *out);
 /* Logs one entry that makes the shard refuse keys with the prefix `name`, or serve them
  * again if `level` is CLOSING_NOT. */
 MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keyspace,
@@ -598,13 +598,13 @@ MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name, uint
 /* Progress of shard_count_prefix(). Zero the struct before the first call. */
 struct shard_count {
     /* Position in the store's key order at which the next call continues counting. */
-    struct key_place place;
+    struct key_position place;
     uint64_t keys, due; /* Live keys, and expired keys whose removal is not yet logged. */
     bool done;
 };
 /* Continues to count the keys with the prefix `name`, including uncommitted ones. One
  * call visits about `steps` keys. */
-void shard_count_prefix(struct shard *s, struct bytes name, struct wall now, uint32_t steps,
+void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now, uint32_t steps,
                         struct shard_count *c);
 
 /* Asks the leader for its commit index (Raft ReadIndex), and returns the number of this
@@ -659,11 +659,12 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
  * the message is malformed. `has_room` says whether the WAL and memory have space for
  * other servers' writes. */
 MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                         struct block *block, bool has_room, struct instant now, struct wall wall);
+                         struct block *block, bool has_room, struct instant now,
+                         struct wall_time wall);
 
 /* Gets the replication status of the i-th other replica of a MODE multi shard. Returns
  * false if there is no such replica. */
-bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
+bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
                 struct causal_site *out);
 /* Sets `from` to the server of the i-th other replica of a MODE multi shard, and `ns` to how
  * long this replica has been missing a write that the other replica reported, or to 0.
@@ -684,7 +685,7 @@ struct shard_site_info {
 };
 /* Returns this MODE multi replica's tombstone and conflict statistics. Stops counting the
  * keys that await removal at `count_most`. */
-struct shard_site_info shard_site_info(struct shard *s, struct wall now, uint64_t count_most);
+struct shard_site_info shard_site_info(struct shard *s, struct wall_time now, uint64_t count_most);
 
 /* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
 /* Returns whether the replica belongs to a MODE paxos shard. */
@@ -730,7 +731,7 @@ bool shard_sweeps(const struct shard *s);
 /* ---- maintenance, events and output ---- */
 /* Proposes the removal of some expired keys and old request ids. Call this periodically
  * on the leader. Returns true if the call made progress or more work is due. */
-bool shard_expire(struct shard *s, struct wall now, struct instant at);
+bool shard_expire(struct shard *s, struct wall_time now, struct instant at);
 /* Returns whether the last log entry of shard_expire() reached its size limit, so that
  * more cleanup remains. The caller should then call shard_expire() again as soon as that
  * entry is committed. */
@@ -773,13 +774,13 @@ void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns, struct in
 void shard_durable(struct shard *s, struct lsn durable, struct lsn written, bool alive,
                    struct instant now);
 /* Advances the shard's time and fires its Raft timers. */
-void shard_tick(struct shard *s, struct instant now, struct wall wall);
+void shard_tick(struct shard *s, struct instant now, struct wall_time wall);
 /* Reports the end of the storage job from shard_out.job. `error` is 0 on success. */
 void shard_job_done(struct shard *s, struct kv_job *job, int error, struct instant now);
 /* Returns whether `job` is this shard's running storage job. */
 bool shard_owns_job(const struct shard *s, const struct kv_job *job);
 /* Delivers the log entries that shard_out.load asked for. */
-void shard_loaded(struct shard *s, const struct wal_read_done *done, struct instant now);
+void shard_loaded(struct shard *s, const struct wal_read_result *done, struct instant now);
 /* Requests a membership change. If the change removes this leader, the leader first logs
  * the locks' remaining times (txn/lock_carry.c), and shard_status() reports
  * `transferring` meanwhile. The caller must then request the change again. */
@@ -807,7 +808,7 @@ void shard_want_checkpoint(struct shard *s);
 void shard_want_digest(struct shard *s);
 /* Gets the hash of the shard's data that shard_want_digest() requested. Returns false if
  * the hash has not been computed yet. */
-bool shard_digest(const struct shard *s, struct digest *out);
+bool shard_digest(const struct shard *s, struct store_digest *out);
 /* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint. */
 struct store_export *shard_export(struct shard *s);
 
@@ -880,8 +881,8 @@ struct shard_out {
  * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Replicas in MODE
  * multi and MODE paxos do not serve until the time is known; MODE multi needs it to
  * timestamp writes. */
-void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, struct wall wall,
-                         struct shard_out *out);
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
+                         struct wall_time wall, struct shard_out *out);
 /* Reports in out->discarded the entries that wait for the commit of their replacement. Call
  * this before the replica is deleted. */
 void shard_take_discarded(struct shard *s, struct shard_out *out);

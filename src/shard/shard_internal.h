@@ -69,7 +69,7 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
 
 /* ---- entry_time.c ---- */
 /* Keeps later log entries from getting a time before `now`. */
-static inline void entry_time_advance(struct shard *s, struct wall now)
+static inline void entry_time_advance(struct shard *s, struct wall_time now)
 {
     if (now.ms > s->entry_time.ms) s->entry_time = now;
 }
@@ -172,11 +172,11 @@ void transfer_end_all(struct shard *s);
  * sent. */
 struct instant transfer_wake(const struct shard *s);
 
-/* Implements view.may_list (listing.c). Returns the error for a script that may not list
+/* Implements view.check_key_listing (listing.c). Returns the error for a script that may not list
  * the keys matching `glob`. Sets `begin` and `end` to the range of the key order to
  * scan. */
-enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
-                              struct key_place *end);
+enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_position *begin,
+                              struct key_position *end);
 
 /* ---- command_view.c ---- */
 /* Sets up s->view, through which commands access a new replica. */
@@ -188,7 +188,7 @@ void evaluation_refresh_view(struct shard *s);
 void shard_emit(struct shard *s, const struct effect *e);
 /* Returns the log index of the key's last change, which WATCH records, or 0 if the key is
  * absent. */
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
+struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall_time now);
 /* Records that the reply shows this item, or its absence. The reply then waits until that
  * state is committed. */
 void evaluation_saw(struct shard *s, bool found, const struct item *item);
@@ -209,7 +209,7 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                              bool may_write_now);
 /* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
-void evaluation_begin(struct shard *s, struct wall now);
+void evaluation_begin(struct shard *s, struct wall_time now);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
  * happen before the reply is sent, such as the commit of that entry. */
 void evaluation_end(struct shard *s, enum policy_read read,
@@ -227,7 +227,7 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, str
  * iteration. */
 void evaluation_mark(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
-bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
+bool evaluation_is_past(struct shard *s, struct bytes key, struct wall_time now);
 /* Several requests may share one log entry. No further request is added once the entry
  * exceeds this size. */
 enum { SHARED_BYTES = 16 << 10 };
@@ -280,7 +280,7 @@ void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct it
 /* Records that a MODE paxos request has scanned the store's key order from `from` to
  * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
  * that this replica has missed no write in that range. */
-void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
+void acceptor_walked(struct shard *s, struct key_position from, const struct key_position *to);
 /* Returns the position by which a client identifies a MODE paxos write: the hash slot and
  * its last accepted ballot. `saw` is shard_reply_condition.saw, which in this mode holds
  * the hash slot plus 1. */
@@ -307,7 +307,7 @@ enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q
 enum shard_condition_state acceptor_condition(const struct shard *s,
                                               const struct shard_reply_condition *condition);
 /* Implements shard_expire() for MODE paxos. */
-bool acceptor_expire(struct shard *s, struct wall now);
+bool acceptor_expire(struct shard *s, struct wall_time now);
 /* Implements shard_hear() for MODE paxos. */
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
                       struct block *block, bool has_room);
@@ -326,7 +326,7 @@ void site_free(struct shard *s); /* Frees the MODE multi state, if there is any.
 void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
  * of the previous entry, such as whether that entry was local. */
-void site_begin(struct shard *s, struct wall now);
+void site_begin(struct shard *s, struct wall_time now);
 /* Returns whether another replica's entry is only partly applied (multi/site_remote.c).
  * Requests must wait until that entry is complete. */
 bool site_is_applying(const struct shard *s);
@@ -354,9 +354,9 @@ void site_replay(struct shard *s, const struct raft_entry *entry);
 void site_log_ends(struct shard *s);
 /* Keeps in memory the log entries that site_load_log() requested and the server has read
  * from the WAL, so that site_entry() can return them. */
-void site_loaded(struct shard *s, const struct wal_read_done *done);
+void site_loaded(struct shard *s, const struct wal_read_result *done);
 /* Implements shard_expire() for MODE multi, including tombstone removal. */
-bool site_expire(struct shard *s, struct wall now);
+bool site_expire(struct shard *s, struct wall_time now);
 /* Returns the index up to which the log may be truncated. That is the checkpoint's index
  * `base`, or a lower index while this replica fetches another replica's whole state and
  * must replay older entries afterwards. */
@@ -439,7 +439,8 @@ enum error_code lock_fences(struct shard *s, const struct shard_request *q);
 void lock_run(void *ctx, const struct command_call *call);
 /* Adds the remaining time of at most `most` locks to the current log entry. Starts at the
  * scan position (`place`, `skip`) and advances it. Returns false after the last lock. */
-bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip, uint32_t most);
+bool lock_emit_remaining(struct shard *s, struct key_position *place, uint32_t *skip,
+                         uint32_t most);
 
 /* ---- txn/lock_carry.c ---- */
 /* Returns true if a leadership transfer to `to` must wait until this leader has logged

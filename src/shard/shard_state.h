@@ -128,7 +128,7 @@ struct lock_carry {
     struct server_id to; /* Target of the leader transfer; 0 for any voter. */
     /* Position in the store's key order of the next lock to log. The first `skip` locks
      * at this position are already done. */
-    struct key_place place;
+    struct key_position place;
     uint32_t skip;
     uint32_t batches;
     /* The next batch of locks is logged only after this entry has been applied. */
@@ -193,10 +193,10 @@ struct shard_reshard {
     struct log_index unsealed; /* The last entry in which this leader removed a seal. */
     /* Where the deletion of adopted keys continues, and the term and the round for which
      * that place is valid. */
-    struct key_place delete_at;
+    struct key_position delete_at;
     struct term delete_term;
     uint64_t delete_round;
-    struct buf hidden_prefix;      /* The prefix of the keys that view.has_left() reports. */
+    struct buf hidden_prefix;      /* The prefix of the keys that view.is_moved_out() reports. */
     struct reshard_source *source; /* The leader's streams (reshard/source.h), or NULL. */
 };
 
@@ -216,8 +216,8 @@ struct shard {
     struct site *site;         /* Non-NULL only in MODE multi (multi/site.h). */
     struct acceptor *acceptor; /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
-    struct wall wall;
-    struct wall entry_time; /* The time for the next log entry (entry_time.h). */
+    struct wall_time wall;
+    struct wall_time entry_time; /* The time for the next log entry (entry_time.h). */
 
     struct log_index applied;
     struct term applied_term; /* Term of the entry at `applied`. */
@@ -285,10 +285,10 @@ struct shard {
      * entry has waited for (fetch.h). */
     uint64_t fetch;
     uint32_t fetch_rounds;
-    uint64_t failures_before; /* store_failures() when the evaluation began. */
+    uint64_t failures_before; /* store_read_failure_count() when the evaluation began. */
     /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
      * misses. */
-    struct wall reads_at;
+    struct wall_time reads_at;
     struct log_index next_index; /* Log index that the current entry will get. */
     /* Newest log entry, possibly uncommitted, whose changes the current request has read.
      * The reply must wait for this entry. */
@@ -325,7 +325,7 @@ struct shard {
 
     /* ---- keyspace events (notifications.c) ---- */
     /* Keyspace events of the request being evaluated; NULL if events are disabled. */
-    struct events *events;
+    struct event_collector *events;
     /* Keyspace events that are held back until their writes are committed. The unsent
      * events start at offset `held_at`. */
     struct buf held_events;
@@ -337,7 +337,7 @@ struct shard {
      * entry's index, until the entry is applied; otherwise 0. See shard_is_tidying(). */
     struct log_index tidying;
     /* Where the scan over request ids continues; 0 at the start. */
-    struct key_place dedup_at;
+    struct key_position dedup_at;
 
     /* ---- eviction (evict/) ---- */
     struct shard_limit limit;

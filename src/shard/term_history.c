@@ -27,7 +27,7 @@ static bool decode(struct cursor in, struct term_ends *out)
     struct term_end end = {0};
     uint64_t terms, entries;
 
-    for (out->n = 0; cursor_left(&in) > 0; out->at[out->n++] = end) {
+    for (out->n = 0; cursor_remaining(&in) > 0; out->at[out->n++] = end) {
         if (out->n == TERMS_MAX || !get_varint(&in, &terms) || !get_varint(&in, &entries))
             return false;
         if (terms > UINT64_MAX - end.term.v || entries > UINT64_MAX - end.index.v) return false;

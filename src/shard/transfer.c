@@ -40,7 +40,7 @@ static struct shard_sender *sender_free(struct shard *s)
 {
     if (s->n_senders == 0) {
         s->n_senders = RAFT_SNAPSHOTS_MAX;
-        s->senders = mem_zero(s->config.mem, s->n_senders * sizeof *s->senders);
+        s->senders = mem_alloc_zeroed(s->config.mem, s->n_senders * sizeof *s->senders);
         for (uint32_t i = 0; i < s->n_senders; i++)
             s->senders[i].window = buf_new(s->config.mem);
     }
@@ -49,7 +49,7 @@ static struct shard_sender *sender_free(struct shard *s)
 
 static void postpone_resend(const struct shard *s, struct shard_sender *x)
 {
-    x->resend.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * MS_NS, RESEND_ROUND_TRIPS,
+    x->resend.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * NS_PER_MS, RESEND_ROUND_TRIPS,
                                               shard_peer_rtt_ns(s, x->to));
 }
 
@@ -109,7 +109,7 @@ void transfer_wanted(struct shard *s, struct server_id to)
     x->heard = s->now;
     x->snap = NULL;
     /* Send the existing checkpoint. If there is none, request one first. */
-    if (store_base(s->store).index.v != 0)
+    if (store_checkpoint_base(s->store).index.v != 0)
         sender_start(s, x);
     else
         s->want_checkpoint = true;
@@ -148,7 +148,7 @@ static void sender_advance(struct shard *s, struct shard_sender *x)
     const uint64_t more = x->ahead > x->acked ? x->ahead - x->acked : 0;
     const size_t n = more < x->window.len ? (size_t)more : x->window.len;
     if (n == 0) return;
-    buf_cut_front(&x->window, n);
+    buf_remove_prefix(&x->window, n);
     x->acked += n;
     if (x->sent < x->acked) x->sent = x->acked;
     x->moved = s->now;
@@ -222,8 +222,8 @@ static void rate_fill(struct shard *s)
     const uint64_t burst = rate_burst(s);
     uint64_t ns = s->now.ns - r->at.ns;
 
-    if (ns > SEC_NS) ns = SEC_NS;
-    const uint64_t more = ns * (r->bytes_per_s / 1000) / MS_NS;
+    if (ns > NS_PER_SEC) ns = NS_PER_SEC;
+    const uint64_t more = ns * (r->bytes_per_s / 1000) / NS_PER_MS;
     /* Less than one byte has accrued. Keep the time of the last refill (`at`) unchanged,
      * so that fractions of a byte accumulate. */
     if (more == 0 && r->at.ns != 0) return;
@@ -288,7 +288,7 @@ void transfer_on_iteration(struct shard *s)
             continue;
         }
         if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to) ||
-            (x->snap != NULL && s->now.ns > x->moved.ns + STUCK_MS * MS_NS)) {
+            (x->snap != NULL && s->now.ns > x->moved.ns + STUCK_MS * NS_PER_MS)) {
             sender_end(s, x, false);
             continue;
         }
@@ -324,7 +324,7 @@ struct instant transfer_wake(const struct shard *s)
         if (x->to.v == 0) continue;
         uint64_t at = x->snap != NULL ? x->resend.ns
                                       : x->heard.ns + catch_up_patience_ns(s, x->to) + 1;
-        if (x->snap != NULL && x->paced) at = s->now.ns + SEC_NS / RATE_PARTS / 4;
+        if (x->snap != NULL && x->paced) at = s->now.ns + NS_PER_SEC / RATE_PARTS / 4;
         if (x->snap != NULL && x->ahead > x->acked && !x->end_read) at = s->now.ns;
         if (x->session != NULL) at = snapshot_sender_wake(s, x).ns;
         if (wake.ns == 0 || at < wake.ns) wake.ns = at;
@@ -404,7 +404,7 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
     in->base = (struct store_base){m->index, m->log_term, buf_bytes(&in->extra)};
     in->backlog.len = 0;
     in->received = m->data.len;
-    *rest = (struct bytes){c.at, cursor_left(&c)};
+    *rest = (struct bytes){c.at, cursor_remaining(&c)};
     store_install_begin(s->store, &in->base);
     return true;
 }
@@ -471,10 +471,10 @@ static void feed(struct shard *s)
     struct shard_install *in = &s->install;
     if (in->backlog.len == 0 || in->whole) return;
     const bool paced = s->receiver == NULL && in->backlog.len > s->config.snapshot_piece_bytes;
-    switch (store_install_take(s->store, buf_bytes(&in->backlog))) {
+    switch (store_install_receive(s->store, buf_bytes(&in->backlog))) {
     case STORE_INSTALL_MORE: break;
-    case STORE_INSTALL_WHOLE: in->whole = true; break;
-    case STORE_INSTALL_BROKEN:
+    case STORE_INSTALL_COMPLETE: in->whole = true; break;
+    case STORE_INSTALL_INVALID:
         snapshot_receiver_report(s, false);
         answer(s, RAFT_REJECT);
         transfer_install_abort(s);
@@ -524,13 +524,13 @@ void transfer_install_done(struct shard *s, int error)
          * will start over. Also request a checkpoint: its success clears `disk_full` once
          * space is available, even if no further snapshot arrives. */
         s->disk_full = s->want_checkpoint = true;
-        s->retry_at.ns = s->now.ns + SEC_NS;
+        s->retry_at.ns = s->now.ns + NS_PER_SEC;
         answer(s, RAFT_REJECT);
         transfer_install_abort(s);
         return;
     }
     s->disk_full = false;
-    if (!store_installed(s->store)) return;
+    if (!store_poll_installed(s->store)) return;
     received_forget(s);
     close_rebuild(s);
     txn_rebuild(s);

@@ -214,7 +214,7 @@ static void plan_verdict(struct tally *t, uint32_t plan)
     printf(" %" PRIu64 " operations, %" PRIu64 " unknown, %" PRIu64 " histories;",
            t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
            t->marks[plan][MARK_histories]);
-    printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
+    printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / NS_PER_MS);
     for (uint32_t i = 0; i < p->n_marks && t->order->marks; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
         printf("FAILED plan %s: no seed reached the mark: %s\n", p->name, mark_text(p->marks[i]));

@@ -44,8 +44,8 @@
 
 enum { JOBS_MAX = 64 };
 
-static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS, settle_ns = 15 * SEC_NS,
-                      repair_ns = 60 * SEC_NS;
+static const uint64_t setup_ns = 90 * NS_PER_SEC, calm_ns = 240 * NS_PER_SEC,
+                      settle_ns = 15 * NS_PER_SEC, repair_ns = 60 * NS_PER_SEC;
 
 /* ---- the phases of a run ---- */
 
@@ -66,7 +66,7 @@ static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
     buf_putf(&why, "\n");
     checks_describe(w, &why);
     sites_describe(w, &why);
-    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
+    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / NS_PER_SEC, (int)why.len,
                (const char *)why.at);
 }
 
@@ -80,7 +80,7 @@ static void wait_clients(struct world *w, bool (*until)(struct world *w), uint64
     reshard_operator_describe(w, &why);
     buf_putf(&why, "\n");
     checks_describe(w, &why);
-    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
+    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / NS_PER_SEC, (int)why.len,
                (const char *)why.at);
 }
 
@@ -97,11 +97,11 @@ static void make_keyspaces(struct world *w)
 
     if (before) {
         world_kill(w, machine, false);
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 6 * SEC_NS), NULL);
+        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 6 * NS_PER_SEC), NULL);
     }
     clients_make_keyspaces(w);
     if (goes && !before) {
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 500 * MS_NS), NULL);
+        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 500 * NS_PER_MS), NULL);
         world_kill(w, machine, false);
     }
     wait_clients(w, clients_operator_done, setup_ns, "creating keyspaces");
@@ -131,7 +131,7 @@ static void set_up(struct world *w)
         return;
     }
     for (uint32_t i = 0; i < n; i++) {
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, SEC_NS), NULL);
+        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, NS_PER_SEC), NULL);
         world_start(w, i);
     }
     wait_converged(w, setup_ns, "setting up");
@@ -164,10 +164,10 @@ static void run_fault_phase(struct world *w)
     workload_begin(w);
     reshard_operator_begin(w);
     feed_readers_begin(w);
-    (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
+    (void)world_run(w, w->time.now_ns + NS_PER_SEC, NULL);
     world_log(w, "==== faults begin");
     faults_plan(w);
-    (void)world_run(w, w->faults_began_ns + w->plan->faults_ms * MS_NS, NULL);
+    (void)world_run(w, w->faults_began_ns + w->plan->faults_ms * NS_PER_MS, NULL);
     outage_probes_finish(w);
     world_heal(w);
 }
@@ -178,7 +178,7 @@ static void wait_repaired(struct world *w)
     if (flipped_byte_replace_stranded(w))
         wait_clients(w, lost_disk_all_back, calm_ns,
                      "the server of a stranded replica has not rejoined (RP5)");
-    wait_clients(w, flipped_byte_all_repaired, SEC_NS,
+    wait_clients(w, flipped_byte_all_repaired, NS_PER_SEC,
                  "after the time for repairs, a changed record is not replaced (RP5)");
 }
 

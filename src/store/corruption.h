@@ -4,10 +4,10 @@
  * A key whose record or large value is corrupt, and a collection with a corrupt page, are
  * put into quarantine. The store then never returns or changes their data:
  *
- *  - A lookup returns false and a walk skips the key. Both increment store_failures(), which
- *    distinguishes the result from a missing key.
+ *  - A lookup returns false and a walk skips the key. Both increment store_read_failure_count(),
+ *    which distinguishes the result from a missing key.
  *  - The first read of a corrupt page or piece cannot return at all. It increments
- *    store_failures() and leaves through store_try() (base/unwind.h).
+ *    store_read_failure_count() and leaves through store_try_read() (base/unwind.h).
  *  - An effect that builds on the old data is skipped.
  *
  * The quarantine of a key ends when a write that replaces or deletes the whole key is
@@ -18,8 +18,8 @@
  * A corrupt file of the storage engine destroys ranges of records (lost_ranges.h).
  *
  * A store that an earlier release has written may lack records for which no range is listed. A
- * snapshot, backup or resharding that finds fewer keys than were counted therefore fails, and the store then
- * "lacks records". Such a store still serves its keys, because the count may be what is
+ * snapshot, backup or resharding that finds fewer keys than were counted therefore fails, and the
+ * store then "lacks records". Such a store still serves its keys, because the count may be what is
  * wrong (recount.h).
  *
  * A store is halted if no part of its state can be trusted, for example because the state of
@@ -31,38 +31,38 @@
 
 struct store_corruption {
     uint32_t count; /* The keys and collections in quarantine, plus the lost ranges. */
-    bool lacks_records, halted;
+    bool has_missing_records, is_halted;
 };
 /* Returns what the store knows about its corrupt records. */
-struct store_corruption store_corruption(const struct store *s);
+struct store_corruption store_corruption_status(const struct store *s);
 /* Returns the number of reads that have failed because of a corrupt record. */
-uint64_t store_failures(const struct store *s);
-/* Returns whether a read has failed since store_failures() was `before`, and restores that
- * count. This is for a caller that handles the failure itself. */
-bool store_take_failures(struct store *s, uint64_t before);
-/* Calls run(arg). Returns false if a read of a corrupt page or piece has cut the call
+uint64_t store_read_failure_count(const struct store *s);
+/* Returns whether a read has failed since store_read_failure_count() was `before`, and restores
+ * that count. This is for a caller that handles the failure itself. */
+bool store_clear_failures_since(struct store *s, uint64_t before);
+/* Calls run_copy_job(arg). Returns false if a read of a corrupt page or piece has cut the call
  * short. Code that reads pages or large values must run inside this function, except that
  * the functions that stage and apply effects protect themselves. */
-bool store_try(struct store *s, void (*run)(const void *arg), const void *arg);
-/* Makes the innermost store_try() return false. */
+bool store_try_read(struct store *s, void (*run)(const void *arg), const void *arg);
+/* Makes the innermost store_try_read() return false. */
 _Noreturn void store_unwind(struct store *s);
 /* Makes `s` a temporary store of the shard whose own store is `owner`. A failed read in `s`
- * then halts the owner. store_take_place() ends this relation. */
+ * then halts the owner. store_replace_job() ends this relation. */
 void store_set_owner(struct store *s, struct store *owner);
 /* Halts the store. */
 void store_halt(struct store *s);
 /* Returns false if a lookup of `key` fails because of a corrupt record. */
-bool store_is_readable(struct store *s, struct bytes key);
+bool store_is_key_readable(struct store *s, struct bytes key);
 /* Returns true if the last checkpoint has a known corrupt record, even a replaced one, or
  * if the store is halted. */
-bool store_checkpoint_is_tainted(const struct store *s);
+bool store_checkpoint_is_corrupt(const struct store *s);
 /* Returns true if the quarantine list has changed since the last checkpoint. */
 bool store_quarantine_is_unsaved(const struct store *s);
 
-/* Reports that another reader has found the record with the storage engine key `ekey` to
+/* Reports that another reader has found the record with the storage engine key `stored_key` to
  * be corrupt. A key that ends after its generation means that records are missing. Returns
  * false if the key does not belong to this store. */
-bool store_report_corrupt(struct store *s, struct bytes ekey);
+bool store_report_corrupt(struct store *s, struct bytes stored_key);
 
 /* Reports that other replicas have the same digest at `index`, which proves that no record
  * is missing. Returns true if a checkpoint is needed to correct the counts (recount.h). */
@@ -71,22 +71,22 @@ bool store_confirm_digest(struct store *s, struct log_index index);
  * from being applied. A later effect that replaces the record assumes this number. */
 void store_count_skipped_effect(struct store *s, int8_t keys);
 /* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
-uint32_t store_count_corrections(const struct store *s);
+uint32_t store_correction_count(const struct store *s);
 
 /* A discovery to be logged. */
-struct store_finding {
+struct corruption_event {
     enum {
-        FOUND_KEY = 1,    /* The key `key` is corrupt. */
-        FOUND_COLLECTION, /* A collection is corrupt, and its key is not known yet. */
-        FOUND_SYSTEM,     /* A system item is corrupt. */
-        FOUND_MISSING,    /* Records are missing. */
-        FOUND_LOSS,       /* The store has lost ranges. */
-        FOUND_HALT,       /* The store has halted. */
+        CORRUPTION_KEY = 1,         /* The key `key` is corrupt. */
+        CORRUPTION_COLLECTION,      /* A collection is corrupt, and its key is not known yet. */
+        CORRUPTION_SYSTEM_ITEM,     /* A system item is corrupt. */
+        CORRUPTION_MISSING_RECORDS, /* Records are missing. */
+        CORRUPTION_LOST_RANGES,     /* The store has lost ranges. */
+        CORRUPTION_HALTED,          /* The store has halted. */
     } kind;
-    struct bytes key; /* At most the first STORE_KEY_INLINE bytes of the key. */
+    struct bytes key; /* At most the first STORE_INLINE_KEY_MAX bytes of the key. */
 };
 /* Returns each discovery once, and false if there is no new one. */
-bool store_next_finding(struct store *s, struct store_finding *out);
+bool store_next_corruption_event(struct store *s, struct corruption_event *out);
 
 /* ---- verifying all records of the store immediately (scrub.c) ---- */
 /* Starts to verify all records of the last checkpoint, or restarts a running scrub. */
@@ -94,14 +94,14 @@ void store_scrub_start(struct store *s);
 /* Returns the background job for the scrub's next step, or NULL if no scrub is running or
  * the store already has a job. */
 struct kv_job *store_scrub_job(struct store *s);
-/* Returns true until the scrub has ended. store_corruption() then has the result. */
+/* Returns true until the scrub has ended. store_corruption_status() then has the result. */
 bool store_is_scrubbing(const struct store *s);
 /* Returns the number of records that the current or last scrub has verified. */
-uint64_t store_scrubbed(const struct store *s);
+uint64_t store_scrubbed_record_count(const struct store *s);
 
 /* ---- snapshots (disk/snapshot.c) ---- */
 /* Returns true if the snapshot has met a corrupt record. Its stream then never ends. */
 bool store_snapshot_failed(const struct store_snapshot *snap);
 /* Like store_snapshot_open(), but the stream omits corrupt records and pieces, and may
  * contain outdated ones. Use it only as old data for a differential transfer. */
-struct store_snapshot *store_snapshot_open_old(struct store *s);
+struct store_snapshot *store_snapshot_open_lenient(struct store *s);

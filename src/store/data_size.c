@@ -8,96 +8,100 @@
 #include "store/quarantine.h"
 #include "store/scan.h"
 
-static uint64_t size_at(uint64_t place, uint64_t key_len, uint64_t value_len)
+static uint64_t item_data_size(uint64_t position, uint64_t key_len, uint64_t value_len)
 {
-    return key_place_kind((struct key_place){place}) == PLACE_KEY
+    return key_position_kind((struct key_position){position}) == POSITION_KEY
                ? data_size_of_key(key_len, value_len)
                : value_len;
 }
 
 /* ---- the count ---- */
 
-static bool count_item(void *ctx, struct key_place place, struct bytes key, const struct item *item)
+static bool count_item(void *ctx, struct key_position position, struct bytes key,
+                       const struct item *item)
 {
     struct data_size *size = ctx;
 
-    size->bytes += size_at(place.v, key.len, item->value.len);
+    size->bytes += item_data_size(position.v, key.len, item->value.len);
     return true;
 }
 
-void data_size_count(struct store *s, struct data_size *size, uint32_t steps)
+void data_size_continue_count(struct store *s, struct data_size *size, uint32_t steps)
 {
-    const uint64_t first_page = (uint64_t)PLACE_PAGE << KEY_PLACE_BITS;
+    const uint64_t first_page = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
     struct store_scan scan = {
-        .from = {size->upto}, .steps = steps, .visit = count_item, .ctx = size};
+        .from = {size->counted_upto}, .steps = steps, .visit = count_item, .ctx = size};
 
     if (scan.from.v < first_page && !store_scan(s, &scan)) scan.from.v = first_page;
     if (scan.from.v >= first_page && !store_scan(s, &scan)) scan.from.v = DATA_SIZE_COMPLETE;
-    size->upto = scan.from.v;
+    size->counted_upto = scan.from.v;
 }
 
 /* ---- the changes of one log entry ---- */
 
-struct change {
+struct size_change {
     uint64_t upto;           /* Only the places below this one count. */
     uint64_t added, removed; /* In bytes. */
     bool is_unknown;         /* The size of a replaced version could not be read. */
 };
 
-static bool is_counted(const struct change *c, const struct node *n)
+static bool is_counted(const struct size_change *c, const struct node *n)
 {
-    return n->place < c->upto && !node_is_system(n);
+    return n->position < c->upto && !node_is_system(n);
 }
 
 static uint64_t size_of_node(const struct node *n)
 {
-    return n->what == NODE_RECORD ? size_at(n->place, n->key_len, n->value_len) : 0;
+    return n->kind == NODE_RECORD ? item_data_size(n->position, n->key_len, n->value_len) : 0;
 }
 
-/* Subtracts the version in the storage engine that `n` replaces. Unlike engine_find(), this
- * function does not put a corrupt record into quarantine, since the record is being
- * replaced. */
-static void remove_stored(struct store *s, struct change *c, const struct node *n)
+/* Subtracts the version in the storage engine that `n` replaces. Unlike
+ * store_find_record_in_engine(), this function does not put a corrupt record into quarantine, since
+ * the record is being replaced. */
+static void subtract_stored_version(struct store *s, struct size_change *c, const struct node *n)
 {
-    uint8_t buffer[SUFFIX_MAX];
-    const struct data_key item = {n->place, suffix_of(node_key(n), buffer)};
-    struct ekey at;
+    uint8_t buffer[KEY_SUFFIX_MAX];
+    const struct data_key item = {n->position, engine_key_suffix(node_key(n), buffer)};
+    struct engine_key at;
     struct bytes value;
-    struct record r;
+    struct item_record r;
 
     if (s->root.gen == 0) return;
-    ekey_data(&at, s->root.gen, item.place, item.suffix);
-    const bool is_stored = s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value);
+    engine_key_for_item(&at, s->root.gen, item.position, item.suffix);
+    const bool is_stored = s->config.kv.ops->get(s->reader, engine_key_bytes(&at), &value);
     if ((s->quarantine != NULL && quarantine_has_record(s, &item)) ||
         (is_stored && !record_decode(value, &r)))
         c->is_unknown = true;
     else if (is_stored)
-        c->removed += size_at(n->place, n->key_len, r.length);
+        c->removed += item_data_size(n->position, n->key_len, r.length);
 }
 
 /* Subtracts the committed version that `n` replaces, if there is one. */
-static void remove_committed(struct store *s, struct change *c, const struct node *n)
+static void subtract_committed_version(struct store *s, struct size_change *c, const struct node *n)
 {
-    bool hidden;
-    const struct node *old = committed_find(s, n->place, node_key(n), &hidden);
+    bool is_definitive;
+    const struct node *old = store_find_committed_node(s, n->position, node_key(n), &is_definitive);
 
     if (old != NULL) c->removed += size_of_node(old);
     /* A page may be only in the storage engine although all keys are in memory. */
-    else if (!hidden || key_place_kind((struct key_place){n->place}) == PLACE_PAGE)
-        remove_stored(s, c, n);
+    else if (!is_definitive ||
+             key_position_kind((struct key_position){n->position}) == POSITION_PAGE)
+        subtract_stored_version(s, c, n);
 }
 
 /* Returns the first staged node of the newest entry that follows all wipes of that entry,
  * and sets *wiped if the entry has a wipe. */
-static const struct node *first_of_entry(const struct store *s, struct log_index index, bool *wiped)
+static const struct node *first_node_of_entry(const struct store *s, struct log_index index,
+                                              bool *wiped)
 {
-    const struct node *first = node_change(s->first_staged).v == index.v
+    const struct node *first = node_changed_at(s->first_staged).v == index.v
                                    ? s->first_staged
-                                   : node_links(s->draft.before)->later;
+                                   : node_links(s->entry_undo.previous_last_staged)->next_staged;
 
-    for (const struct node *n = first; s->wipes > 0 && n != NULL; n = node_links(n)->later) {
-        if (n->what != NODE_WIPE) continue;
-        first = node_links(n)->later;
+    for (const struct node *n = first; s->n_staged_wipes > 0 && n != NULL;
+         n = node_links(n)->next_staged) {
+        if (n->kind != NODE_WIPE) continue;
+        first = node_links(n)->next_staged;
         *wiped = true;
     }
     return first;
@@ -108,22 +112,24 @@ void data_size_add_entry(struct store *s, struct log_index index, struct data_si
 {
     bool wiped = false;
 
-    if (s->last_staged == NULL || node_change(s->last_staged).v != index.v) return;
-    const struct node *first = first_of_entry(s, index, &wiped);
-    if (wiped) *size = (struct data_size){.upto = DATA_SIZE_COMPLETE};
-    struct change c = {.upto = size->upto};
-    if (bug_no_pages && c.upto > system_kind_place(0).v) c.upto = system_kind_place(0).v;
+    if (s->last_staged == NULL || node_changed_at(s->last_staged).v != index.v) return;
+    const struct node *first = first_node_of_entry(s, index, &wiped);
+    if (wiped) *size = (struct data_size){.counted_upto = DATA_SIZE_COMPLETE};
+    struct size_change c = {.upto = size->counted_upto};
+    if (bug_no_pages && c.upto > system_kind_start(0).v) c.upto = system_kind_start(0).v;
 
-    for (const struct node *n = first; n != NULL; n = node_links(n)->later) {
+    for (const struct node *n = first; n != NULL; n = node_links(n)->next_staged) {
         if (!is_counted(&c, n)) continue;
-        if (node_links(n)->hidden.v == 0) c.added += size_of_node(n);
+        if (node_links(n)->replaced_at.v == 0) c.added += size_of_node(n);
         /* A staged wipe has already removed all committed versions. */
-        if (!n->hides && n->more <= 0 && s->wipes == 0) remove_committed(s, &c, n);
+        if (!n->replaces_staged && n->key_delta <= 0 && s->n_staged_wipes == 0)
+            subtract_committed_version(s, &c, n);
     }
     /* Subtract the replaced versions that earlier uncommitted entries had staged. */
-    for (const struct node *n = wiped ? NULL : s->draft.hidden; n != NULL; n = node_links(n)->next)
-        if (is_counted(&c, n) && node_change(n).v < index.v) c.removed += size_of_node(n);
-    const int64_t growth = wiped ? 0 : page_undo_growth(s, index, c.upto);
+    for (const struct node *n = wiped ? NULL : s->entry_undo.replaced; n != NULL;
+         n = node_links(n)->next)
+        if (is_counted(&c, n) && node_changed_at(n).v < index.v) c.removed += size_of_node(n);
+    const int64_t growth = wiped ? 0 : page_undo_growth_bytes(s, index, c.upto);
     *(growth > 0 ? &c.added : &c.removed) += (uint64_t)(growth > 0 ? growth : -growth);
 
     if (c.is_unknown || c.removed > size->bytes + c.added)

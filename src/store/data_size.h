@@ -14,8 +14,8 @@ enum { DATA_SIZE_PER_KEY = 64 };
 
 /* All zeros means that nothing has been counted. */
 struct data_size {
-    uint64_t bytes; /* The size of the items whose places are below `upto`. */
-    uint64_t upto;  /* DATA_SIZE_COMPLETE when all items have been counted. */
+    uint64_t bytes;        /* The size of the items whose places are below `counted_upto`. */
+    uint64_t counted_upto; /* DATA_SIZE_COMPLETE when all items have been counted. */
 };
 
 /* Returns the size of a key without the pages of its collection. */
@@ -25,7 +25,7 @@ static inline uint64_t data_size_of_key(uint64_t key_len, uint64_t value_len)
 }
 
 /* Continues an incomplete count by about `steps` items. */
-void data_size_count(struct store *s, struct data_size *size, uint32_t steps);
+void data_size_continue_count(struct store *s, struct data_size *size, uint32_t steps);
 /* Updates `size` for the staged changes of the newest log entry, which has this index.
  * Nothing may have been committed since that entry's first change. Restarts the count if a
  * replaced record is corrupt. `bug_no_pages` is a deliberate bug for the simulator. */

@@ -25,17 +25,17 @@
 
 /* The stored item (a user key, an internal record or a B+tree page) that the background
  * job is currently adding to the digest, which is the hash of the shard's data. */
-struct look {
-    struct job *job;
+struct hashed_item {
+    struct store_job *job;
     struct data_key at;
-    struct record r;
+    struct item_record r;
     struct bytes key, value; /* The raw key and value in the storage engine. */
 };
 
-static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed)
+static uint64_t hash_pieces(const struct hashed_item *l, uint64_t length, uint64_t seed)
 {
-    for (uint32_t n = 0; n < piece_count(length); n++)
-        seed = hash64_seed(checkpoint_piece(l->job->source, &l->at, length, n), seed);
+    for (uint32_t n = 0; n < value_piece_count(length); n++)
+        seed = hash64_seed(checkpoint_read_piece(l->job->source, &l->at, length, n), seed);
     return seed;
 }
 
@@ -43,19 +43,19 @@ static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed
  * other collection. The sum over all pages does not depend on how the elements are
  * divided into pages. This matters because another version of sennit may use other page
  * size limits. */
-static uint64_t hash_elements(const struct page *p, struct tree_id id)
+static uint64_t hash_page_elements(const struct page *p, struct tree_id id)
 {
     const uint64_t seed = id.entry ^ (uint64_t)id.nth << 40;
-    struct entry e = {0};
+    struct page_entry e = {0};
     uint64_t sum = 0;
     uint8_t len[sizeof(uint64_t)];
 
-    while (p->level == 0 && page_entry(p, e.end, &e)) {
+    while (p->level == 0 && page_get_entry(p, e.next_position, &e)) {
         struct bytes value = e.value;
         uint64_t number, length = 0;
         struct cursor in = cursor_of(e.value);
 
-        if (e.apart) {
+        if (e.is_external) {
             check(get_varint(&in, &number) && get_varint(&in, &length));
             store_u64le(len, length);
             value = (struct bytes){len, sizeof len};
@@ -65,35 +65,36 @@ static uint64_t hash_elements(const struct page *p, struct tree_id id)
     return sum;
 }
 
-static uint64_t hash_page(const struct look *l)
+static uint64_t hash_page(const struct hashed_item *l)
 {
     struct tree_id id = {load_u64be(l->at.suffix.at), load_u32be(l->at.suffix.at + 8)};
 
-    if (l->r.type == ITEM_APART) {
+    if (l->r.type == ITEM_EXTERNAL_VALUE) {
         const uint64_t seed = id.entry ^ id.nth;
         return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, seed)
                                                  : hash64_seed(l->r.value, seed);
     }
     const struct page page = page_open(l->r.value);
-    return hash_elements(&page, id);
+    return hash_page_elements(&page, id);
 }
 
-static uint64_t hash_collection(const struct look *l, struct bytes at)
+static uint64_t hash_collection(const struct hashed_item *l, struct bytes at)
 {
-    const struct bytes head = {l->value.at, RECORD_HEAD};
+    const struct bytes head = {l->value.at, RECORD_HEADER_BYTES};
     struct collection c;
 
     collection_open(&c, l->r.value, NULL, NULL);
     const struct page root = page_open(c.tree.root);
-    return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) + hash_elements(&root, c.id);
+    return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) +
+           hash_page_elements(&root, c.id);
 }
 
-static uint64_t hash_record(const struct look *l)
+static uint64_t hash_record(const struct hashed_item *l)
 {
     const struct bytes at = {l->key.at + 5, l->key.len - 5};
 
     if (l->r.type >= ITEM_PAGE) return hash_page(l);
-    if (item_has_fields(l->r.type)) return hash_collection(l, at);
+    if (item_is_tree_type(l->r.type)) return hash_collection(l, at);
     const uint64_t h = hash64_pair(at, l->value, l->key.len);
 
     return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, h) : h;
@@ -107,52 +108,56 @@ static uint64_t hash_value(void *ctx, struct bytes value)
     uint64_t h = 0;
 
     if (value.at == NULL) return hash_pieces(ctx, value.len, h);
-    for (uint32_t n = 0; n < piece_count(value.len); n++)
-        h = hash64_seed(
-            (struct bytes){value.at + (uint64_t)n * STORE_PIECE_BYTES, piece_len(value.len, n)}, h);
+    for (uint32_t n = 0; n < value_piece_count(value.len); n++)
+        h = hash64_seed((struct bytes){value.at + (uint64_t)n * STORE_PIECE_BYTES,
+                                       value_piece_len(value.len, n)},
+                        h);
     return h;
 }
 
 /* Hashes the CRDT state of a MODE multi key. Returns 0 for an item that is not a user key
  * or that another replica may already have removed. */
-static uint64_t hash_cell(struct look *l)
+static uint64_t hash_cell(struct hashed_item *l)
 {
-    struct job *job = l->job;
-    struct cell_digest d = {job->cells->from_ms, hash_value, l, job->timed};
+    struct store_job *job = l->job;
+    struct cell_digest_params d = {job->cell_decoder->expiry_cutoff_ms, hash_value, l,
+                                   job->depends_on_time};
 
-    if (l->r.type == ITEM_MARK || key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
+    if (l->r.type == ITEM_TOMBSTONE ||
+        key_position_kind((struct key_position){l->at.position}) != POSITION_KEY)
         return 0;
-    cells_load(job->cells, job->source, &l->at, &l->r);
-    uint64_t h = cell_digest(&job->cells->cell, &d);
-    if (meta_is_crdt_collection(l->r.meta)) h += cells_digest(job->cells, job->source, &l->r, &d);
-    job->timed = d.timed;
+    cell_decoder_load(job->cell_decoder, job->source, &l->at, &l->r);
+    uint64_t h = cell_digest(&job->cell_decoder->cell, &d);
+    if (meta_is_crdt_collection(l->r.meta))
+        h += cell_decoder_hash_collection(job->cell_decoder, job->source, &l->r, &d);
+    job->depends_on_time = d.has_ttl;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
 /* If the current item is the Paxos state of a hash slot, adds a hash of its accepted
- * ballots to job->ballots. That sum shows whether two replicas have hashed the same
+ * ballots to job->ballots_hash. That sum shows whether two replicas have hashed the same
  * state. The promised ballot is left out because it differs between servers. */
-static void note_bucket(struct look *l)
+static void add_ballots_to_digest(struct hashed_item *l)
 {
     struct cursor in = cursor_of(l->r.value);
     uint64_t epoch, promised, accepted;
 
-    if (l->at.place < system_kind_place(SYSTEM_BUCKET).v ||
-        l->at.place >= system_kind_place(SYSTEM_BUCKET + 1).v)
+    if (l->at.position < system_kind_start(SYSTEM_ACCEPTOR).v ||
+        l->at.position >= system_kind_start(SYSTEM_ACCEPTOR + 1).v)
         return;
     check(get_varint(&in, &epoch) && get_varint(&in, &promised));
-    const struct bytes ballots = {in.at, cursor_left(&in)};
+    const struct bytes ballots = {in.at, cursor_remaining(&in)};
     check(get_varint(&in, &accepted));
     if (accepted != 0)
-        l->job->ballots += hash64_pair((struct bytes){l->key.at + 5, l->key.len - 5}, ballots,
-                                       l->key.len);
+        l->job->ballots_hash += hash64_pair((struct bytes){l->key.at + 5, l->key.len - 5}, ballots,
+                                            l->key.len);
 }
 
 /* A collection whose tree the job reads from the storage engine. */
 struct tree_source {
     struct collection c;
     uint8_t key[PAGE_KEY_BYTES];
-    struct look page; /* The page or large value that was read last. */
+    struct hashed_item page; /* The page or large value that was read last. */
 };
 
 static struct bytes read_page(void *ctx, uint64_t number)
@@ -160,144 +165,146 @@ static struct bytes read_page(void *ctx, uint64_t number)
     struct tree_source *t = ctx;
     const struct bytes name = {t->key, sizeof t->key};
 
-    page_key(t->key, t->c.id, number);
-    t->page.at = (struct data_key){page_place_of(name).v, name};
-    checkpoint_item(t->page.job->source, &t->page.at, &t->page.r);
+    page_key_encode(t->key, t->c.id, number);
+    t->page.at = (struct data_key){page_position_of(name).v, name};
+    checkpoint_read_item(t->page.job->source, &t->page.at, &t->page.r);
     return (struct bytes){t->page.r.value.at, t->page.r.length};
 }
 
 /* Hashes a MODE paxos collection. The result is independent of the tree's id and pages,
  * and of whether a sorted set has an index by name. */
-static uint64_t hash_agreed_elements(const struct look *l)
+static uint64_t hash_paxos_collection(const struct hashed_item *l)
 {
     struct tree_source t = {.page.job = l->job};
     const struct tree_pages pages = {.find = read_page, .ctx = &t};
-    struct tree_walk w;
-    struct element e;
+    struct tree_iter w;
+    struct tree_element e;
 
     collection_open(&t.c, l->r.value, &pages, l->job->digest_mem.temporary);
     uint64_t h = hash64_seed(t.c.head, l->r.type);
-    uint64_t n = collection_count(&t.c, l->r.type) + t.c.timed.count;
+    uint64_t n = collection_count(&t.c, l->r.type) + t.c.ttls.count;
     for (tree_seek_rank(&w, &t.c.tree, 0); n > 0 && tree_next(&w, &e); n--)
         h = hash64_seed(e.key, h + (e.value.len > 0 ? hash_value(&t.page, e.value) : 0));
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     collection_close(&t.c);
     return h;
 }
 
-static uint64_t hash_agreed(struct look *l)
+static uint64_t hash_paxos_item(struct hashed_item *l)
 {
-    const enum place_kind kind = key_place_kind((struct key_place){l->at.place});
-    uint8_t deadline[8];
+    const enum position_kind kind = key_position_kind((struct key_position){l->at.position});
+    uint8_t expiry[8];
 
-    if (kind == PLACE_SYSTEM) note_bucket(l);
-    if (kind != PLACE_KEY) return 0;
-    store_u64le(deadline, (uint64_t)l->r.deadline_ms);
+    if (kind == POSITION_SYSTEM) add_ballots_to_digest(l);
+    if (kind != POSITION_KEY) return 0;
+    store_u64le(expiry, (uint64_t)l->r.expires_at_ms);
     const bool pieces = (l->r.flags & RECORD_PIECES) != 0;
     const struct bytes value = {pieces ? NULL : l->r.value.at, l->r.length};
-    uint64_t h = item_has_fields(l->r.type) ? hash_agreed_elements(l) : hash_value(l, value);
-    h = hash64_seed((struct bytes){deadline, sizeof deadline}, h);
+    uint64_t h = item_is_tree_type(l->r.type) ? hash_paxos_collection(l) : hash_value(l, value);
+    h = hash64_seed((struct bytes){expiry, sizeof expiry}, h);
     h = hash64_seed(l->r.meta, h);
     return hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-static void hash_all(const void *arg)
+static void hash_checkpoint(const void *arg)
 {
-    struct job *job = *(struct job *const *)arg;
+    struct store_job *job = *(struct store_job *const *)arg;
     const struct kv_job *kv = &job->kv;
-    struct look l = {.job = job};
-    struct counts counts = {0};
+    struct hashed_item l = {.job = job};
+    struct item_counts counts = {0};
     uint64_t sum = 0;
-    struct ekey from;
+    struct engine_key from;
 
-    ekey_kind(&from, 'D', job->root.gen);
+    engine_key_for_prefix(&from, 'D', job->root.gen);
     bool any = job->root.gen != 0 &&
-               kv->ops->seek(job->reader, ekey_bytes(&from), &l.key, &l.value);
-    while (any && ekey_is_of(l.key, 'D', job->root.gen)) {
-        checkpoint_decode(job->source, l.key, l.value, &l.at, &l.r);
-        const uint64_t h = job->cells != NULL ? hash_cell(&l)
-                           : job->agreed      ? hash_agreed(&l)
-                                              : hash_record(&l);
+               kv->ops->seek(job->reader, engine_key_bytes(&from), &l.key, &l.value);
+    while (any && engine_key_has_prefix(l.key, 'D', job->root.gen)) {
+        checkpoint_decode_item(job->source, l.key, l.value, &l.at, &l.r);
+        const uint64_t h = job->cell_decoder != NULL ? hash_cell(&l)
+                           : job->is_paxos           ? hash_paxos_item(&l)
+                                                     : hash_record(&l);
         sum += h;
-        if (h != 0) counts_record(&counts, l.at.place, l.r.type);
+        if (h != 0) item_counts_add_record(&counts, l.at.position, l.r.type);
         kv->ops->release(job->reader, NULL, 0);
         any = kv->ops->next(job->reader, &l.key, &l.value);
     }
-    uint8_t whole[16];
-    store_u64le(whole, sum);
-    store_u64le(whole + 8, counts.keys);
-    job->digest = hash64((struct bytes){whole, sizeof whole});
-    job->count_error = (struct counts){counts.keys - job->root.keys,
-                                       counts.system - job->root.system};
+    uint8_t totals[16];
+    store_u64le(totals, sum);
+    store_u64le(totals + 8, counts.keys);
+    job->digest = hash64((struct bytes){totals, sizeof totals});
+    job->count_error = (struct item_counts){counts.keys - job->root.keys,
+                                            counts.system_items - job->root.system_items};
     job->root.keys = counts.keys;
 }
 
-static int digest_run(struct kv_job *kv, struct kv_txn *txn)
+static int run_digest_job(struct kv_job *kv, struct kv_txn *txn)
 {
-    struct job *job = (struct job *)kv;
+    struct store_job *job = (struct store_job *)kv;
 
     (void)txn;
-    if (job->source->corrupt.len > 0) return 0;
-    job->digest_mem.temporary = temporary_new(&job->digest_mem);
-    (void)unwind_try(&job->source->unwind, hash_all, &job);
-    temporary_free(job->digest_mem.temporary);
+    if (job->source->corrupt_key.len > 0) return 0;
+    job->digest_mem.temporary = temporary_mem_new(&job->digest_mem);
+    (void)unwind_try(&job->source->unwind, hash_checkpoint, &job);
+    temporary_mem_free(job->digest_mem.temporary);
     return 0;
 }
 
-struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
+struct kv_job *store_digest_job(struct store *s, struct cell_decoder *cells, bool is_paxos)
 {
-    if (store_busy(s) || s->root.towards.v != 0) return NULL;
+    if (store_has_job(s) || s->root.partial_index.v != 0) return NULL;
 
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
-    struct kv_job *kv = job_begin(s, JOB_DIGEST, digest_run);
+    struct kv_job *kv = store_begin_job(s, JOB_DIGEST, run_digest_job);
     s->job->reader = reader;
     s->job->source = mem_alloc(s->config.mem, sizeof *s->job->source);
     *s->job->source = (struct checkpoint_reader){
         .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
-    if (store_checkpoint_is_tainted(s)) ekey_kind(&s->job->source->corrupt, 'Q', s->root.gen);
-    s->job->cells = cells;
-    s->job->agreed = agreed;
+    if (store_checkpoint_is_corrupt(s))
+        engine_key_for_prefix(&s->job->source->corrupt_key, 'Q', s->root.gen);
+    s->job->cell_decoder = cells;
+    s->job->is_paxos = is_paxos;
     s->job->digest_mem = (struct mem){.resize = s->config.mem->resize, .ctx = s->config.mem->ctx};
-    root_copy(&s->job->root, s->config.mem, &s->root);
+    root_record_copy(&s->job->root, s->config.mem, &s->root);
     return kv;
 }
 
 /* Returns a number that identifies the state that was hashed (digest.position): replicas
  * with equal numbers must have equal hashes. In MODE multi, data with a TTL is hashed
  * only until it expires, so the number also depends on the time if such data exists. */
-static uint64_t position_of(const struct job *job)
+static uint64_t digest_position(const struct store_job *job)
 {
-    const struct cells *c = job->cells;
+    const struct cell_decoder *c = job->cell_decoder;
 
-    if (job->agreed) return job->ballots >> 11;
+    if (job->is_paxos) return job->ballots_hash >> 11;
     if (c == NULL) return job->root.index.v;
-    const uint64_t parts[] = {c->position, job->timed ? (uint64_t)c->from_ms : 0};
+    const uint64_t parts[] = {c->position,
+                              job->depends_on_time ? (uint64_t)c->expiry_cutoff_ms : 0};
     return hash64((struct bytes){(const uint8_t *)parts, sizeof parts}) >> 11;
 }
 
-void digest_done(struct store *s, int error)
+void digest_on_job_done(struct store *s, int error)
 {
     s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
     s->job->reader = NULL;
-    s->digest = (struct digest){0};
-    const struct ekey corrupt = s->job->source->corrupt;
+    s->digest = (struct store_digest){0};
+    const struct engine_key corrupt = s->job->source->corrupt_key;
     mem_free(s->config.mem, s->job->source, sizeof *s->job->source);
     s->job->source = NULL;
     if (corrupt.len > 0) {
-        (void)store_report_corrupt(s, ekey_bytes(&corrupt));
+        (void)store_report_corrupt(s, engine_key_bytes(&corrupt));
         return;
     }
     if (error != 0) return;
     s->recount.digest_error = s->job->count_error;
-    s->digest = (struct digest){
+    s->digest = (struct store_digest){
         .index = s->job->root.index,
-        .position = position_of(s->job),
+        .position = digest_position(s->job),
         .hash = s->job->digest,
         .keys = s->job->root.keys,
     };
 }
 
-bool store_digest_result(const struct store *s, struct digest *out)
+bool store_digest_result(const struct store *s, struct store_digest *out)
 {
     *out = s->digest;
     return out->index.v != 0;

@@ -15,162 +15,167 @@
 
 /* Returns the index key at which the search of the storage engine's expiry index
  * continues. If the search has not started, the key for the start of the index is built
- * in `room`, so that stores without TTLs allocate nothing. */
-static struct bytes due_from(const struct store *s, struct ekey *room)
+ * in `scratch`, so that stores without TTLs allocate nothing. */
+static struct bytes expiry_cursor_key(const struct store *s, struct engine_key *scratch)
 {
-    if (s->due_at.len > 0) return buf_bytes(&s->due_at);
-    ekey_kind(room, 'T', s->root.gen);
-    return ekey_bytes(room);
+    if (s->expiry_cursor.len > 0) return buf_bytes(&s->expiry_cursor);
+    engine_key_for_prefix(scratch, 'T', s->root.gen);
+    return engine_key_bytes(scratch);
 }
 
-static void look_from(struct store *s, struct bytes key)
+static void set_expiry_cursor(struct store *s, struct bytes key)
 {
-    s->due_at.len = 0;
-    buf_put(&s->due_at, key.at, key.len);
-    /* engine_pass() later appends one byte. Reserve that byte now, so that the append
+    s->expiry_cursor.len = 0;
+    buf_put(&s->expiry_cursor, key.at, key.len);
+    /* skip_expiry_index_entry() later appends one byte. Reserve that byte now, so that the append
      * does not reallocate the buffer. */
-    buf_reserve(&s->due_at, 1);
+    buf_reserve(&s->expiry_cursor, 1);
 }
 
-void due_reset(struct store *s)
+void expiry_reset_cursor(struct store *s)
 {
-    buf_free(&s->due_at);
-    s->due_state = DUE_UNREAD;
-    s->next_known = false;
+    buf_free(&s->expiry_cursor);
+    s->expiry_cursor_state = EXPIRY_CURSOR_UNREAD;
+    s->is_next_expiry_known = false;
 }
 
-void due_renew(struct store *s)
+void expiry_reread_cursor(struct store *s)
 {
-    s->due_state = DUE_UNREAD;
-    s->next_known = false;
+    s->expiry_cursor_state = EXPIRY_CURSOR_UNREAD;
+    s->is_next_expiry_known = false;
 }
 
 /* A checkpoint has moved expiry times from the frozen memtable into the storage engine's
  * expiry index. Move the cursor in that index back only as far as the earliest of those
  * times that is still pending. If every checkpoint reset the cursor to the start, the
  * search for expired keys might never get past a long run of deleted keys. */
-void due_take_over(struct store *s)
+void expiry_on_checkpoint_done(struct store *s)
 {
-    int64_t deadline_ms;
-    struct ekey first, room;
+    int64_t expires_at_ms;
+    struct engine_key first, scratch;
 
-    if (memtable_first_due(s->frozen, &deadline_ms) == NULL) return;
-    ekey_due(&first, s->root.gen, deadline_ms, 0, (struct bytes){0});
-    if (bytes_compare(ekey_bytes(&first), due_from(s, &room)) < 0) look_from(s, ekey_bytes(&first));
+    if (memtable_first_expiry(s->frozen, &expires_at_ms) == NULL) return;
+    engine_key_for_expiry(&first, s->root.gen, expires_at_ms, 0, (struct bytes){0});
+    if (bytes_compare(engine_key_bytes(&first), expiry_cursor_key(s, &scratch)) < 0)
+        set_expiry_cursor(s, engine_key_bytes(&first));
 }
 
-void due_unpark(struct store *s)
+void expiry_restore_parked(struct store *s)
 {
-    memtable_unpark(s->memtable);
-    if (s->frozen != NULL) memtable_unpark(s->frozen);
-    s->next_known = false;
+    memtable_restore_parked_expiries(s->memtable);
+    if (s->frozen != NULL) memtable_restore_parked_expiries(s->frozen);
+    s->is_next_expiry_known = false;
 }
 
-void due_add(struct store *s, int64_t deadline_ms)
+void expiry_update_next(struct store *s, int64_t expires_at_ms)
 {
-    if (deadline_ms <= 0 || !s->next_known) return;
-    if (s->next_any && s->next_ms <= deadline_ms) return;
-    s->next_any = true;
-    s->next_ms = deadline_ms;
+    if (expires_at_ms <= 0 || !s->is_next_expiry_known) return;
+    if (s->has_next_expiry && s->next_expiry_ms <= expires_at_ms) return;
+    s->has_next_expiry = true;
+    s->next_expiry_ms = expires_at_ms;
 }
 
 /* Gets the first entry of the storage engine's expiry index that the search for expired
  * keys has not yet passed. Returns false if there is none. */
-static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *at)
+static bool peek_expiry_index(struct store *s, int64_t *expires_at_ms, struct data_key *at)
 {
     if (s->root.gen == 0) return false;
-    if (s->due_state == DUE_UNREAD) {
+    if (s->expiry_cursor_state == EXPIRY_CURSOR_UNREAD) {
         struct bytes key, value;
-        struct ekey room;
+        struct engine_key scratch;
         const struct kv_ops *ops = s->config.kv.ops;
-        bool any = ops->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key, &value);
+        bool any = ops->seek_in(s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES, &key,
+                                &value);
 
         /* A key whose entry is lost still expires when a command reads the key. */
-        while (any && ekey_is_of(key, 'T', s->root.gen) &&
-               (kv_is_corrupt(value) || !due_key_decode(key, deadline_ms, at)))
+        while (any && engine_key_has_prefix(key, 'T', s->root.gen) &&
+               (kv_is_corrupt(value) || !expiry_key_decode(key, expires_at_ms, at)))
             any = ops->next(s->reader, &key, &value);
-        if (any && ekey_is_of(key, 'T', s->root.gen)) {
-            look_from(s, key);
-            s->due_state = DUE_FOUND;
+        if (any && engine_key_has_prefix(key, 'T', s->root.gen)) {
+            set_expiry_cursor(s, key);
+            s->expiry_cursor_state = EXPIRY_CURSOR_FOUND;
         } else {
-            s->due_state = DUE_NONE;
+            s->expiry_cursor_state = EXPIRY_CURSOR_END;
         }
     }
-    if (s->due_state == DUE_NONE) return false;
-    check(due_key_decode(buf_bytes(&s->due_at), deadline_ms, at));
+    if (s->expiry_cursor_state == EXPIRY_CURSOR_END) return false;
+    check(expiry_key_decode(buf_bytes(&s->expiry_cursor), expires_at_ms, at));
     return true;
 }
 
-static void engine_pass(struct store *s)
+static void skip_expiry_index_entry(struct store *s)
 {
-    check(s->due_state == DUE_FOUND);
+    check(s->expiry_cursor_state == EXPIRY_CURSOR_FOUND);
 
     /* Appending a 0 byte gives the next possible index key, so the next seek skips this
      * entry. */
-    buf_put_u8(&s->due_at, 0);
-    s->due_state = DUE_UNREAD;
-    s->next_known = false;
+    buf_put_u8(&s->expiry_cursor, 0);
+    s->expiry_cursor_state = EXPIRY_CURSOR_UNREAD;
+    s->is_next_expiry_known = false;
 }
 
-struct candidate {
+struct expiry_candidate {
     /* The memtable that recorded this expiry time in `hint`, or NULL if the expiry time
      * comes from the storage engine's expiry index. */
     struct memtable *memtable;
-    struct hint *hint;
+    struct expiry_hint *hint;
     struct data_key at;
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
 };
 
-static bool first_due(struct store *s, struct candidate *out)
+static bool find_earliest_candidate(struct store *s, struct expiry_candidate *out)
 {
-    struct memtable *tables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
+    struct memtable *memtables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
     bool any = false;
 
     for (uint32_t i = 0; i < 2; i++) {
-        int64_t deadline_ms;
-        struct hint *hint = tables[i] != NULL ? memtable_first_due(tables[i], &deadline_ms) : NULL;
-        if (hint == NULL || (any && out->deadline_ms <= deadline_ms)) continue;
-        *out = (struct candidate){tables[i], hint, {0}, deadline_ms};
+        int64_t expires_at_ms;
+        struct expiry_hint *hint = memtables[i] != NULL
+                                       ? memtable_first_expiry(memtables[i], &expires_at_ms)
+                                       : NULL;
+        if (hint == NULL || (any && out->expires_at_ms <= expires_at_ms)) continue;
+        *out = (struct expiry_candidate){memtables[i], hint, {0}, expires_at_ms};
         any = true;
     }
     if (s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped)) return any;
 
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
     struct data_key at;
-    if (!engine_due(s, &deadline_ms, &at)) return any;
-    if (any && out->deadline_ms <= deadline_ms) return any;
-    *out = (struct candidate){NULL, NULL, at, deadline_ms};
+    if (!peek_expiry_index(s, &expires_at_ms, &at)) return any;
+    if (any && out->expires_at_ms <= expires_at_ms) return any;
+    *out = (struct expiry_candidate){NULL, NULL, at, expires_at_ms};
     return true;
 }
 
-static void set_aside(struct store *s, const struct candidate *c, bool park)
+static void skip_candidate(struct store *s, const struct expiry_candidate *c, bool park)
 {
-    s->draft.aside |= park;
+    s->entry_undo.has_parked_expiries |= park;
     if (c->memtable != NULL)
-        memtable_drop_due(c->memtable, park);
+        memtable_remove_first_expiry(c->memtable, park);
     else
-        engine_pass(s);
-    s->next_known = false;
+        skip_expiry_index_entry(s);
+    s->is_next_expiry_known = false;
 }
 
 /* Sets *key to the full name of the possibly expired key `c`. A long name is read from
  * the key's record, because the storage engine's expiry index has only a truncated
  * form. Returns false if that record cannot be read. */
-static bool candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
+static bool get_candidate_key(struct store *s, const struct expiry_candidate *c, struct bytes *key)
 {
     if (c->memtable != NULL) {
         *key = node_key(memtable_node(c->memtable, c->hint->number));
         return true;
     }
-    if (c->at.suffix.len <= STORE_KEY_INLINE) {
+    if (c->at.suffix.len <= STORE_INLINE_KEY_MAX) {
         *key = c->at.suffix;
         return true;
     }
-    struct ekey at;
+    struct engine_key at;
     struct bytes value;
-    struct record r;
-    ekey_data(&at, s->root.gen, c->at.place, c->at.suffix);
-    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value) || !record_decode(value, &r))
+    struct item_record r;
+    engine_key_for_item(&at, s->root.gen, c->at.position, c->at.suffix);
+    if (!s->config.kv.ops->get(s->reader, engine_key_bytes(&at), &value) ||
+        !record_decode(value, &r))
         return false;
     *key = r.key;
     return true;
@@ -179,89 +184,95 @@ static bool candidate_key(struct store *s, const struct candidate *c, struct byt
 /* Returns true if the candidate `c` is the expiry time of the newest committed version of
  * `key`, and that version is not corrupt. The expiry index keeps an outdated entry when a
  * corrupt record is overwritten, so the record must be read. */
-static bool is_current(struct store *s, const struct candidate *c, uint64_t place, struct bytes key)
+static bool is_candidate_current(struct store *s, const struct expiry_candidate *c,
+                                 uint64_t position, struct bytes key)
 {
-    const uint64_t failures = s->failures;
-    struct record r;
-    bool hidden;
+    const uint64_t failures = s->n_read_failures;
+    struct item_record r;
+    bool is_definitive;
 
-    const struct node *n = committed_find(s, place, key, &hidden);
-    const bool matches = hidden ? n != NULL && n->what == NODE_RECORD &&
-                                      node_due_ms(n) == c->deadline_ms
-                                : c->memtable == NULL && engine_find(s, place, key, &r) &&
-                                      record_due_ms(&r) == c->deadline_ms;
-    s->failures = failures;
-    if (matches && !hidden) read_cache_remember(s, place, key, &r);
-    return matches && (LIKELY(s->quarantine == NULL) || store_is_readable(s, key));
+    const struct node *n = store_find_committed_node(s, position, key, &is_definitive);
+    const bool matches = is_definitive ? n != NULL && n->kind == NODE_RECORD &&
+                                             node_earliest_expiry_ms(n) == c->expires_at_ms
+                                       : c->memtable == NULL &&
+                                             store_find_record_in_engine(s, position, key, &r) &&
+                                             record_earliest_expiry_ms(&r) == c->expires_at_ms;
+    s->n_read_failures = failures;
+    if (matches && !is_definitive) read_cache_add_record(s, position, key, &r);
+    return matches && (LIKELY(s->quarantine == NULL) || store_is_key_readable(s, key));
 }
 
-bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *key)
+bool store_next_expired_key(struct store *s, struct wall_time now, uint32_t *steps,
+                            struct bytes *key)
 {
-    struct candidate c;
+    struct expiry_candidate c;
 
-    for (; *steps > 0 && first_due(s, &c) && c.deadline_ms <= now.ms; --*steps) {
-        const uint64_t place = c.memtable != NULL ? memtable_node(c.memtable, c.hint->number)->place
-                                                  : c.at.place;
+    for (; *steps > 0 && find_earliest_candidate(s, &c) && c.expires_at_ms <= now.ms; --*steps) {
+        const uint64_t position = c.memtable != NULL
+                                      ? memtable_node(c.memtable, c.hint->number)->position
+                                      : c.at.position;
         struct bytes at;
-        bool hidden;
+        bool is_definitive;
 
-        const bool current = candidate_key(s, &c, &at) && is_current(s, &c, place, at);
+        const bool current = get_candidate_key(s, &c, &at) &&
+                             is_candidate_current(s, &c, position, at);
         if (current) {
-            staged_find(s, place, at, &hidden);
-            if (!hidden) {
+            store_find_staged_node(s, position, at, &is_definitive);
+            if (!is_definitive) {
                 --*steps;
-                s->due_key.len = 0;
-                buf_put(&s->due_key, at.at, at.len);
-                *key = buf_bytes(&s->due_key);
+                s->expired_key.len = 0;
+                buf_put(&s->expired_key, at.at, at.len);
+                *key = buf_bytes(&s->expired_key);
                 return true;
             }
         }
-        set_aside(s, &c, current);
+        skip_candidate(s, &c, current);
     }
     return false;
 }
 
-bool store_next_deadline(struct store *s, struct wall *at)
+bool store_next_expiry_time(struct store *s, struct wall_time *at)
 {
-    if (!s->next_known) {
-        struct candidate c;
-        s->next_any = first_due(s, &c);
-        s->next_ms = s->next_any ? c.deadline_ms : 0;
-        s->next_known = true;
+    if (!s->is_next_expiry_known) {
+        struct expiry_candidate c;
+        s->has_next_expiry = find_earliest_candidate(s, &c);
+        s->next_expiry_ms = s->has_next_expiry ? c.expires_at_ms : 0;
+        s->is_next_expiry_known = true;
     }
-    at->ms = s->next_ms;
-    return s->next_any;
+    at->ms = s->next_expiry_ms;
+    return s->has_next_expiry;
 }
 
-static uint64_t count_hints(const struct memtable *t, struct wall now, uint64_t most)
+static uint64_t count_expired_hints(const struct memtable *t, struct wall_time now, uint64_t n_max)
 {
-    struct omap_walk walk = omap_walk_from(t->due, 0);
-    uint64_t deadline_ms, n = 0;
+    struct omap_iter iter = omap_iter_from(t->expiry_index, 0);
+    uint64_t expires_at_ms, n = 0;
     void *chain;
 
-    while (n < most && omap_walk_next(&walk, &deadline_ms, &chain)) {
-        if ((int64_t)deadline_ms > now.ms) break;
-        for (const struct hint *h = chain; h != NULL && n < most; h = h->next)
+    while (n < n_max && omap_iter_next(&iter, &expires_at_ms, &chain)) {
+        if ((int64_t)expires_at_ms > now.ms) break;
+        for (const struct expiry_hint *h = chain; h != NULL && n < n_max; h = h->next)
             n++;
     }
     return n;
 }
 
-uint64_t store_count_due(struct store *s, struct wall now, uint64_t most)
+uint64_t store_count_expired(struct store *s, struct wall_time now, uint64_t n_max)
 {
     const struct kv_ops *kv = s->config.kv.ops;
-    uint64_t n = count_hints(s->memtable, now, most);
+    uint64_t n = count_expired_hints(s->memtable, now, n_max);
     struct bytes key, value;
     struct data_key at;
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
 
     if (s->memtable->wiped) return n;
-    if (s->frozen != NULL) n += count_hints(s->frozen, now, most - n);
+    if (s->frozen != NULL) n += count_expired_hints(s->frozen, now, n_max - n);
     if (s->root.gen == 0 || (s->frozen != NULL && s->frozen->wiped)) return n;
-    struct ekey room;
-    bool more = kv->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key, &value);
-    for (; more && n < most && ekey_is_of(key, 'T', s->root.gen); n++) {
-        if (due_key_decode(key, &deadline_ms, &at) && deadline_ms > now.ms) break;
+    struct engine_key scratch;
+    bool more = kv->seek_in(s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES, &key,
+                            &value);
+    for (; more && n < n_max && engine_key_has_prefix(key, 'T', s->root.gen); n++) {
+        if (expiry_key_decode(key, &expires_at_ms, &at) && expires_at_ms > now.ms) break;
         more = kv->next(s->reader, &key, &value);
     }
     return n;

@@ -7,45 +7,45 @@
 #include "data/multi/crdt_collection.h"
 #include "store/quarantine.h"
 
-enum { RUNNING_MAX = 1 << 16 };
+enum { RUNNING_FETCHES_MAX = 1 << 16 };
 
-struct group_id store_fetch_done(struct store_shared *shared, uint64_t tag)
+struct group_id store_finish_fetch(struct store_shared *shared, uint64_t tag)
 {
     return (struct group_id){(uint32_t)((uintptr_t)hmap_remove(&shared->fetching, tag) - 1)};
 }
 
-static uint64_t fetch_record(struct store *s, uint64_t place, struct bytes key)
+static uint64_t fetch_record(struct store *s, uint64_t position, struct bytes key)
 {
     struct store_shared *shared = s->config.shared;
-    uint8_t suffix[SUFFIX_MAX];
-    struct ekey at;
+    uint8_t suffix[KEY_SUFFIX_MAX];
+    struct engine_key at;
 
     if (shared == NULL || s->root.gen == 0) return 0;
-    ekey_data(&at, s->root.gen, place, suffix_of(key, suffix));
-    const uint64_t tag = hash64(ekey_bytes(&at)) | 1;
+    engine_key_for_item(&at, s->root.gen, position, engine_key_suffix(key, suffix));
+    const uint64_t tag = hash64(engine_key_bytes(&at)) | 1;
     if (store_fetch_is_running(shared, tag)) return tag;
-    if (shared->fetching.count >= RUNNING_MAX ||
-        s->config.kv.ops->is_cached(s->reader, ekey_bytes(&at)))
+    if (shared->fetching.count >= RUNNING_FETCHES_MAX ||
+        s->config.kv.ops->is_cached(s->reader, engine_key_bytes(&at)))
         return 0;
     (void)hmap_put(&shared->fetching, tag, (void *)((uintptr_t)s->config.group.v + 1));
     buf_put_u64(&shared->new_fetches, tag);
-    buf_put_blob(&shared->new_fetches, ekey_bytes(&at));
+    buf_put_blob(&shared->new_fetches, engine_key_bytes(&at));
     shared->n_fetches++;
     return tag;
 }
 
 bool store_has_keys_on_disk(const struct store *s)
 {
-    return !s->kept.whole;
+    return !s->node_memory.has_all_keys;
 }
 
 uint64_t store_fetch_key(struct store *s, struct bytes key)
 {
-    const uint64_t place = key_place_of(key).v;
+    const uint64_t position = key_position_of(key).v;
     bool is_in_memory;
 
-    (void)newest_find(s, place, key, &is_in_memory);
-    return is_in_memory ? 0 : fetch_record(s, place, key);
+    (void)store_find_newest_node(s, position, key, &is_in_memory);
+    return is_in_memory ? 0 : fetch_record(s, position, key);
 }
 
 /* ---- pages ---- */
@@ -63,13 +63,13 @@ uint64_t store_take_page_fetch(struct store *s)
     return tag;
 }
 
-void fetch_page_or_return(struct store *s, uint64_t place, struct bytes key)
+void store_fetch_page_or_unwind(struct store *s, uint64_t position, struct bytes key)
 {
-    const uint64_t tag = s->allows_page_fetch ? fetch_record(s, place, key) : 0;
+    const uint64_t tag = s->allows_page_fetch ? fetch_record(s, position, key) : 0;
 
     if (tag == 0) return;
     s->page_fetch = tag;
-    s->failures++;
+    s->n_read_failures++;
     store_unwind(s);
 }
 
@@ -85,7 +85,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct element_search *search = ctx;
 
-    return store_page(search->s, search->id, number);
+    return store_get_page(search->s, search->id, number);
 }
 
 static void search_element(const void *arg)
@@ -93,10 +93,10 @@ static void search_element(const void *arg)
     struct element_search search = *(const struct element_search *)arg;
     const struct tree_pages pages = {.find = find_page, .ctx = &search};
     struct collection c;
-    struct element element;
+    struct tree_element element;
     struct item item;
 
-    if (!store_find(search.s, search.e->key, &item) || !item_has_fields(item.type) ||
+    if (!store_find(search.s, search.e->key, &item) || !item_is_tree_type(item.type) ||
         meta_is_crdt_collection(item.meta))
         return;
     collection_open(&c, item.value, &pages, mem_temporary(search.s->config.mem));
@@ -107,21 +107,21 @@ static void search_element(const void *arg)
 
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE || e->kind == EFFECT_WIPE ||
-        e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME)
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE || e->kind == EFFECT_FLUSH ||
+        e->kind == EFFECT_FREE_PAGES || e->kind == EFFECT_RENAME)
         return 0;
     if (!merges && !effect_reads_data(e) && !ttl_count_is_active(s)) return 0;
-    const uint64_t tag = store_fetch_key(s, e->key), failures = s->failures;
+    const uint64_t tag = store_fetch_key(s, e->key), failures = s->n_read_failures;
     if (tag != 0 || merges || e->field.len == 0) return tag;
 
     s->allows_page_fetch = true;
-    (void)store_try(s, search_element, &(struct element_search){s, e, {0}});
+    (void)store_try_read(s, search_element, &(struct element_search){s, e, {0}});
     s->allows_page_fetch = false;
-    s->failures = failures;
+    s->n_read_failures = failures;
     return store_take_page_fetch(s);
 }
 
-bool store_is_cold(struct store *s)
+bool store_recently_read_engine(struct store *s)
 {
     if (s->coldness == 0) return false;
     s->coldness--;

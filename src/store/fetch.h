@@ -19,7 +19,7 @@ struct store_shared {
     /* The fetches that the host has yet to start, each as a u64 tag and a blob with the key. */
     struct buf new_fetches;
     uint64_t n_fetches;
-    /* Increases whenever a generation may have become obsolete (store_sweep()). */
+    /* Increases whenever a generation may have become obsolete (store_sweep_job()). */
     uint64_t garbage_epoch;
 };
 
@@ -32,7 +32,7 @@ static inline bool store_fetch_is_running(const struct store_shared *shared, uin
     return tag != 0 && hmap_find(&shared->fetching, tag) != NULL;
 }
 /* Ends the fetch `tag`, and returns the group that has started it. */
-struct group_id store_fetch_done(struct store_shared *shared, uint64_t tag);
+struct group_id store_finish_fetch(struct store_shared *shared, uint64_t tag);
 
 /* Returns whether the store has user keys that are not in memory. */
 bool store_has_keys_on_disk(const struct store *s);
@@ -44,7 +44,7 @@ uint64_t store_fetch_key(struct store *s, struct bytes key);
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
 /* Returns whether recent lookups have read from the storage engine. Each call makes those
  * lookups less recent. store_fetch_effect() is too slow to call for data in memory. */
-bool store_is_cold(struct store *s);
+bool store_recently_read_engine(struct store *s);
 
 /* Sets whether a read of a collection's page may start a fetch instead of waiting. Such a read
  * fails like that of a corrupt page (corruption.h), but puts nothing into quarantine. */

@@ -4,5 +4,5 @@
 
 #include "store/store.h"
 
-/* Returns key_place_of() of the key that was last passed to store_find(). */
-struct key_place store_last_place(const struct store *s);
+/* Returns key_position_of() of the key that was last passed to store_find(). */
+struct key_position store_last_lookup_position(const struct store *s);

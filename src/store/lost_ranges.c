@@ -6,7 +6,7 @@
 
 #include "store/quarantine.h"
 
-static bool overlaps(struct bytes list, uint64_t first, uint64_t last)
+static bool overlaps_any_range(struct bytes list, uint64_t first, uint64_t last)
 {
     struct lost_range r;
 
@@ -20,10 +20,10 @@ int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
 {
     uint8_t list[LOST_RANGES_MAX * LOST_RANGE_BYTES];
     struct bytes old = BYTES_OF("");
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_kind(&key, 'U', gen);
-    if (ops->txn_get(txn, ekey_bytes(&key), &old) &&
+    engine_key_for_prefix(&key, 'U', gen);
+    if (ops->txn_get(txn, engine_key_bytes(&key), &old) &&
         (kv_is_corrupt(old) || old.len + LOST_RANGE_BYTES > sizeof list)) {
         range = (struct lost_range){0, UINT64_MAX};
         old = BYTES_OF("");
@@ -31,7 +31,7 @@ int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
     memcpy(list, old.at, old.len);
     store_u64le(list + old.len, range.first);
     store_u64le(list + old.len + sizeof range.first, range.last);
-    return ops->put(txn, ekey_bytes(&key), (struct bytes){list, old.len + LOST_RANGE_BYTES});
+    return ops->put(txn, engine_key_bytes(&key), (struct bytes){list, old.len + LOST_RANGE_BYTES});
 }
 
 bool lost_ranges_exist(struct kv kv)
@@ -48,76 +48,79 @@ bool lost_ranges_exist(struct kv kv)
 
 void lost_ranges_load(struct store *s)
 {
-    const uint64_t system = (uint64_t)PLACE_SYSTEM << KEY_PLACE_BITS;
+    const uint64_t system = (uint64_t)POSITION_SYSTEM << KEY_POSITION_BITS;
     struct bytes list;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_kind(&key, 'U', s->root.gen);
+    engine_key_for_prefix(&key, 'U', s->root.gen);
     if (s->root.gen == 0 || s->config.bugs.ignores_lost_ranges ||
-        !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &list))
+        !s->config.kv.ops->get(s->reader, engine_key_bytes(&key), &list))
         return;
-    quarantine_note_lost(s, list);
-    if (kv_is_corrupt(list) || overlaps(list, system, system + (UINT64_C(1) << KEY_PLACE_BITS) - 1))
+    quarantine_set_lost_ranges(s, list);
+    if (kv_is_corrupt(list) ||
+        overlaps_any_range(list, system, system + (UINT64_C(1) << KEY_POSITION_BITS) - 1))
         store_halt(s);
 }
 
-bool lost_ranges_fail(struct store *s, uint64_t first, uint64_t last)
+bool lost_ranges_fail_if_overlap(struct store *s, uint64_t first, uint64_t last)
 {
-    if (!overlaps(quarantine_lost_ranges(s), first, last)) return false;
+    if (!overlaps_any_range(quarantine_lost_ranges(s), first, last)) return false;
     quarantine_count_failure(s);
     return true;
 }
 
 /* ---- accepting the loss ---- */
 
-static void count_records(struct kv kv, struct root *root)
+static void count_records(struct kv kv, struct root_record *root)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    struct counts counts = {0};
+    struct item_counts counts = {0};
     struct bytes key, value;
     struct data_key at;
-    struct record r;
-    struct ekey from;
+    struct item_record r;
+    struct engine_key from;
 
-    ekey_kind(&from, 'D', root->gen);
-    for (bool more = kv.ops->seek_in(reader, ekey_bytes(&from), from.len, &key, &value); more;
+    engine_key_for_prefix(&from, 'D', root->gen);
+    for (bool more = kv.ops->seek_in(reader, engine_key_bytes(&from), from.len, &key, &value); more;
          more = kv.ops->next(reader, &key, &value)) {
         if (data_key_decode(key, &at))
-            counts_record(&counts, at.place, record_decode(value, &r) ? r.type : ITEM_STRING);
+            item_counts_add_record(&counts, at.position,
+                                   record_decode(value, &r) ? r.type : ITEM_STRING);
         kv.ops->release(reader, NULL, 0);
     }
     kv.ops->reader_close(kv.engine, reader);
     root->keys = counts.keys;
-    root->system = counts.system;
+    root->system_items = counts.system_items;
 }
 
-static int accept_loss(struct kv_job *job, struct kv_txn *txn)
+static int run_accept_loss_job(struct kv_job *job, struct kv_txn *txn)
 {
     struct accept_loss_job *j = (struct accept_loss_job *)(void *)job;
-    const struct batch b = {.txn = txn, .ops = job->ops};
-    struct root root = {0};
+    const struct engine_batch b = {.txn = txn, .ops = job->ops};
+    struct root_record root = {0};
     struct bytes value;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_root(&key, j->group);
-    if (!b.ops->txn_get(txn, ekey_bytes(&key), &value)) return ENOENT;
-    if (!root_decode(value, j->mem, &root)) return EILSEQ;
-    ekey_kind(&key, 'U', root.gen);
-    j->had_loss = b.ops->txn_get(txn, ekey_bytes(&key), &value);
+    engine_key_for_root(&key, j->group);
+    if (!b.ops->txn_get(txn, engine_key_bytes(&key), &value)) return ENOENT;
+    if (!root_record_decode(value, j->mem, &root)) return EILSEQ;
+    engine_key_for_prefix(&key, 'U', root.gen);
+    j->had_loss = b.ops->txn_get(txn, engine_key_bytes(&key), &value);
     int rc = 0;
     if (j->had_loss) {
         count_records(j->kv, &root);
-        rc = b.ops->remove(txn, ekey_bytes(&key));
+        rc = b.ops->remove(txn, engine_key_bytes(&key));
         if (rc == 0) rc = batch_put_root(&b, j->group, &root);
     }
-    root_free(&root, j->mem);
+    root_record_free(&root, j->mem);
     return rc;
 }
 
-struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem, struct group_id group)
+struct accept_loss_job accept_loss_job_new(struct kv kv, struct mem *mem, struct group_id group)
 {
-    return (struct accept_loss_job){.job = {.run = accept_loss, .writes = true, .ops = kv.ops},
-                                    .kv = kv,
-                                    .mem = mem,
-                                    .group = group};
+    return (struct accept_loss_job){
+        .job = {.run = run_accept_loss_job, .writes = true, .ops = kv.ops},
+        .kv = kv,
+        .mem = mem,
+        .group = group};
 }

@@ -42,10 +42,10 @@ struct accept_loss_job {
     bool had_loss; /* The result: whether the shard had lost ranges. */
 };
 /* Returns such a job. */
-struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem, struct group_id group);
+struct accept_loss_job accept_loss_job_new(struct kv kv, struct mem *mem, struct group_id group);
 
 /* ---- for use within src/store ---- */
 /* Reads the list of the store's generation. Halts the store if system items may be lost. */
 void lost_ranges_load(struct store *s);
 /* Counts a failed read and returns true if a place from `first` to `last` is in a lost range. */
-bool lost_ranges_fail(struct store *s, uint64_t first, uint64_t last);
+bool lost_ranges_fail_if_overlap(struct store *s, uint64_t first, uint64_t last);

@@ -9,6 +9,6 @@
 #include "store/store.h"
 
 /* Notes that the store may have orphan pages. */
-void store_note_orphan_pages(struct store *s);
+void store_flag_orphan_pages(struct store *s);
 /* Removes that note, if present. Any orphan pages then keep their disk space. */
 void store_accept_orphan_pages(struct store *s);

@@ -21,55 +21,55 @@ enum { TREE_ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
 struct entry_name {
     uint32_t len;
-    uint8_t at[SUFFIX_MAX];
+    uint8_t at[KEY_SUFFIX_MAX];
 };
 
-struct quarantined {
-    uint64_t place;
+struct quarantine_entry {
+    uint64_t position;
     struct entry_name suffix;
     struct entry_name owner; /* For a collection: its key, if `has_owner` is set. */
     bool has_owner, is_logged;
     /* The log entry that has replaced the corrupt data, or 0. The entry stays in the list
      * until a checkpoint has written the replacement. */
-    struct log_index replaced;
+    struct log_index replaced_at;
 };
 
 struct quarantine {
-    struct quarantined *at;
+    struct quarantine_entry *entries;
     uint32_t n, cap;
     uint32_t n_active; /* The number of entries that are not replaced. */
-    bool is_unsaved, is_halt_logged, lacks_records, is_lack_logged;
-    struct buf encoded; /* The list that the running checkpoint job writes. */
-    struct buf lost;    /* The stored list of lost ranges (lost_ranges.h). */
+    bool is_unsaved, is_halt_logged, has_missing_records, is_missing_logged;
+    struct buf encoded;     /* The list that the running checkpoint job writes. */
+    struct buf lost_ranges; /* The stored list of lost ranges (lost_ranges.h). */
     bool is_loss_logged;
 };
 
-static struct bytes name_bytes(const struct entry_name *name)
+static struct bytes entry_name_bytes(const struct entry_name *name)
 {
     return (struct bytes){name->at, name->len};
 }
 
-static void name_set(struct entry_name *name, struct bytes b)
+static void set_entry_name(struct entry_name *name, struct bytes b)
 {
-    name->len = (uint32_t)(b.len < SUFFIX_MAX ? b.len : SUFFIX_MAX);
+    name->len = (uint32_t)(b.len < KEY_SUFFIX_MAX ? b.len : KEY_SUFFIX_MAX);
     if (name->len > 0) memcpy(name->at, b.at, name->len);
 }
 
-static enum place_kind kind_of(uint64_t place)
+static enum position_kind item_kind_at(uint64_t position)
 {
-    return key_place_kind((struct key_place){place});
+    return key_position_kind((struct key_position){position});
 }
 
-static struct store *owner_of(struct store *s)
+static struct store *owning_store(struct store *s)
 {
     return s->owner != NULL ? s->owner : s;
 }
 
-static struct quarantine *list_of(struct store *s)
+static struct quarantine *get_or_create_quarantine(struct store *s)
 {
     if (s->quarantine == NULL) {
-        s->quarantine = mem_zero(s->config.mem, sizeof *s->quarantine);
-        s->quarantine->encoded = s->quarantine->lost = buf_new(s->config.mem);
+        s->quarantine = mem_alloc_zeroed(s->config.mem, sizeof *s->quarantine);
+        s->quarantine->encoded = s->quarantine->lost_ranges = buf_new(s->config.mem);
     }
     return s->quarantine;
 }
@@ -81,42 +81,42 @@ void quarantine_free(struct store *s)
     s->is_halted = false;
     if (q == NULL) return;
     buf_free(&q->encoded);
-    buf_free(&q->lost);
-    mem_free(s->config.mem, q->at, q->cap * sizeof *q->at);
+    buf_free(&q->lost_ranges);
+    mem_free(s->config.mem, q->entries, q->cap * sizeof *q->entries);
     mem_free(s->config.mem, q, sizeof *q);
     s->quarantine = NULL;
 }
 
-struct store_corruption store_corruption(const struct store *s)
+struct store_corruption store_corruption_status(const struct store *s)
 {
     if (LIKELY(s->quarantine == NULL)) return (struct store_corruption){0};
-    const uint32_t n_lost = (uint32_t)(s->quarantine->lost.len / LOST_RANGE_BYTES);
-    return (struct store_corruption){s->quarantine->n_active + n_lost, s->quarantine->lacks_records,
-                                     s->is_halted};
+    const uint32_t n_lost = (uint32_t)(s->quarantine->lost_ranges.len / LOST_RANGE_BYTES);
+    return (struct store_corruption){s->quarantine->n_active + n_lost,
+                                     s->quarantine->has_missing_records, s->is_halted};
 }
 
-uint64_t store_failures(const struct store *s)
+uint64_t store_read_failure_count(const struct store *s)
 {
-    return s->failures;
+    return s->n_read_failures;
 }
 
-bool store_take_failures(struct store *s, uint64_t before)
+bool store_clear_failures_since(struct store *s, uint64_t before)
 {
-    const bool has_failed = s->failures != before;
+    const bool has_failed = s->n_read_failures != before;
 
-    s->failures = before;
+    s->n_read_failures = before;
     return has_failed;
 }
 
-bool store_try(struct store *s, void (*run)(const void *arg), const void *arg)
+bool store_try_read(struct store *s, void (*run)(const void *arg), const void *arg)
 {
-    return unwind_try(&owner_of(s)->unwind, run, arg);
+    return unwind_try(&owning_store(s)->unwind, run, arg);
 }
 
 void store_unwind(struct store *s)
 {
-    temporary_abandon(mem_temporary(s->config.mem));
-    unwind_now(&owner_of(s)->unwind);
+    temporary_mark_abandoned(mem_temporary(s->config.mem));
+    unwind_throw(&owning_store(s)->unwind);
 }
 
 void store_set_owner(struct store *s, struct store *owner)
@@ -127,50 +127,52 @@ void store_set_owner(struct store *s, struct store *owner)
 
 void store_halt(struct store *s)
 {
-    (void)list_of(owner_of(s));
-    owner_of(s)->is_halted = true;
+    (void)get_or_create_quarantine(owning_store(s));
+    owning_store(s)->is_halted = true;
 }
 
-void quarantine_note_missing(struct store *s)
+void quarantine_flag_missing_records(struct store *s)
 {
-    list_of(s)->lacks_records = true;
+    get_or_create_quarantine(s)->has_missing_records = true;
 }
 
-void quarantine_clear_missing(struct store *s)
+void quarantine_clear_missing_records(struct store *s)
 {
-    if (s->quarantine != NULL) s->quarantine->lacks_records = s->quarantine->is_lack_logged = false;
+    if (s->quarantine != NULL)
+        s->quarantine->has_missing_records = s->quarantine->is_missing_logged = false;
 }
 
-void quarantine_note_lost(struct store *s, struct bytes list)
+void quarantine_set_lost_ranges(struct store *s, struct bytes list)
 {
-    buf_put(&list_of(s)->lost, list.at, list.len);
+    buf_put(&get_or_create_quarantine(s)->lost_ranges, list.at, list.len);
 }
 
 struct bytes quarantine_lost_ranges(const struct store *s)
 {
-    return buf_bytes(&s->quarantine->lost);
+    return buf_bytes(&s->quarantine->lost_ranges);
 }
 
 /* ---- entries ---- */
 
-static struct quarantined *find(const struct store *s, const struct data_key *at)
+static struct quarantine_entry *find_entry(const struct store *s, const struct data_key *at)
 {
     const struct quarantine *q = s->quarantine;
 
     for (uint32_t i = 0; q != NULL && i < q->n; i++)
-        if (q->at[i].place == at->place && bytes_equal(name_bytes(&q->at[i].suffix), at->suffix))
-            return &q->at[i];
+        if (q->entries[i].position == at->position &&
+            bytes_equal(entry_name_bytes(&q->entries[i].suffix), at->suffix))
+            return &q->entries[i];
     return NULL;
 }
 
 /* Returns the position of page 0 of the collection whose page keys start with `id`. */
-static struct data_key first_page(const uint8_t *id, uint8_t key[PAGE_KEY_BYTES])
+static struct data_key first_page_key(const uint8_t *id, uint8_t key[PAGE_KEY_BYTES])
 {
     const struct bytes name = {key, PAGE_KEY_BYTES};
 
     memset(key, 0, PAGE_KEY_BYTES);
     memcpy(key, id, TREE_ID_BYTES);
-    return (struct data_key){page_place_of(name).v, name};
+    return (struct data_key){page_position_of(name).v, name};
 }
 
 static struct data_key orphan_pages_entry(uint8_t key[PAGE_KEY_BYTES])
@@ -178,30 +180,30 @@ static struct data_key orphan_pages_entry(uint8_t key[PAGE_KEY_BYTES])
     uint8_t id[TREE_ID_BYTES];
 
     memset(id, UINT8_MAX, sizeof id);
-    return first_page(id, key);
+    return first_page_key(id, key);
 }
 
-static struct quarantined *find_orphan_pages(const struct store *s)
+static struct quarantine_entry *find_orphan_pages(const struct store *s)
 {
     uint8_t key[PAGE_KEY_BYTES];
     const struct data_key at = orphan_pages_entry(key);
 
-    return find(s, &at);
+    return find_entry(s, &at);
 }
 
 static bool is_page(const struct data_key *at)
 {
-    return kind_of(at->place) == PLACE_PAGE && at->suffix.len == PAGE_KEY_BYTES;
+    return item_kind_at(at->position) == POSITION_PAGE && at->suffix.len == PAGE_KEY_BYTES;
 }
 
 /* Returns true for the system items that decide about requests for any key. */
-static bool is_essential(uint64_t place)
+static bool is_essential_system_item(uint64_t position)
 {
-    static const uint8_t kinds[] = {SYSTEM_CLOSED, SYSTEM_TXN, SYSTEM_BUCKET};
+    static const uint8_t kinds[] = {SYSTEM_CLOSED_PREFIX, SYSTEM_TXN, SYSTEM_ACCEPTOR};
 
     for (size_t i = 0; i < sizeof kinds; i++)
-        if (place >= system_kind_place(kinds[i]).v &&
-            place < system_kind_place((uint8_t)(kinds[i] + 1)).v)
+        if (position >= system_kind_start(kinds[i]).v &&
+            position < system_kind_start((uint8_t)(kinds[i] + 1)).v)
             return true;
     return false;
 }
@@ -209,24 +211,25 @@ static bool is_essential(uint64_t place)
 void quarantine_add(struct store *s, const struct data_key *item)
 {
     uint8_t key[PAGE_KEY_BYTES];
-    const struct data_key at = is_page(item) ? first_page(item->suffix.at, key) : *item;
-    struct quarantine *q = list_of(s);
+    const struct data_key at = is_page(item) ? first_page_key(item->suffix.at, key) : *item;
+    struct quarantine *q = get_or_create_quarantine(s);
 
-    if (find(s, &at) != NULL) return;
-    if (is_essential(at.place) || q->n == ENTRIES_MAX) store_halt(s);
+    if (find_entry(s, &at) != NULL) return;
+    if (is_essential_system_item(at.position) || q->n == ENTRIES_MAX) store_halt(s);
     if (q->n == ENTRIES_MAX) return;
     if (q->n == q->cap) {
         const uint32_t cap = q->cap == 0 ? 1 : 2 * q->cap;
-        q->at = mem_resize(s->config.mem, q->at, q->cap * sizeof *q->at, cap * sizeof *q->at);
+        q->entries = mem_resize(s->config.mem, q->entries, q->cap * sizeof *q->entries,
+                                cap * sizeof *q->entries);
         q->cap = cap;
     }
-    q->at[q->n] = (struct quarantined){.place = at.place};
-    name_set(&q->at[q->n++].suffix, at.suffix);
+    q->entries[q->n] = (struct quarantine_entry){.position = at.position};
+    set_entry_name(&q->entries[q->n++].suffix, at.suffix);
     q->n_active++;
     q->is_unsaved = true;
 }
 
-void store_note_orphan_pages(struct store *s)
+void store_flag_orphan_pages(struct store *s)
 {
     uint8_t key[PAGE_KEY_BYTES];
     const struct data_key at = orphan_pages_entry(key);
@@ -237,21 +240,21 @@ void store_note_orphan_pages(struct store *s)
 void store_accept_orphan_pages(struct store *s)
 {
     struct quarantine *q = s->quarantine;
-    struct quarantined *e = find_orphan_pages(s);
+    struct quarantine_entry *e = find_orphan_pages(s);
 
-    if (e == NULL || e->replaced.v != 0) return;
-    *e = q->at[--q->n];
+    if (e == NULL || e->replaced_at.v != 0) return;
+    *e = q->entries[--q->n];
     q->n_active--;
     q->is_unsaved = true;
 }
 
 void quarantine_count_failure(struct store *s)
 {
-    s->failures++;
+    s->n_read_failures++;
     if (s->owner != NULL) store_halt(s);
 }
 
-void quarantine_fail(struct store *s, const struct data_key *at)
+void quarantine_add_failed_read(struct store *s, const struct data_key *at)
 {
     quarantine_add(s, at);
     quarantine_count_failure(s);
@@ -260,7 +263,7 @@ void quarantine_fail(struct store *s, const struct data_key *at)
 bool quarantine_has_record(const struct store *s, const struct data_key *at)
 {
     /* A collection's pages stay readable, so that they can be swept. */
-    return kind_of(at->place) != PLACE_PAGE && find(s, at) != NULL;
+    return item_kind_at(at->position) != POSITION_PAGE && find_entry(s, at) != NULL;
 }
 
 uint32_t item_tree_ids(struct store *s, const struct item *item, struct tree_id ids[ITEM_TREES_MAX])
@@ -268,16 +271,16 @@ uint32_t item_tree_ids(struct store *s, const struct item *item, struct tree_id 
     bool has_pages = false;
     uint32_t n = 0;
 
-    if (item_has_fields(item->type))
-        return collection_id(item->value, ids, &has_pages) && has_pages;
+    if (item_is_tree_type(item->type))
+        return collection_read_id(item->value, ids, &has_pages) && has_pages;
     if (!meta_is_crdt_collection(item->meta) || item->value.at == NULL) return 0;
 
     struct crdt_collection b;
     static_assert(ITEM_TREES_MAX == 1 + CRDT_COLLECTION_TYPES, "all trees fit");
     crdt_collection_open(&b, item->value, &(struct crdt_collection_pages){0}, s->config.mem);
-    if (b.cells.c.tree.last > 0) ids[n++] = b.cells.c.id;
+    if (b.cells.c.tree.last_page_number > 0) ids[n++] = b.cells.c.id;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (b.types[i].c.tree.last > 0) ids[n++] = b.types[i].c.id;
+        if (b.types[i].c.tree.last_page_number > 0) ids[n++] = b.types[i].c.id;
     crdt_collection_close(&b);
     return n;
 }
@@ -290,52 +293,56 @@ bool quarantine_has_collection(struct store *s, struct bytes key, const struct i
 
     if (s->quarantine->n == 0) return false;
     for (uint32_t i = item_tree_ids(s, item, ids); i-- > 0;) {
-        page_key(page, ids[i], 0);
-        struct quarantined *e = find(s, &(struct data_key){page_place_of(name).v, name});
+        page_key_encode(page, ids[i], 0);
+        struct quarantine_entry *e = find_entry(s,
+                                                &(struct data_key){page_position_of(name).v, name});
         if (e == NULL) continue;
         if (!e->has_owner) e->is_logged = false;
         e->has_owner = true;
-        name_set(&e->owner, key);
+        set_entry_name(&e->owner, key);
         quarantine_count_failure(s);
         return true;
     }
     return false;
 }
 
-bool store_is_readable(struct store *s, struct bytes key)
+bool store_is_key_readable(struct store *s, struct bytes key)
 {
-    const uint64_t before = s->failures;
+    const uint64_t before = s->n_read_failures;
     struct item item;
 
     (void)store_find(s, key, &item);
-    return !store_take_failures(s, before);
+    return !store_clear_failures_since(s, before);
 }
 
-static void replace(struct quarantine *q, struct quarantined *e, struct log_index index)
+static void mark_entry_replaced(struct quarantine *q, struct quarantine_entry *e,
+                                struct log_index index)
 {
-    if (e == NULL || e->replaced.v != 0) return;
-    e->replaced = index;
+    if (e == NULL || e->replaced_at.v != 0) return;
+    e->replaced_at = index;
     q->n_active--;
     q->is_unsaved = true;
 }
 
-void quarantine_commit(struct store *s, const struct node *n)
+void quarantine_on_commit(struct store *s, const struct node *n)
 {
     struct quarantine *q = s->quarantine;
     const struct bytes key = node_key(n);
-    uint8_t room[SUFFIX_MAX];
+    uint8_t scratch[KEY_SUFFIX_MAX];
 
-    if (n->what == NODE_WIPE) {
+    if (n->kind == NODE_WIPE) {
         for (uint32_t i = 0; i < q->n; i++)
-            replace(q, &q->at[i], node_change(n));
-        q->is_unsaved |= q->lost.len > 0;
+            mark_entry_replaced(q, &q->entries[i], node_changed_at(n));
+        q->is_unsaved |= q->lost_ranges.len > 0;
         return;
     }
-    if (q->n_active == 0 || kind_of(n->place) == PLACE_PAGE) return;
-    replace(q, find(s, &(struct data_key){n->place, suffix_of(key, room)}), node_change(n));
-    if (node_is_system(n) && key.len == 1 + TREE_ID_BYTES && key.at[0] == SYSTEM_DEAD) {
-        const struct data_key page = first_page(key.at + 1, room);
-        replace(q, find(s, &page), node_change(n));
+    if (q->n_active == 0 || item_kind_at(n->position) == POSITION_PAGE) return;
+    mark_entry_replaced(
+        q, find_entry(s, &(struct data_key){n->position, engine_key_suffix(key, scratch)}),
+        node_changed_at(n));
+    if (node_is_system(n) && key.len == 1 + TREE_ID_BYTES && key.at[0] == SYSTEM_DELETED_TREE) {
+        const struct data_key page = first_page_key(key.at + 1, scratch);
+        mark_entry_replaced(q, find_entry(s, &page), node_changed_at(n));
     }
 }
 
@@ -344,78 +351,80 @@ void quarantine_commit(struct store *s, const struct node *n)
 /* Returns true if a checkpoint will replace the item, or the sweep will delete it. */
 static bool is_obsolete(struct store *s, const struct data_key *at)
 {
-    uint8_t dead[1 + TREE_ID_BYTES] = {SYSTEM_DEAD};
+    uint8_t deleted_key[1 + TREE_ID_BYTES] = {SYSTEM_DELETED_TREE};
     struct item item;
-    bool hidden;
+    bool is_definitive;
 
     if (s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped)) return true;
-    const struct node *n = committed_find(s, at->place, at->suffix, &hidden);
-    if (n != NULL && node_change(n).v > s->root.index.v) return true;
+    const struct node *n = store_find_committed_node(s, at->position, at->suffix, &is_definitive);
+    if (n != NULL && node_changed_at(n).v > s->root.index.v) return true;
     if (!is_page(at)) return false;
-    memcpy(dead + 1, at->suffix.at, TREE_ID_BYTES);
-    return store_find_system(s, (struct bytes){dead, sizeof dead}, &item);
+    memcpy(deleted_key + 1, at->suffix.at, TREE_ID_BYTES);
+    return store_find_system_item(s, (struct bytes){deleted_key, sizeof deleted_key}, &item);
 }
 
 /* Returns false if a checkpoint has replaced the record since the report's author read
  * it. */
-static bool is_still_corrupt(const struct store *s, struct bytes ekey)
+static bool is_still_corrupt(const struct store *s, struct bytes stored_key)
 {
     const struct kv kv = s->config.kv;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes value;
-    struct record r;
+    struct item_record r;
 
-    const bool is_corrupt = kv.ops->get(reader, ekey, &value) &&
-                            (ekey.at[0] == 'D' ? !record_decode(value, &r) : kv_is_corrupt(value));
+    const bool is_corrupt = kv.ops->get(reader, stored_key, &value) &&
+                            (stored_key.at[0] == 'D' ? !record_decode(value, &r)
+                                                     : kv_is_corrupt(value));
     kv.ops->reader_close(kv.engine, reader);
     return is_corrupt;
 }
 
-bool store_report_corrupt(struct store *s, struct bytes ekey)
+bool store_report_corrupt(struct store *s, struct bytes stored_key)
 {
-    const bool is_piece = ekey_is_of(ekey, 'P', s->root.gen);
+    const bool is_piece = engine_key_has_prefix(stored_key, 'P', s->root.gen);
     struct data_key at = {0};
 
-    if (!is_piece && !ekey_is_of(ekey, 'D', s->root.gen)) return false;
-    if (ekey.len == 1 + sizeof s->root.gen) {
-        quarantine_note_missing(s);
+    if (!is_piece && !engine_key_has_prefix(stored_key, 'D', s->root.gen)) return false;
+    if (stored_key.len == 1 + sizeof s->root.gen) {
+        quarantine_flag_missing_records(s);
         return true;
     }
-    if (data_key_decode(ekey, &at) && is_piece && at.suffix.len >= sizeof(uint32_t))
+    if (data_key_decode(stored_key, &at) && is_piece && at.suffix.len >= sizeof(uint32_t))
         at.suffix.len -= sizeof(uint32_t);
-    if (!is_obsolete(s, &at) && is_still_corrupt(s, ekey)) quarantine_add(s, &at);
+    if (!is_obsolete(s, &at) && is_still_corrupt(s, stored_key)) quarantine_add(s, &at);
     return true;
 }
 
-bool store_next_finding(struct store *s, struct store_finding *out)
+bool store_next_corruption_event(struct store *s, struct corruption_event *out)
 {
     struct quarantine *q = s->quarantine;
 
     if (LIKELY(q == NULL)) return false;
-    for (struct quarantined *e = q->at; q->n > 0 && e < q->at + q->n; e++) {
-        const enum place_kind kind = kind_of(e->place);
+    for (struct quarantine_entry *e = q->entries; q->n > 0 && e < q->entries + q->n; e++) {
+        const enum position_kind kind = item_kind_at(e->position);
         if (e->is_logged) continue;
         e->is_logged = true;
         if (e == find_orphan_pages(s)) continue;
-        *out = (struct store_finding){FOUND_KEY, name_bytes(e->has_owner ? &e->owner : &e->suffix)};
-        if (out->key.len > STORE_KEY_INLINE) out->key.len = STORE_KEY_INLINE;
-        if (kind == PLACE_SYSTEM) out->kind = FOUND_SYSTEM;
-        if (kind == PLACE_PAGE && !e->has_owner) out->kind = FOUND_COLLECTION;
+        *out = (struct corruption_event){CORRUPTION_KEY,
+                                         entry_name_bytes(e->has_owner ? &e->owner : &e->suffix)};
+        if (out->key.len > STORE_INLINE_KEY_MAX) out->key.len = STORE_INLINE_KEY_MAX;
+        if (kind == POSITION_SYSTEM) out->kind = CORRUPTION_SYSTEM_ITEM;
+        if (kind == POSITION_PAGE && !e->has_owner) out->kind = CORRUPTION_COLLECTION;
         return true;
     }
-    if (q->lost.len > 0 && !q->is_loss_logged) {
+    if (q->lost_ranges.len > 0 && !q->is_loss_logged) {
         q->is_loss_logged = true;
-        *out = (struct store_finding){.kind = FOUND_LOSS};
+        *out = (struct corruption_event){.kind = CORRUPTION_LOST_RANGES};
         return true;
     }
-    if (q->lacks_records && !q->is_lack_logged) {
-        q->is_lack_logged = true;
-        *out = (struct store_finding){.kind = FOUND_MISSING};
+    if (q->has_missing_records && !q->is_missing_logged) {
+        q->is_missing_logged = true;
+        *out = (struct corruption_event){.kind = CORRUPTION_MISSING_RECORDS};
         return true;
     }
     if (!s->is_halted || q->is_halt_logged) return false;
     q->is_halt_logged = true;
-    *out = (struct store_finding){.kind = FOUND_HALT};
+    *out = (struct corruption_event){.kind = CORRUPTION_HALTED};
     return true;
 }
 
@@ -426,32 +435,34 @@ bool store_quarantine_is_unsaved(const struct store *s)
     return UNLIKELY(s->quarantine != NULL) && s->quarantine->is_unsaved;
 }
 
-bool store_checkpoint_is_tainted(const struct store *s)
+bool store_checkpoint_is_corrupt(const struct store *s)
 {
     return s->quarantine != NULL &&
-           (s->quarantine->n > 0 || s->quarantine->lost.len > 0 || s->is_halted);
+           (s->quarantine->n > 0 || s->quarantine->lost_ranges.len > 0 || s->is_halted);
 }
 
 void quarantine_load(struct store *s)
 {
     struct data_key at;
     struct bytes value;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_kind(&key, 'Q', s->root.gen);
-    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &value)) return;
+    engine_key_for_prefix(&key, 'Q', s->root.gen);
+    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, engine_key_bytes(&key), &value))
+        return;
     if (kv_is_corrupt(value)) {
         store_halt(s);
         return;
     }
-    for (struct cursor in = cursor_of(value); get_u64(&in, &at.place) && get_blob(&in, &at.suffix);)
+    for (struct cursor in = cursor_of(value);
+         get_u64(&in, &at.position) && get_blob(&in, &at.suffix);)
         quarantine_add(s, &at);
-    list_of(s)->is_unsaved = false;
+    get_or_create_quarantine(s)->is_unsaved = false;
 }
 
-static bool is_in_checkpoint(struct log_index change, const struct root *root)
+static bool is_in_checkpoint(struct log_index changed_at_index, const struct root_record *root)
 {
-    return change.v != 0 && change.v <= root->index.v;
+    return changed_at_index.v != 0 && changed_at_index.v <= root->index.v;
 }
 
 void quarantine_begin_save(struct store *s)
@@ -462,36 +473,36 @@ void quarantine_begin_save(struct store *s)
     q->is_unsaved = false;
     /* After a wipe, the checkpoint contains none of the old records. */
     for (uint32_t i = 0; i < q->n && !s->frozen->wiped; i++) {
-        if (is_in_checkpoint(q->at[i].replaced, &s->frozen_root)) continue;
-        q->is_unsaved |= q->at[i].replaced.v != 0;
-        buf_put_u64(&q->encoded, q->at[i].place);
-        buf_put_blob(&q->encoded, name_bytes(&q->at[i].suffix));
+        if (is_in_checkpoint(q->entries[i].replaced_at, &s->frozen_root)) continue;
+        q->is_unsaved |= q->entries[i].replaced_at.v != 0;
+        buf_put_u64(&q->encoded, q->entries[i].position);
+        buf_put_blob(&q->encoded, entry_name_bytes(&q->entries[i].suffix));
     }
     s->job->quarantine = buf_bytes(&q->encoded);
     s->job->saves_quarantine = true;
 }
 
-int quarantine_write(const struct job *job, const struct batch *b)
+int quarantine_write_list(const struct store_job *job, const struct engine_batch *b)
 {
-    struct ekey key;
+    struct engine_key key;
 
     if (!job->saves_quarantine) return 0;
-    ekey_kind(&key, 'Q', b->gen);
-    return job->quarantine.len > 0 ? b->ops->put(b->txn, ekey_bytes(&key), job->quarantine)
-                                   : b->ops->remove(b->txn, ekey_bytes(&key));
+    engine_key_for_prefix(&key, 'Q', b->gen);
+    return job->quarantine.len > 0 ? b->ops->put(b->txn, engine_key_bytes(&key), job->quarantine)
+                                   : b->ops->remove(b->txn, engine_key_bytes(&key));
 }
 
 void quarantine_end_save(struct store *s, bool is_new_generation)
 {
     struct quarantine *q = s->quarantine;
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
     q->n_active = 0;
     for (uint32_t i = 0; i < q->n && !is_new_generation; i++) {
-        if (is_in_checkpoint(q->at[i].replaced, &s->root)) continue;
-        q->n_active += q->at[i].replaced.v == 0;
-        q->at[kept++] = q->at[i];
+        if (is_in_checkpoint(q->entries[i].replaced_at, &s->root)) continue;
+        q->n_active += q->entries[i].replaced_at.v == 0;
+        q->entries[n_retained++] = q->entries[i];
     }
-    q->n = kept;
-    if (is_new_generation) buf_free(&q->lost);
+    q->n = n_retained;
+    if (is_new_generation) buf_free(&q->lost_ranges);
 }

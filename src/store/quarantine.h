@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The functions with which the files of src/store maintain the quarantine list.
- * corruption.h describes the rules. quarantine_has_collection(), quarantine_commit() and
+ * corruption.h describes the rules. quarantine_has_collection(), quarantine_on_commit() and
  * the two functions for saving require that s->quarantine is not NULL. */
 #pragma once
 
@@ -9,22 +9,22 @@
 
 /* Counts a failed read of the item at `at`, and puts that item, or the collection that it
  * is a page of, into quarantine. */
-void quarantine_fail(struct store *s, const struct data_key *at);
-/* Calls quarantine_fail() for a page or large value that the caller cannot continue
- * without, and leaves through store_try(). */
-_Noreturn void read_fails(struct store *s, uint64_t place, struct bytes key);
-/* Puts an item into quarantine, as quarantine_fail() does, but counts no failed read. */
+void quarantine_add_failed_read(struct store *s, const struct data_key *at);
+/* Calls quarantine_add_failed_read() for a page or large value that the caller cannot continue
+ * without, and leaves through store_try_read(). */
+_Noreturn void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key);
+/* Puts an item into quarantine, as quarantine_add_failed_read() does, but counts no failed read. */
 void quarantine_add(struct store *s, const struct data_key *at);
 /* Notes that a reader of the checkpoint has not found all records. */
-void quarantine_note_missing(struct store *s);
+void quarantine_flag_missing_records(struct store *s);
 /* Counts a failed read, and puts nothing into quarantine. */
 void quarantine_count_failure(struct store *s);
 /* Keeps a copy of the generation's list of lost ranges (lost_ranges.h). */
-void quarantine_note_lost(struct store *s, struct bytes list);
+void quarantine_set_lost_ranges(struct store *s, struct bytes list);
 /* Returns that list. Requires that s->quarantine is not NULL. */
 struct bytes quarantine_lost_ranges(const struct store *s);
 /* Notes that no records are missing. */
-void quarantine_clear_missing(struct store *s);
+void quarantine_clear_missing_records(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
 /* Returns true if the user key `key` holds a collection that is in quarantine. */
@@ -35,20 +35,20 @@ enum { ITEM_TREES_MAX = 5 };
 uint32_t item_tree_ids(struct store *s, const struct item *item,
                        struct tree_id ids[ITEM_TREES_MAX]);
 /* Ends the quarantines that the newly committed `n` makes unnecessary. */
-void quarantine_commit(struct store *s, const struct node *n);
+void quarantine_on_commit(struct store *s, const struct node *n);
 
 /* Reads the quarantine list of the store's checkpoint. */
 void quarantine_load(struct store *s);
 /* Gives the quarantine list to the checkpoint job that is being created. */
 void quarantine_begin_save(struct store *s);
 /* Writes the job's quarantine list. Runs inside the checkpoint job. */
-int quarantine_write(const struct job *job, const struct batch *b);
+int quarantine_write_list(const struct store_job *job, const struct engine_batch *b);
 /* Removes the entries whose data the completed checkpoint has replaced. */
 void quarantine_end_save(struct store *s, bool is_new_generation);
 /* Frees the quarantine list. */
 void quarantine_free(struct store *s);
 
 /* Handles the end of a job from store_scrub_job(). */
-void store_scrub_job_done(struct store *s);
+void store_scrub_on_job_done(struct store *s);
 /* Frees the state of the store's scrub. */
 void store_scrub_free(struct store *s);

@@ -4,91 +4,92 @@
 
 #include "store/quarantine.h"
 
-static void counts_sum(struct counts *to, struct counts more)
+static void add_counts(struct item_counts *to, struct item_counts more)
 {
     to->keys += more.keys;
-    to->system += more.system;
+    to->system_items += more.system_items;
 }
 
-static struct ttl_sum ttls_minus(struct ttl_sum a, struct ttl_sum b)
+static struct ttl_sum subtract_ttl_sums(struct ttl_sum a, struct ttl_sum b)
 {
     return (struct ttl_sum){a.keys - b.keys, a.high_ms - b.high_ms, a.low_ms - b.low_ms};
 }
 
-void recount_freeze(struct store *s)
+void recount_on_freeze(struct store *s)
 {
     struct recount *r = &s->recount;
 
-    r->frozen_ttls = ttls_minus(s->ttls, r->ttls_before);
+    r->frozen_ttls = subtract_ttl_sums(s->ttls, r->ttls_before);
     r->ttls_before = s->ttls;
-    r->written = (struct totals){.is_unknown = s->root.towards.v != 0};
+    r->written = (struct totals_delta){.is_unknown = s->root.partial_index.v != 0};
 }
 
 void recount_begin_job(struct store *s)
 {
     const struct recount *r = &s->recount;
-    struct job *job = s->job;
+    struct store_job *job = s->job;
 
     job->written = r->written;
-    job->written.is_unknown |= store_checkpoint_is_tainted(s) || s->config.bug_flags_trusted;
-    job->counts_before = (struct counts){s->frozen->wiped ? 0 : s->root.keys, s->root.system};
+    job->written.is_unknown |= store_checkpoint_is_corrupt(s) || s->config.bug_flags_trusted;
+    job->counts_before = (struct item_counts){s->frozen->wiped ? 0 : s->root.keys,
+                                              s->root.system_items};
     job->corrects_counts = r->is_confirmed && !s->frozen->wiped;
     if (job->corrects_counts) job->count_error = r->digest_error;
 }
 
-void recount_add_write(struct totals *t, const struct record *old, const struct node *n)
+void recount_add_write(struct totals_delta *t, const struct item_record *old, const struct node *n)
 {
-    const bool is_key = key_place_kind((struct key_place){n->place}) == PLACE_KEY;
-    struct counts removed = {0};
+    const bool is_key = key_position_kind((struct key_position){n->position}) == POSITION_KEY;
+    struct item_counts removed = {0};
 
-    if (old != NULL) counts_record(&removed, n->place, old->type);
+    if (old != NULL) item_counts_add_record(&removed, n->position, old->type);
     t->counts.keys -= removed.keys;
-    t->counts.system -= removed.system;
-    if (n->what == NODE_RECORD) counts_record(&t->counts, n->place, node_type(n));
-    if (is_key && old != NULL) ttl_sum_add(&t->ttls, ttl_of_record(old), -1);
-    if (is_key) ttl_sum_add(&t->ttls, ttl_of_node(n), 1);
+    t->counts.system_items -= removed.system_items;
+    if (n->kind == NODE_RECORD) item_counts_add_record(&t->counts, n->position, node_type(n));
+    if (is_key && old != NULL) ttl_sum_add(&t->ttls, record_key_expiry_ms(old), -1);
+    if (is_key) ttl_sum_add(&t->ttls, node_key_expiry_ms(n), 1);
 }
 
-void recount_set_root(struct job *job)
+void recount_set_root_counts(struct store_job *job)
 {
-    struct counts c = {job->root.keys, job->root.system};
+    struct item_counts c = {job->root.keys, job->root.system_items};
 
     if (!job->written.is_unknown) {
         c = job->counts_before;
-        counts_sum(&c, job->written.counts);
+        add_counts(&c, job->written.counts);
     }
-    counts_sum(&c, job->count_error);
-    job->root.keys = count_or_zero(c.keys);
-    job->root.system = count_or_zero(c.system);
+    add_counts(&c, job->count_error);
+    job->root.keys = clamp_count(c.keys);
+    job->root.system_items = clamp_count(c.system_items);
 }
 
 /* Adds to the totals in memory what the completed checkpoint has found them to lack. A
  * later wipe has made the totals of the keys exact again. */
 static void correct_totals(struct store *s)
 {
-    const struct job *job = s->job;
+    const struct store_job *job = s->job;
     struct recount *r = &s->recount;
-    struct counts error = {job->root.keys - s->frozen_root.keys,
-                           job->root.system - s->frozen_root.system};
+    struct item_counts error = {job->root.keys - s->frozen_root.keys,
+                                job->root.system_items - s->frozen_root.system_items};
     struct ttl_sum excess = {0};
 
     if (s->memtable->wiped)
         error.keys = 0;
     else if (!job->written.is_unknown)
-        excess = ttls_minus(r->frozen_ttls, job->written.ttls);
-    if (error.keys == 0 && error.system == 0 && excess.keys == 0 && excess.high_ms == 0 &&
+        excess = subtract_ttl_sums(r->frozen_ttls, job->written.ttls);
+    if (error.keys == 0 && error.system_items == 0 && excess.keys == 0 && excess.high_ms == 0 &&
         excess.low_ms == 0)
         return;
     r->corrections++;
-    s->ttls = ttls_minus(s->ttls, excess);
-    r->ttls_before = ttls_minus(r->ttls_before, excess);
-    counts_sum(&s->count, error);
-    if (s->wipes > 0) error.keys = 0;
-    counts_sum(&s->count_newest, error);
-    s->draft.whole = false;
+    s->ttls = subtract_ttl_sums(s->ttls, excess);
+    r->ttls_before = subtract_ttl_sums(r->ttls_before, excess);
+    add_counts(&s->count, error);
+    if (s->n_staged_wipes > 0) error.keys = 0;
+    add_counts(&s->count_with_staged, error);
+    s->entry_undo.is_valid = false;
 }
 
-void recount_job_done(struct store *s, int error)
+void recount_on_job_done(struct store *s, int error)
 {
     struct recount *r = &s->recount;
 
@@ -98,20 +99,21 @@ void recount_job_done(struct store *s, int error)
         return;
     }
     r->written = s->job->written;
-    if (s->job->next != 0) return;
+    if (s->job->next_part_start != 0) return;
     correct_totals(s);
     if (!s->job->corrects_counts && !s->frozen->wiped) return;
-    r->digest_error = (struct counts){0};
+    r->digest_error = (struct item_counts){0};
     r->is_confirmed = false;
-    quarantine_clear_missing(s);
+    quarantine_clear_missing_records(s);
 }
 
 bool store_confirm_digest(struct store *s, struct log_index index)
 {
     struct recount *r = &s->recount;
 
-    if (s->digest.index.v == index.v && (r->digest_error.keys != 0 || r->digest_error.system != 0 ||
-                                         store_corruption(s).lacks_records))
+    if (s->digest.index.v == index.v &&
+        (r->digest_error.keys != 0 || r->digest_error.system_items != 0 ||
+         store_corruption_status(s).has_missing_records))
         r->is_confirmed = true;
     return r->is_confirmed;
 }
@@ -119,10 +121,10 @@ bool store_confirm_digest(struct store *s, struct log_index index)
 void store_count_skipped_effect(struct store *s, int8_t keys)
 {
     s->count.keys += (uint64_t)keys;
-    s->count_newest.keys += (uint64_t)keys;
+    s->count_with_staged.keys += (uint64_t)keys;
 }
 
-uint32_t store_count_corrections(const struct store *s)
+uint32_t store_correction_count(const struct store *s)
 {
     return s->recount.corrections;
 }

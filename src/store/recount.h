@@ -19,13 +19,13 @@
 #include "store/store_state.h"
 
 /* Notes the totals of the memtable that is being frozen. */
-void recount_freeze(struct store *s);
+void recount_on_freeze(struct store *s);
 /* Prepares s->job, which writes the next part of a checkpoint. */
 void recount_begin_job(struct store *s);
 /* Adds to `t` the replacement of the stored record `old` by `n`. `old` is NULL if there was
  * no record. Runs inside the checkpoint job. */
-void recount_add_write(struct totals *t, const struct record *old, const struct node *n);
+void recount_add_write(struct totals_delta *t, const struct item_record *old, const struct node *n);
 /* Sets the counts in job->root. Runs inside the checkpoint's last job. */
-void recount_set_root(struct job *job);
+void recount_set_root_counts(struct store_job *job);
 /* Handles the end of a checkpoint job, before s->root is updated. */
-void recount_job_done(struct store *s, int error);
+void recount_on_job_done(struct store *s, int error);

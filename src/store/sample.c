@@ -4,71 +4,72 @@
 
 #include "store/store_state.h"
 
-#define NO_PLACE UINT64_MAX
+#define NO_POSITION UINT64_MAX
 
-enum { LAYERS = 3, ENGINE = LAYERS - 1 };
+enum { LAYERS = 3, ENGINE_LAYER = LAYERS - 1 };
 
 /* The current key of each layer, newest layer first, and the positions in the memtables. A
- * layer that has no further key has the place NO_PLACE. */
-struct layers {
-    struct key_ref at[LAYERS];
-    struct runs_walk walks[ENGINE];
+ * layer that has no further key has the place NO_POSITION. */
+struct sample_layers {
+    struct key_ref current[LAYERS];
+    struct runs_iter iters[ENGINE_LAYER];
     struct bytes suffix, record; /* The storage engine's current key and record. */
 };
 
-static void next_in_memtable(struct key_ref *at, struct runs_walk *walk)
+static void next_in_memtable(struct key_ref *at, struct runs_iter *iter)
 {
-    struct runs_item item = {.key = NO_PLACE};
+    struct runs_item item = {.key = NO_POSITION};
 
-    (void)runs_next(&at->memtable->order, walk, &item);
-    at->place.v = item.key;
+    (void)runs_iter_next(&at->memtable->order, iter, &item);
+    at->position.v = item.key;
     at->number = item.number;
 }
 
-static void set_engine_key(const struct store *s, struct layers *l, bool exists, struct bytes key)
+static void set_engine_key(const struct store *s, struct sample_layers *l, bool exists,
+                           struct bytes key)
 {
-    struct key_ref *at = &l->at[ENGINE];
+    struct key_ref *at = &l->current[ENGINE_LAYER];
     struct data_key item = {0};
 
-    if (!exists || !ekey_is_of(key, 'D', s->root.gen))
-        at->place.v = NO_PLACE;
+    if (!exists || !engine_key_has_prefix(key, 'D', s->root.gen))
+        at->position.v = NO_POSITION;
     else if (data_key_decode(key, &item))
-        at->place.v = item.place;
+        at->position.v = item.position;
     l->suffix = item.suffix;
 }
 
-static void layers_open(struct layers *l, struct store *s, uint64_t from)
+static void open_layers(struct sample_layers *l, struct store *s, uint64_t from)
 {
-    const struct memtable *tables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
+    const struct memtable *memtables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
     bool is_wiped = false;
     struct bytes key;
-    struct ekey first;
+    struct engine_key first;
 
-    memtable_order(s->memtable);
-    for (uint32_t i = 0; i < ENGINE; i++) {
-        l->at[i] = (struct key_ref){.place = {NO_PLACE}, .memtable = tables[i]};
-        if (tables[i] == NULL) continue;
-        is_wiped |= tables[i]->wiped;
-        l->walks[i] = memtable_walk_from(tables[i], from, NULL);
-        next_in_memtable(&l->at[i], &l->walks[i]);
+    memtable_sort(s->memtable);
+    for (uint32_t i = 0; i < ENGINE_LAYER; i++) {
+        l->current[i] = (struct key_ref){.position = {NO_POSITION}, .memtable = memtables[i]};
+        if (memtables[i] == NULL) continue;
+        is_wiped |= memtables[i]->wiped;
+        l->iters[i] = memtable_iter_from(memtables[i], from, NULL);
+        next_in_memtable(&l->current[i], &l->iters[i]);
     }
-    l->at[ENGINE] = (struct key_ref){.place = {NO_PLACE}};
+    l->current[ENGINE_LAYER] = (struct key_ref){.position = {NO_POSITION}};
     if (is_wiped || s->root.gen == 0) return;
-    ekey_data(&first, s->root.gen, from, (struct bytes){NULL, 0});
-    l->at[ENGINE].place.v = from;
-    const bool exists = s->config.kv.ops->seek_in(s->reader, ekey_bytes(&first), GEN_PREFIX_BYTES,
-                                                  &key, &l->record);
+    engine_key_for_item(&first, s->root.gen, from, (struct bytes){NULL, 0});
+    l->current[ENGINE_LAYER].position.v = from;
+    const bool exists = s->config.kv.ops->seek_in(s->reader, engine_key_bytes(&first),
+                                                  GEN_PREFIX_BYTES, &key, &l->record);
     set_engine_key(s, l, exists, key);
 }
 
 /* Advances each layer whose current key has this place, and returns the steps taken. */
-static int64_t layers_pass(struct layers *l, struct store *s, uint64_t place)
+static int64_t advance_layers(struct sample_layers *l, struct store *s, uint64_t position)
 {
     struct bytes key;
 
-    for (uint32_t i = 0; i < ENGINE; i++)
-        if (l->at[i].place.v == place) next_in_memtable(&l->at[i], &l->walks[i]);
-    if (l->at[ENGINE].place.v != place) return 1;
+    for (uint32_t i = 0; i < ENGINE_LAYER; i++)
+        if (l->current[i].position.v == position) next_in_memtable(&l->current[i], &l->iters[i]);
+    if (l->current[ENGINE_LAYER].position.v != position) return 1;
     const size_t len = l->record.len;
     const bool exists = s->config.kv.ops->next(s->reader, &key, &l->record);
     set_engine_key(s, l, exists, key);
@@ -76,43 +77,43 @@ static int64_t layers_pass(struct layers *l, struct store *s, uint64_t place)
 }
 
 /* Returns the storage engine's current key. Only its record has the whole of a long key. */
-static struct bytes engine_key(const struct layers *l)
+static struct bytes current_engine_key(const struct sample_layers *l)
 {
-    const bool is_long = l->suffix.len > STORE_KEY_INLINE;
-    struct record r;
+    const bool is_long = l->suffix.len > STORE_INLINE_KEY_MAX;
+    struct item_record r;
 
     return is_long && record_decode(l->record, &r) ? r.key : l->suffix;
 }
 
-bool store_sample(struct store *s, struct store_scan *scan, struct key_sample *sample)
+bool store_sample_keys(struct store *s, struct store_scan *scan, struct key_sample *sample)
 {
-    struct layers l;
+    struct sample_layers l;
 
-    layers_open(&l, s, scan->from.v);
+    open_layers(&l, s, scan->from.v);
     for (;;) {
-        const struct key_ref *least = &l.at[0];
+        const struct key_ref *lowest = &l.current[0];
         for (uint32_t i = 1; i < LAYERS; i++)
-            if (l.at[i].place.v < least->place.v) least = &l.at[i];
-        if (key_place_kind(least->place) != PLACE_KEY) return false;
-        scan->from = least->place;
-        if (sample->n == sample->most || scan->steps <= 0) return true;
-        if (least->memtable == NULL) {
-            key_sample_add(sample, least->place, engine_key(&l));
+            if (l.current[i].position.v < lowest->position.v) lowest = &l.current[i];
+        if (key_position_kind(lowest->position) != POSITION_KEY) return false;
+        scan->from = lowest->position;
+        if (sample->n == sample->n_max || scan->steps <= 0) return true;
+        if (lowest->memtable == NULL) {
+            key_sample_add(sample, lowest->position, current_engine_key(&l));
         } else {
             /* A branch on this value would often be mispredicted after a cache miss. */
-            const bool is_deleted = memtable_is_deleted(least->memtable, least->number);
-            sample->refs[sample->n] = *least;
+            const bool is_deleted = memtable_is_deleted(lowest->memtable, lowest->number);
+            sample->refs[sample->n] = *lowest;
             sample->n += !is_deleted;
-            scan->deleted += is_deleted;
+            scan->n_deleted += is_deleted;
         }
-        scan->steps -= layers_pass(&l, s, scan->from.v);
+        scan->steps -= advance_layers(&l, s, scan->from.v);
     }
 }
 
-void key_sample_add(struct key_sample *sample, struct key_place place, struct bytes key)
+void key_sample_add(struct key_sample *sample, struct key_position position, struct bytes key)
 {
     sample->refs[sample->n++] = (struct key_ref){
-        .place = place, .number = (uint32_t)sample->copies.len, .len = (uint32_t)key.len};
+        .position = position, .number = (uint32_t)sample->copies.len, .len = (uint32_t)key.len};
     buf_put(&sample->copies, key.at, key.len);
 }
 
@@ -120,7 +121,7 @@ void key_sample_prefetch(const struct key_sample *sample, uint32_t i)
 {
     const struct key_ref *ref = &sample->refs[i];
 
-    if (ref->memtable != NULL) node_prefetch_head(memtable_node(ref->memtable, ref->number));
+    if (ref->memtable != NULL) node_prefetch_header(memtable_node(ref->memtable, ref->number));
 }
 
 struct bytes key_sample_key(const struct key_sample *sample, uint32_t i)

@@ -10,7 +10,7 @@
 
 /* Refers to a key until the next lookup or change. */
 struct key_ref {
-    struct key_place place;
+    struct key_position position;
     /* The key's memtable and its number there. If `memtable` is NULL, the key has been
      * copied, and `number` is the offset of the copy in key_sample.copies. */
     const struct memtable *memtable;
@@ -19,15 +19,15 @@ struct key_ref {
 
 struct key_sample {
     struct key_ref *refs;
-    uint32_t n, most; /* The number of keys in `refs`, and the number that is wanted. */
+    uint32_t n, n_max; /* The number of keys in `refs`, and the number that is wanted. */
     struct buf copies;
 };
 
 /* Works like store_scan() with `omits_staged`, but adds the keys to `sample` instead of
  * calling scan->visit(). */
-bool store_sample(struct store *s, struct store_scan *scan, struct key_sample *sample);
+bool store_sample_keys(struct store *s, struct store_scan *scan, struct key_sample *sample);
 /* Adds a copy of a key to the sample. */
-void key_sample_add(struct key_sample *sample, struct key_place place, struct bytes key);
+void key_sample_add(struct key_sample *sample, struct key_position position, struct bytes key);
 /* Starts to load key number `i` into the CPU cache. */
 void key_sample_prefetch(const struct key_sample *sample, uint32_t i);
 /* Returns key number `i`. For a corrupt record, the result may not be a stored key. */

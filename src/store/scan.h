@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Visits a run of adjacent items with one search. store_walk() searches all layers again
+/* Visits a run of adjacent items with one search. store_next_key() searches all layers again
  * for each item, and has no limit on the deleted items that it passes. */
 #pragma once
 
@@ -10,16 +10,17 @@ enum { SCAN_BYTES_PER_STEP = 4096 };
 struct store_scan {
     /* Where the scan begins. Afterwards, where the next scan continues. A scan stays within
      * the user keys or within the pages. */
-    struct key_place from;
+    struct key_position from;
     /* The remaining work. Each item takes one step, also a deleted one. A long key or a
      * large value that is read from the storage engine takes more. */
     int64_t steps;
     /* Ignore uncommitted changes, which saves sorting the overlay. */
     bool omits_staged;
-    uint64_t deleted; /* Increased by the number of deleted items that were passed. */
+    uint64_t n_deleted; /* Increased by the number of deleted items that were passed. */
     /* Returns false to end the scan. The arguments are valid only during the call, which
      * must not use the store. */
-    bool (*visit)(void *ctx, struct key_place place, struct bytes key, const struct item *item);
+    bool (*visit)(void *ctx, struct key_position position, struct bytes key,
+                  const struct item *item);
     void *ctx;
 };
 

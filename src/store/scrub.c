@@ -7,20 +7,20 @@
 enum { STEP_RECORDS = 8192 };
 
 /* The kinds of storage engine key that a store's generation has (store.h). */
-static const char kinds[] = "DPT";
+static const char key_kinds[] = "DPT";
 
 struct store_scrub {
     struct scrub_step step;
     uint64_t records;
     uint32_t gen;  /* The generation that is being verified. */
-    uint32_t kind; /* An index into `kinds`. */
+    uint32_t kind; /* An index into `key_kinds`. */
     bool is_active, must_restart;
 };
 
 void store_scrub_start(struct store *s)
 {
     if (s->scrub == NULL) {
-        s->scrub = mem_zero(s->config.mem, sizeof *s->scrub);
+        s->scrub = mem_alloc_zeroed(s->config.mem, sizeof *s->scrub);
         scrub_step_init(&s->scrub->step, s->config.mem);
     }
     s->scrub->is_active = s->scrub->must_restart = true;
@@ -38,22 +38,22 @@ bool store_is_scrubbing(const struct store *s)
     return s->scrub != NULL && s->scrub->is_active;
 }
 
-uint64_t store_scrubbed(const struct store *s)
+uint64_t store_scrubbed_record_count(const struct store *s)
 {
     return s->scrub != NULL ? s->scrub->records : 0;
 }
 
-static void begin_kind(struct store_scrub *scrub, uint32_t kind)
+static void begin_key_kind(struct store_scrub *scrub, uint32_t kind)
 {
     scrub->kind = kind;
-    ekey_kind(&scrub->step.next, kinds[kind], scrub->gen);
+    engine_key_for_prefix(&scrub->step.next, key_kinds[kind], scrub->gen);
     scrub->step.prefix_len = scrub->step.next.len;
     scrub->step.records_max = STEP_RECORDS;
 }
 
-static int step_run(struct kv_job *kv, struct kv_txn *txn)
+static int run_scrub_job(struct kv_job *kv, struct kv_txn *txn)
 {
-    struct scrub_step *step = ((struct job *)kv)->scrub;
+    struct scrub_step *step = ((struct store_job *)kv)->scrub;
 
     if (kv->writes) return scrub_step_rewrite(step, kv->ops, txn);
     scrub_step_verify(step, kv->ops);
@@ -64,22 +64,22 @@ struct kv_job *store_scrub_job(struct store *s)
 {
     struct store_scrub *scrub = s->scrub;
 
-    if (!store_is_scrubbing(s) || store_busy(s)) return NULL;
+    if (!store_is_scrubbing(s) || store_has_job(s)) return NULL;
     const bool rewrites = scrub->step.rewrites.len > 0;
     if (!rewrites) scrub_step_open(&scrub->step, s->config.kv);
     if (!rewrites && (scrub->must_restart || scrub->gen != s->root.gen)) {
         scrub->must_restart = false;
         scrub->gen = s->root.gen;
         scrub->records = 0;
-        begin_kind(scrub, 0);
+        begin_key_kind(scrub, 0);
     }
-    struct kv_job *kv = job_begin(s, JOB_SCRUB, step_run);
+    struct kv_job *kv = store_begin_job(s, JOB_SCRUB, run_scrub_job);
     kv->writes = rewrites;
     s->job->scrub = &scrub->step;
     return kv;
 }
 
-void store_scrub_job_done(struct store *s)
+void store_scrub_on_job_done(struct store *s)
 {
     struct store_scrub *scrub = s->scrub;
     struct scrub_step *step = &scrub->step;
@@ -89,13 +89,13 @@ void store_scrub_job_done(struct store *s)
         step->rewrites.len = 0;
     } else {
         scrub_step_close(step, s->config.kv);
-        scrub->records += step->records;
+        scrub->records += step->n_records;
         for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
             (void)store_report_corrupt(s, key);
     }
     if (step->rewrites.len > 0 || !step->is_last || scrub->must_restart) return;
-    if (kinds[scrub->kind + 1] != '\0')
-        begin_kind(scrub, scrub->kind + 1);
+    if (key_kinds[scrub->kind + 1] != '\0')
+        begin_key_kind(scrub, scrub->kind + 1);
     else
         scrub->is_active = false;
 }

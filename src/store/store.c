@@ -14,20 +14,25 @@
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
-/* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
+/* Limits for the pools of free chunks (struct chunk_pool). Some freed memory is kept for
  * reuse, because fresh memory costs one page fault per page. */
-enum { GRAVE_CHUNKS_A_CALL = 2, GRAVE_PART = 8, GRAVE_SMALL_BYTES = 8 << 20, GRAVE_LEFT_PART = 64 };
-enum { COMMIT_AHEAD = 8 };
+enum {
+    POOL_CHUNKS_PER_CALL = 2,
+    POOL_SIZE_DIVISOR = 8,
+    SMALL_POOL_BYTES_MAX = 8 << 20,
+    SMALL_POOL_MEMORY_DIVISOR = 64
+};
+enum { COMMIT_PREFETCH_DISTANCE = 8 };
 
-static void read_root(struct store *s)
+static void load_root_record(struct store *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;
-    struct ekey key;
+    struct engine_key key;
     struct bytes value;
 
-    ekey_root(&key, s->config.group);
-    if (ops->get(s->reader, ekey_bytes(&key), &value) &&
-        !root_decode(value, s->config.mem, &s->root))
+    engine_key_for_root(&key, s->config.group);
+    if (ops->get(s->reader, engine_key_bytes(&key), &value) &&
+        !root_record_decode(value, s->config.mem, &s->root))
         store_halt(s);
     quarantine_load(s);
     lost_ranges_load(s);
@@ -36,29 +41,29 @@ static void read_root(struct store *s)
 struct store *store_open(const struct store_config *config, bool *found)
 {
     struct mem *mem = config->mem;
-    struct store *s = mem_zero(mem, sizeof *s);
+    struct store *s = mem_alloc_zeroed(mem, sizeof *s);
 
     s->config = *config;
     s->reader = config->kv.ops->reader_open(config->kv.engine);
-    s->grave.mem = mem;
-    s->grave_small.mem = mem;
-    s->staging = (struct arena){.grave = &s->grave_small, .passing = true};
-    s->kept.nodes.grave = &s->grave;
-    s->kept.limbo.grave = &s->grave;
-    s->kept.spares.mem = mem;
+    s->chunk_pool.mem = mem;
+    s->small_chunk_pool.mem = mem;
+    s->staging = (struct arena){.pool = &s->small_chunk_pool, .is_short_lived = true};
+    s->node_memory.nodes.pool = &s->chunk_pool;
+    s->node_memory.pending_free.pool = &s->chunk_pool;
+    s->node_memory.free_lists.mem = mem;
     s->index.mem = mem;
     s->overlay = overlay_new(mem);
-    s->memtable = memtable_new(mem, &s->grave_small);
+    s->memtable = memtable_new(mem, &s->small_chunk_pool);
     s->long_key = buf_new(mem);
-    s->due_key = buf_new(mem);
-    s->due_at = buf_new(mem);
-    s->taken.records = buf_new(mem);
-    read_root(s);
-    s->count = (struct counts){s->root.keys, s->root.system};
-    s->count_newest = s->count;
-    s->kept.whole = s->root.gen == 0;
-    s->dead_max = DEAD_UNKNOWN;
-    due_reset(s);
+    s->expired_key = buf_new(mem);
+    s->expiry_cursor = buf_new(mem);
+    s->install_batch.records = buf_new(mem);
+    load_root_record(s);
+    s->count = (struct item_counts){s->root.keys, s->root.system_items};
+    s->count_with_staged = s->count;
+    s->node_memory.has_all_keys = s->root.gen == 0;
+    s->deleted_trees_max = DELETED_TREES_UNKNOWN;
+    expiry_reset_cursor(s);
     ttl_count_begin(s);
     *found = s->root.gen != 0;
     return s;
@@ -66,59 +71,59 @@ struct store *store_open(const struct store_config *config, bool *found)
 
 /* ---- the cache of recently used collection records and B+tree pages ---- */
 
-struct hand *hand_open(struct store *s)
+struct collection_cache_data *collection_cache_get_or_create(struct store *s)
 {
-    struct at_hand *h = &s->at_hand;
+    struct collection_cache *h = &s->collection_cache;
 
-    if (UNLIKELY(h->hand == NULL)) {
-        h->hand = mem_zero(s->config.mem, sizeof *h->hand);
-        h->hand->encoded = buf_new(s->config.mem);
+    if (UNLIKELY(h->data == NULL)) {
+        h->data = mem_alloc_zeroed(s->config.mem, sizeof *h->data);
+        h->data->encoded = buf_new(s->config.mem);
     }
-    return h->hand;
+    return h->data;
 }
 
-void hand_close(struct store *s)
+void collection_cache_free(struct store *s)
 {
-    struct at_hand *h = &s->at_hand;
+    struct collection_cache *h = &s->collection_cache;
 
-    hand_forget(h);
-    if (h->hand == NULL) return;
+    collection_cache_clear(h);
+    if (h->data == NULL) return;
     page_probes_free(s);
-    buf_free(&h->hand->encoded);
-    mem_free(s->config.mem, h->hand, sizeof *h->hand);
-    h->hand = NULL;
+    buf_free(&h->data->encoded);
+    mem_free(s->config.mem, h->data, sizeof *h->data);
+    h->data = NULL;
 }
 
-static void hand_put(struct store *s, struct node *n, bool staged)
+static void collection_cache_put(struct store *s, struct node *n, bool staged)
 {
-    const uint32_t at = hand_of(n->place);
+    const uint32_t at = collection_cache_index(n->position);
     const uint64_t bit = UINT64_C(1) << at % 64;
 
-    s->at_hand.known[at / 64] &= ~bit;
-    if (!node_is_of_tree(n)) return;
-    struct hand *hand = hand_open(s);
-    s->at_hand.known[at / 64] |= bit;
-    hand->staged[at] = staged;
-    hand->node[at] = n;
+    s->collection_cache.valid_bits[at / 64] &= ~bit;
+    if (!node_is_collection_data(n)) return;
+    struct collection_cache_data *cache = collection_cache_get_or_create(s);
+    s->collection_cache.valid_bits[at / 64] |= bit;
+    cache->is_staged[at] = staged;
+    cache->nodes[at] = n;
 }
 
 /* ---- closing, sizes and maintenance ---- */
 
 /* Records that the store holds `bytes` of free chunks that it does not need. These bytes
- * count as reclaimable (mem->spare), so they never cause a request to be refused for lack
+ * count as reclaimable (mem->reclaimable), so they never cause a request to be refused for lack
  * of memory. */
-static void count_unused(struct store *s, uint64_t bytes)
+static void set_unused_bytes(struct store *s, uint64_t bytes)
 {
-    s->config.mem->spare += bytes - s->unused;
-    if (s->config.kept != NULL) s->config.kept->unused += bytes - s->unused;
-    s->unused = bytes;
+    s->config.mem->reclaimable += bytes - s->unused_bytes;
+    if (s->config.read_cache != NULL) s->config.read_cache->unused_bytes += bytes - s->unused_bytes;
+    s->unused_bytes = bytes;
 }
 
-/* Frees up to `most` hash buckets of s->old_index, and returns the bytes that remain. */
-static uint64_t free_old_index(struct store *s, uint64_t most)
+/* Frees up to `buckets_max` hash buckets of s->old_index, and returns the bytes that remain. */
+static uint64_t free_old_index(struct store *s, uint64_t buckets_max)
 {
     if (s->old_index == NULL) return 0;
-    const uint64_t left_bytes = index_free_some(s->old_index, most);
+    const uint64_t left_bytes = hash_index_free_buckets(s->old_index, buckets_max);
     if (left_bytes > 0) return left_bytes;
     mem_free(s->config.mem, s->old_index, sizeof *s->old_index);
     s->old_index = NULL;
@@ -129,46 +134,46 @@ void store_free(struct store *s)
 {
     struct mem *mem = s->config.mem;
 
-    fills_free(s);
+    store_finish_value_loads(s);
     ttl_scan_free(s);
     store_scrub_free(s);
     quarantine_free(s);
-    hand_close(s);
+    collection_cache_free(s);
     page_undo_free(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
-    frozen_drop(s);
-    read_cache_forget(s);
-    read_cache_release(s);
+    store_free_frozen_memtable(s);
+    read_cache_discard_all(s);
+    read_cache_free_discarded(s);
     (void)free_old_index(s, UINT64_MAX);
     memtable_free(s->memtable);
     overlay_clear(&s->overlay);
     arena_release_all(&s->staging);
-    grave_empty(&s->grave, UINT32_MAX);
-    grave_empty(&s->grave_small, UINT32_MAX);
-    count_unused(s, 0);
+    chunk_pool_shrink(&s->chunk_pool, UINT32_MAX);
+    chunk_pool_shrink(&s->small_chunk_pool, UINT32_MAX);
+    set_unused_bytes(s, 0);
     buf_free(&s->long_key);
-    buf_free(&s->due_key);
-    buf_free(&s->due_at);
-    root_free(&s->root, mem);
-    root_free(&s->frozen_root, mem);
-    job_free(s);
+    buf_free(&s->expired_key);
+    buf_free(&s->expiry_cursor);
+    root_record_free(&s->root, mem);
+    root_record_free(&s->frozen_root, mem);
+    store_free_job(s);
     mem_free(mem, s, sizeof *s);
 }
 
-struct store_base store_base(const struct store *s)
+struct store_base store_checkpoint_base(const struct store *s)
 {
-    return root_base(&s->root);
+    return root_record_base(&s->root);
 }
 
-uint64_t store_count(const struct store *s)
+uint64_t store_key_count(const struct store *s)
 {
-    return count_or_zero(s->count_newest.keys);
+    return clamp_count(s->count_with_staged.keys);
 }
 
-uint64_t store_count_system(const struct store *s)
+uint64_t store_system_item_count(const struct store *s)
 {
-    return count_or_zero(s->count_newest.system);
+    return clamp_count(s->count_with_staged.system_items);
 }
 
 bool store_has_staged(const struct store *s)
@@ -176,9 +181,9 @@ bool store_has_staged(const struct store *s)
     return s->first_staged != NULL;
 }
 
-uint64_t store_count_staged(const struct store *s)
+uint64_t store_staged_count(const struct store *s)
 {
-    return s->staged - s->committed;
+    return s->n_staged - s->n_committed;
 }
 
 uint64_t store_staged_bytes(const struct store *s)
@@ -191,16 +196,19 @@ uint64_t store_memtable_bytes(const struct store *s)
     return memtable_bytes(s->memtable) + (s->frozen != NULL ? memtable_bytes(s->frozen) : 0);
 }
 
-void grave_on_iteration(struct store *s)
+void store_trim_chunk_pools(struct store *s)
 {
-    const uint64_t enough = s->kept.nodes.bytes / GRAVE_PART;
-    const uint64_t old_index_bytes = free_old_index(s, OLD_INDEX_SETS_A_CALL);
+    const uint64_t retained_bytes_max = s->node_memory.nodes.bytes / POOL_SIZE_DIVISOR;
+    const uint64_t old_index_bytes = free_old_index(s, OLD_INDEX_BUCKETS_PER_STEP);
 
-    if (s->grave.bytes > enough) grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL);
-    if (s->grave_small.bytes > GRAVE_SMALL_BYTES ||
-        s->grave_small.bytes > mem_left(s->config.mem) / GRAVE_LEFT_PART)
-        grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL);
-    count_unused(s, old_index_bytes + (s->grave.bytes > enough ? s->grave.bytes - enough : 0));
+    if (s->chunk_pool.bytes > retained_bytes_max)
+        chunk_pool_shrink(&s->chunk_pool, POOL_CHUNKS_PER_CALL);
+    if (s->small_chunk_pool.bytes > SMALL_POOL_BYTES_MAX ||
+        s->small_chunk_pool.bytes > mem_available_bytes(s->config.mem) / SMALL_POOL_MEMORY_DIVISOR)
+        chunk_pool_shrink(&s->small_chunk_pool, POOL_CHUNKS_PER_CALL);
+    set_unused_bytes(s, old_index_bytes + (s->chunk_pool.bytes > retained_bytes_max
+                                               ? s->chunk_pool.bytes - retained_bytes_max
+                                               : 0));
 }
 
 void store_free_buffers(struct store *s)
@@ -210,20 +218,20 @@ void store_free_buffers(struct store *s)
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
     }
-    grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL * GRAVE_PART);
-    grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL * GRAVE_PART);
-    grave_on_iteration(s);
+    chunk_pool_shrink(&s->chunk_pool, POOL_CHUNKS_PER_CALL * POOL_SIZE_DIVISOR);
+    chunk_pool_shrink(&s->small_chunk_pool, POOL_CHUNKS_PER_CALL * POOL_SIZE_DIVISOR);
+    store_trim_chunk_pools(s);
 }
 
-void store_release(struct store *s)
+void store_release_records(struct store *s)
 {
     s->config.kv.ops->release(s->reader, NULL, 0);
 }
 
-void store_renew(struct store *s)
+void store_renew_reader(struct store *s)
 {
-    store_release(s);
-    grave_on_iteration(s);
+    store_release_records(s);
+    store_trim_chunk_pools(s);
     if (s->first_staged == NULL) {
         page_undo_free(s);
         arena_release_all(&s->staging);
@@ -232,58 +240,62 @@ void store_renew(struct store *s)
     /* A background job of this store may have committed to the storage engine without
      * being reported as done. The store's read transaction must match the checkpoint that
      * the store knows about (S4 in store_state.h), so keep the old transaction. */
-    if (store_busy(s)) return;
+    if (store_has_job(s)) return;
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->reader);
 }
 
 /* ---- finding ---- */
 
-/* Returns true if the sort position `place` belongs to a user key or a collection page,
+/* Returns true if the sort position `position` belongs to a user key or a collection page,
  * and false for a system item. A wipe (FLUSHALL) removes exactly the items for which this
  * is true. */
-static bool is_key(uint64_t place)
+static bool is_removed_by_wipe(uint64_t position)
 {
-    return !key_place_is_system((struct key_place){place});
+    return !key_position_is_system((struct key_position){position});
 }
 
-struct node *staged_find(const struct store *s, uint64_t place, struct bytes key, bool *hidden)
+struct node *store_find_staged_node(const struct store *s, uint64_t position, struct bytes key,
+                                    bool *is_definitive)
 {
-    struct node *n = overlay_find(&s->overlay, place, key);
+    struct node *n = overlay_find(&s->overlay, position, key);
 
-    *hidden = n != NULL || (s->wipes > 0 && is_key(place));
+    *is_definitive = n != NULL || (s->n_staged_wipes > 0 && is_removed_by_wipe(position));
     return n;
 }
 
-struct node *committed_find(struct store *s, uint64_t place, struct bytes key, bool *hidden)
+struct node *store_find_committed_node(struct store *s, uint64_t position, struct bytes key,
+                                       bool *is_definitive)
 {
-    const uint64_t *entry = index_find(&s->index, place, key);
-    const bool none = s->kept.whole || s->memtable->wiped ||
-                      (s->frozen != NULL && s->frozen->wiped);
+    const uint64_t *entry = hash_index_find(&s->index, position, key);
+    const bool is_engine_irrelevant = s->node_memory.has_all_keys || s->memtable->wiped ||
+                                      (s->frozen != NULL && s->frozen->wiped);
 
-    struct node *n = entry != NULL ? index_node(entry) : NULL;
+    struct node *n = entry != NULL ? hash_index_entry_node(entry) : NULL;
 
-    s->last_found = (struct last_found){place, entry, n};
-    *hidden = n != NULL || (none && is_key(place));
+    s->last_found = (struct last_found){position, entry, n};
+    *is_definitive = n != NULL || (is_engine_irrelevant && is_removed_by_wipe(position));
     return n;
 }
 
-bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out)
+bool store_find_record_in_engine(struct store *s, uint64_t position, struct bytes key,
+                                 struct item_record *out)
 {
-    uint8_t room[SUFFIX_MAX];
-    struct ekey at;
+    uint8_t scratch[KEY_SUFFIX_MAX];
+    struct engine_key at;
     struct bytes value;
 
     if (s->root.gen == 0) return false;
-    const struct data_key item = {place, suffix_of(key, room)};
-    ekey_data(&at, s->root.gen, place, item.suffix);
-    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value)) {
-        if (UNLIKELY(s->quarantine != NULL)) (void)lost_ranges_fail(s, place, place);
+    const struct data_key item = {position, engine_key_suffix(key, scratch)};
+    engine_key_for_item(&at, s->root.gen, position, item.suffix);
+    if (!s->config.kv.ops->get(s->reader, engine_key_bytes(&at), &value)) {
+        if (UNLIKELY(s->quarantine != NULL))
+            (void)lost_ranges_fail_if_overlap(s, position, position);
         return false;
     }
     s->coldness = COLDNESS_MAX;
     if (UNLIKELY(!record_decode(value, out)) ||
         (UNLIKELY(s->quarantine != NULL) && quarantine_has_record(s, &item))) {
-        quarantine_fail(s, &item);
+        quarantine_add_failed_read(s, &item);
         return false;
     }
     return (out->flags & RECORD_LONG_KEY) == 0 || bytes_equal(out->key, key);
@@ -291,49 +303,51 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
 
 /* Converts a storage engine record to an item. A value above 1 MB is not part of the
  * record, so the item then has only the value's length. */
-static void engine_item(const struct record *r, struct item *out)
+static void record_to_item(const struct item_record *r, struct item *out)
 {
     *out = (struct item){
         .type = r->type,
-        .deadline_ms = r->deadline_ms,
+        .expires_at_ms = r->expires_at_ms,
         .meta = r->meta,
-        .change = r->change,
+        .changed_at_index = r->changed_at_index,
         .value = {r->value.at, r->length},
     };
 }
 
-void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
+void store_read_value(struct store *s, struct bytes key, uint64_t from, uint64_t len,
+                      struct buf *out)
 {
-    read_at(s, key_place_of(key).v, key, from, len, out);
+    store_read_at_position(s, key_position_of(key).v, key, from, len, out);
 }
 
-void read_fails(struct store *s, uint64_t place, struct bytes key)
+void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key)
 {
-    uint8_t room[SUFFIX_MAX];
+    uint8_t scratch[KEY_SUFFIX_MAX];
 
-    quarantine_fail(s, &(struct data_key){place, suffix_of(key, room)});
+    quarantine_add_failed_read(s, &(struct data_key){position, engine_key_suffix(key, scratch)});
     store_unwind(s);
 }
 
-void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from, uint64_t len,
-             struct buf *out)
+void store_read_at_position(struct store *s, uint64_t position, struct bytes key, uint64_t from,
+                            uint64_t len, struct buf *out)
 {
-    uint8_t room[SUFFIX_MAX];
-    struct record r;
+    uint8_t scratch[KEY_SUFFIX_MAX];
+    struct item_record r;
 
-    if (!engine_find(s, place, key, &r)) read_fails(s, place, key);
+    if (!store_find_record_in_engine(s, position, key, &r)) quarantine_and_unwind(s, position, key);
     check((r.flags & RECORD_PIECES) != 0);
     check(from <= r.length && len <= r.length - from);
     buf_reserve(out, len);
     while (len > 0) {
         const uint32_t n = (uint32_t)(from / STORE_PIECE_BYTES);
         const uint64_t at = from % STORE_PIECE_BYTES;
-        struct ekey piece_at;
+        struct engine_key piece_at;
         struct bytes piece;
 
-        ekey_piece(&piece_at, s->root.gen, place, suffix_of(key, room), n);
-        if (!piece_read(s->config.kv.ops, s->reader, &piece_at, piece_len(r.length, n), &piece))
-            read_fails(s, place, key);
+        engine_key_for_piece(&piece_at, s->root.gen, position, engine_key_suffix(key, scratch), n);
+        if (!value_piece_read(s->config.kv.ops, s->reader, &piece_at, value_piece_len(r.length, n),
+                              &piece))
+            quarantine_and_unwind(s, position, key);
         const uint64_t part = len < piece.len - at ? len : piece.len - at;
         buf_put(out, piece.at + at, part);
         from += part;
@@ -341,103 +355,106 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from, u
     }
 }
 
-struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden)
+struct node *store_find_newest_node(struct store *s, uint64_t position, struct bytes key,
+                                    bool *is_definitive)
 {
-    struct node *n = hand_find(&s->at_hand, place, key);
+    struct node *n = collection_cache_find(&s->collection_cache, position, key);
 
-    *hidden = true;
+    *is_definitive = true;
     if (n != NULL) return n;
-    n = staged_find(s, place, key, hidden);
-    const bool staged = *hidden;
-    if (!staged) n = committed_find(s, place, key, hidden);
+    n = store_find_staged_node(s, position, key, is_definitive);
+    const bool staged = *is_definitive;
+    if (!staged) n = store_find_committed_node(s, position, key, is_definitive);
     if (n == NULL) return NULL;
-    if (!n->found) n->found = true;
-    if (node_is_of_tree(n)) hand_put(s, n, staged);
+    if (!n->is_recently_used) n->is_recently_used = true;
+    if (node_is_collection_data(n)) collection_cache_put(s, n, staged);
     return n;
 }
 
-bool engine_find_item(struct store *s, uint64_t place, struct bytes key, struct item *out)
+bool store_find_item_in_engine(struct store *s, uint64_t position, struct bytes key,
+                               struct item *out)
 {
-    struct record r;
+    struct item_record r;
 
-    if (!engine_find(s, place, key, &r)) return false;
-    read_cache_remember(s, place, key, &r);
-    engine_item(&r, out);
+    if (!store_find_record_in_engine(s, position, key, &r)) return false;
+    read_cache_add_record(s, position, key, &r);
+    record_to_item(&r, out);
     return true;
 }
 
-bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out)
+bool store_find_at_position(struct store *s, uint64_t position, struct bytes key, struct item *out)
 {
-    bool hidden;
-    struct node *n = newest_find(s, place, key, &hidden);
+    bool is_definitive;
+    struct node *n = store_find_newest_node(s, position, key, &is_definitive);
 
-    if (!hidden) return engine_find_item(s, place, key, out);
-    if (n == NULL || n->what != NODE_RECORD) return false;
-    node_item(n, out);
-    if (item_has_fields(out->type)) s->at_hand.record = place;
+    if (!is_definitive) return store_find_item_in_engine(s, position, key, out);
+    if (n == NULL || n->kind != NODE_RECORD) return false;
+    node_to_item(n, out);
+    if (item_is_tree_type(out->type)) s->collection_cache.last_record_position = position;
     return true;
 }
 
 bool store_find(struct store *s, struct bytes key, struct item *out)
 {
-    const struct node *n = hand_record(&s->at_hand, key);
+    const struct node *n = collection_cache_find_last_key(&s->collection_cache, key);
 
-    s->last_place = n != NULL ? s->at_hand.record : key_place_of(key).v;
+    s->last_lookup_position = n != NULL ? s->collection_cache.last_record_position
+                                        : key_position_of(key).v;
     if (n != NULL)
-        node_item(n, out);
-    else if (!find_at(s, s->last_place, key, out))
+        node_to_item(n, out);
+    else if (!store_find_at_position(s, s->last_lookup_position, key, out))
         return false;
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, key, out);
 }
 
-struct key_place store_last_place(const struct store *s)
+struct key_position store_last_lookup_position(const struct store *s)
 {
-    return (struct key_place){s->last_place};
+    return (struct key_position){s->last_lookup_position};
 }
 
-bool store_find_system(struct store *s, struct bytes key, struct item *out)
+bool store_find_system_item(struct store *s, struct bytes key, struct item *out)
 {
-    return find_at(s, system_place_of(key).v, key, out);
+    return store_find_at_position(s, system_item_position(key).v, key, out);
 }
 
 /* ---- staging ---- */
 
-static struct block *read_whole(struct store *s, struct bytes key, struct item *item)
+static struct block *load_full_value(struct store *s, struct bytes key, struct item *item)
 {
-    struct buf whole = buf_new(mem_temporary(s->config.mem));
+    struct buf full_value = buf_new(mem_temporary(s->config.mem));
 
-    store_read(s, key, 0, item->value.len, &whole);
-    temporary_keep(&whole);
-    item->block = block_take(&whole);
+    store_read_value(s, key, 0, item->value.len, &full_value);
+    temporary_move_to_parent(&full_value);
+    item->block = block_from_buf(&full_value);
     item->value = buf_bytes(&item->block->bytes);
     return item->block;
 }
 
 /* Returns how the effect (logged state change) `e` changes the number of keys: 1, 0 or
  * -1. */
-static int8_t more_keys(const struct effect *e)
+static int8_t key_count_delta(const struct effect *e)
 {
-    if (e->kind == EFFECT_CLEAR) return (e->flags & EFFECT_ABSENT) != 0 ? 0 : -1;
-    if ((e->flags & EFFECT_ENDED) != 0) return -1;
+    if (e->kind == EFFECT_DELETE) return (e->flags & EFFECT_WAS_TOMBSTONE) != 0 ? 0 : -1;
+    if ((e->flags & EFFECT_TOMBSTONED) != 0) return -1;
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
 /* Creates the node (in-memory version of a key) that results from the logged state change
  * `e`. Returns NULL if `e` changes nothing. */
-static struct node *make_node(struct store *s, struct log_index index, const struct effect *e,
-                              uint64_t place)
+static struct node *make_node_for_effect(struct store *s, struct log_index index,
+                                         const struct effect *e, uint64_t position)
 {
-    struct node_content of = {
-        .what = NODE_RECORD,
-        .more = more_keys(e),
-        .place = place,
+    struct node_content content = {
+        .kind = NODE_RECORD,
+        .key_delta = key_count_delta(e),
+        .position = position,
         .key = e->key,
         .meta = e->meta,
         .value = e->value,
         .block = e->block,
         .type = e->type,
-        .deadline_ms = e->deadline_ms,
-        .change = index,
+        .expires_at_ms = e->expires_at_ms,
+        .changed_at_index = index,
     };
     struct block *read = NULL;
     struct item item;
@@ -446,267 +463,276 @@ static struct node *make_node(struct store *s, struct log_index index, const str
     case EFFECT_PUT:
     case EFFECT_ADD: check(e->type > ITEM_NONE && e->type < ITEM_TYPE_END); break;
     /* A checkpoint writes the records and pages of collections in its last transaction. */
-    case EFFECT_IMPORT: of.late = true; break;
-    case EFFECT_DEADLINE:
-        if (!find_at(s, place, e->key, &item)) return NULL;
-        if (item.value.at == NULL && item.value.len > 0) read = read_whole(s, e->key, &item);
-        if (of.meta.len == 0) of.meta = item.meta;
-        of.value = item.value;
-        of.block = item.block;
-        of.type = item.type;
+    case EFFECT_IMPORT: content.needs_last_part = true; break;
+    case EFFECT_EXPIRY:
+        if (!store_find_at_position(s, position, e->key, &item)) return NULL;
+        if (item.value.at == NULL && item.value.len > 0) read = load_full_value(s, e->key, &item);
+        if (content.meta.len == 0) content.meta = item.meta;
+        content.value = item.value;
+        content.block = item.block;
+        content.type = item.type;
         break;
-    case EFFECT_CLEAR:
-        of = (struct node_content){.what = NODE_GONE,
-                                   .more = more_keys(e),
-                                   .late = (e->flags & EFFECT_ELEMENTS) != 0,
-                                   .place = place,
-                                   .key = e->key,
-                                   .change = index};
+    case EFFECT_DELETE:
+        content = (struct node_content){.kind = NODE_DELETED,
+                                        .key_delta = key_count_delta(e),
+                                        .needs_last_part = (e->flags & EFFECT_WAS_COLLECTION) != 0,
+                                        .position = position,
+                                        .key = e->key,
+                                        .changed_at_index = index};
         break;
-    case EFFECT_WIPE: of = (struct node_content){.what = NODE_WIPE, .change = index}; break;
-    /* These four kinds of effect change collections, and stage_elements() handles
+    case EFFECT_FLUSH:
+        content = (struct node_content){.kind = NODE_WIPE, .changed_at_index = index};
+        break;
+    /* These four kinds of effect change collections, and stage_collection_effect() handles
      * them. */
     case EFFECT_REMOVE:
-    case EFFECT_CUT:
+    case EFFECT_REMOVE_RANGE:
     case EFFECT_RENAME:
-    case EFFECT_SWEEP:
+    case EFFECT_FREE_PAGES:
     case EFFECT_KIND_END: check(e->kind != EFFECT_KIND_END);
     }
-    struct node *n = node_stage(&s->staging, s->staged + 1, &of);
+    struct node *n = node_new_staged(&s->staging, s->n_staged + 1, &content);
     block_unref(read);
     return n;
 }
 
 /* Copies the system items (internal records such as locks) out of the memtable `from`.
  * They survive a wipe (FLUSHALL), but the wipe frees the memory that holds them. If
- * `changed` is true, the copies are also added to the new memtable. */
-static void take_system(struct store *s, const struct memtable *from, bool changed)
+ * `adds_to_memtable` is true, the copies are also added to the new memtable. */
+static void copy_system_items(struct store *s, const struct memtable *from, bool adds_to_memtable)
 {
-    struct runs_walk walk = memtable_walk_from(from, system_kind_place(0).v, NULL);
+    struct runs_iter iter = memtable_iter_from(from, system_kind_start(0).v, NULL);
 
-    for (const struct node *n; (n = memtable_walk_next(from, &walk)) != NULL;) {
+    for (const struct node *n; (n = memtable_iter_next(from, &iter)) != NULL;) {
         if (!node_is_system(n)) break;
-        if (index_find(&s->index, n->place, node_key(n)) != NULL) continue;
-        struct node *copy = read_cache_put(s, n);
-        index_add(&s->index, copy);
-        if (changed) memtable_put(s->memtable, copy);
+        if (hash_index_find(&s->index, n->position, node_key(n)) != NULL) continue;
+        struct node *copy = read_cache_copy_node(s, n);
+        hash_index_add(&s->index, copy);
+        if (adds_to_memtable) memtable_put(s->memtable, copy);
     }
 }
 
-static void memtable_wipe(struct store *s)
+static void commit_wipe(struct store *s)
 {
     struct memtable *old = s->memtable;
 
-    memtable_order(old);
-    s->memtable = memtable_new(s->config.mem, &s->grave_small);
+    memtable_sort(old);
+    s->memtable = memtable_new(s->config.mem, &s->small_chunk_pool);
     s->memtable->wiped = true;
     ttl_count_clear(s);
-    read_cache_forget(s);
-    s->kept.whole = true;
+    read_cache_discard_all(s);
+    s->node_memory.has_all_keys = true;
     /* System items (internal records such as locks) survive FLUSHALL, so copy them to the
      * new memtable. They have no TTL, so the old memtable's expiry times need not be
      * copied. */
-    take_system(s, old, true);
-    if (s->frozen != NULL) take_system(s, s->frozen, false);
+    copy_system_items(s, old, true);
+    if (s->frozen != NULL) copy_system_items(s, s->frozen, false);
     memtable_free(old);
-    read_cache_release(s);
-    s->next_known = false;
+    read_cache_free_discarded(s);
+    s->is_next_expiry_known = false;
 }
 
 /* Moves the newly committed key version `n` into the memtable. `n` overwrites the key's
  * previous version if possible, so a frequently written key takes no additional
  * memory. */
-static void take_down(struct store *s, const struct node *n)
+static void commit_node(struct store *s, const struct node *n)
 {
-    const bool is_at_hand = hand_at(&s->at_hand, n->place) == n;
+    const bool is_cached = collection_cache_at(&s->collection_cache, n->position) == n;
 
-    s->committed++;
-    hand_forget_place(&s->at_hand, n->place);
-    counts_add(&s->count, n);
-    if (n->what == NODE_WIPE) {
-        if (s->quarantine != NULL) quarantine_commit(s, n);
-        memtable_wipe(s);
+    s->n_committed++;
+    collection_cache_invalidate(&s->collection_cache, n->position);
+    item_counts_apply_node(&s->count, n);
+    if (n->kind == NODE_WIPE) {
+        if (s->quarantine != NULL) quarantine_on_commit(s, n);
+        commit_wipe(s);
         return;
     }
-    uint64_t *entry = index_find(&s->index, n->place, node_key(n));
-    struct node *old = entry != NULL ? index_node(entry) : NULL;
-    const bool changed = old != NULL && read_cache_is_changed(s, old);
-    const int64_t due_ms = n->what == NODE_RECORD ? node_due_ms(n) : 0;
-    struct node *now = old;
-    if (due_ms > 0 || ttl_count_is_active(s)) ttl_count_commit(s, old, n);
-    if (UNLIKELY(s->quarantine != NULL)) quarantine_commit(s, n);
-    if (old == NULL || read_cache_is_being_written(s, old) || !node_renew(old, n)) {
-        now = read_cache_put(s, n);
+    uint64_t *entry = hash_index_find(&s->index, n->position, node_key(n));
+    struct node *old = entry != NULL ? hash_index_entry_node(entry) : NULL;
+    const bool is_in_memtable = old != NULL && store_is_node_in_memtable(s, old);
+    const int64_t due_ms = n->kind == NODE_RECORD ? node_earliest_expiry_ms(n) : 0;
+    struct node *current = old;
+    if (due_ms > 0 || ttl_count_is_active(s)) ttl_count_on_commit(s, old, n);
+    if (UNLIKELY(s->quarantine != NULL)) quarantine_on_commit(s, n);
+    if (old == NULL || store_is_node_frozen(s, old) || !node_try_overwrite(old, n)) {
+        current = read_cache_copy_node(s, n);
         if (old == NULL)
-            index_add(&s->index, now);
+            hash_index_add(&s->index, current);
         else
-            index_replace(entry, now);
-        if (changed) now->late |= old->late;
-        if (changed) memtable_replace(s->memtable, old, now);
-        if (old != NULL) read_cache_die(s, old);
+            hash_index_replace(entry, current);
+        if (is_in_memtable) current->needs_last_part |= old->needs_last_part;
+        if (is_in_memtable) memtable_replace(s->memtable, old, current);
+        if (old != NULL) read_cache_mark_dead(s, old);
     }
-    if (!changed) memtable_put(s->memtable, now);
-    if (is_at_hand) hand_put(s, now, false);
-    s->memtable->late |= now->late;
+    if (!is_in_memtable) memtable_put(s->memtable, current);
+    if (is_cached) collection_cache_put(s, current, false);
+    s->memtable->has_last_part_nodes |= current->needs_last_part;
     if (due_ms <= 0) return;
-    memtable_put_due(s->memtable, now);
-    due_add(s, due_ms);
+    memtable_add_expiry(s->memtable, current);
+    expiry_update_next(s, due_ms);
 }
 
-static uint64_t place_of(const struct effect *e)
+static uint64_t effect_position(const struct effect *e)
 {
-    if (e->kind == EFFECT_WIPE) return 0;
-    if (e->flags & EFFECT_SYSTEM) return system_place_of(e->key).v;
-    if (UNLIKELY(e->type >= ITEM_PAGE)) return page_place_of(e->key).v;
-    return key_place_of(e->key).v;
+    if (e->kind == EFFECT_FLUSH) return 0;
+    if (e->flags & EFFECT_SYSTEM) return system_item_position(e->key).v;
+    if (UNLIKELY(e->type >= ITEM_PAGE)) return page_position_of(e->key).v;
+    return key_position_of(e->key).v;
 }
 
 static void stage_wipe(struct store *s)
 {
     overlay_wipe(&s->overlay);
-    s->wipes++;
-    hand_forget(&s->at_hand);
-    s->draft.whole = false;
+    s->n_staged_wipes++;
+    collection_cache_clear(&s->collection_cache);
+    s->entry_undo.is_valid = false;
 }
 
-static void enqueue(struct store *s, struct node *n)
+static void enqueue_staged_node(struct store *s, struct node *n)
 {
-    s->staged++;
-    if (s->last_found.place == n->place) {
-        node_links(n)->entry = s->last_found.entry;
-        node_links(n)->before = s->last_found.node;
+    s->n_staged++;
+    if (s->last_found.position == n->position) {
+        node_links(n)->index_entry = s->last_found.entry;
+        node_links(n)->committed = s->last_found.node;
     }
-    counts_add(&s->count_newest, n);
+    item_counts_apply_node(&s->count_with_staged, n);
     if (s->last_staged != NULL)
-        node_links(s->last_staged)->later = n;
+        node_links(s->last_staged)->next_staged = n;
     else
         s->first_staged = n;
     s->last_staged = n;
-    if (n->what == NODE_WIPE) {
+    if (n->kind == NODE_WIPE) {
         stage_wipe(s);
         return;
     }
-    hand_put(s, n, true);
-    struct node *hidden = overlay_put(&s->overlay, n);
-    if (hidden == NULL) return;
-    /* `n` replaces `hidden`, an older uncommitted version of the same key. A commit may
-     * skip the older version, so `n` inherits its `late` flag, which makes a multi-part
+    collection_cache_put(s, n, true);
+    struct node *replaced = overlay_put(&s->overlay, n);
+    if (replaced == NULL) return;
+    /* `n` replaces `replaced`, an older uncommitted version of the same key. A commit may
+     * skip the older version, so `n` inherits its `needs_last_part` flag, which makes a multi-part
      * checkpoint write the key in its last part. */
-    n->late |= hidden->late;
-    n->hides = true;
-    node_links(hidden)->hidden = node_change(n);
-    node_links(hidden)->next = s->draft.hidden;
-    s->draft.hidden = hidden;
+    n->needs_last_part |= replaced->needs_last_part;
+    n->replaces_staged = true;
+    node_links(replaced)->replaced_at = node_changed_at(n);
+    node_links(replaced)->next = s->entry_undo.replaced;
+    s->entry_undo.replaced = replaced;
 }
 
-static void draft_begin(struct store *s)
+static void begin_entry_undo(struct store *s)
 {
-    s->draft = (struct draft){
-        .before = s->last_staged,
-        .count_newest = s->count_newest,
-        .staged = s->staged,
-        .whole = true,
+    s->entry_undo = (struct entry_undo){
+        .previous_last_staged = s->last_staged,
+        .count_with_staged = s->count_with_staged,
+        .n_staged = s->n_staged,
+        .is_valid = true,
     };
 }
 
-static void stage(struct store *s, struct log_index index, struct node *n)
+static void add_staged_node(struct store *s, struct log_index index, struct node *n)
 {
-    const uint64_t last = s->last_staged != NULL ? node_change(s->last_staged).v : 0;
+    const uint64_t last = s->last_staged != NULL ? node_changed_at(s->last_staged).v : 0;
 
     check(last <= index.v);
-    if (s->last_staged == NULL || last < index.v) draft_begin(s);
-    enqueue(s, n);
+    if (s->last_staged == NULL || last < index.v) begin_entry_undo(s);
+    enqueue_staged_node(s, n);
 }
 
 /* Returns the uncommitted version of a B+tree page or collection record that the same log
  * entry has already created and may overwrite, or NULL. A log entry that adds a million
  * elements changes each page many times; by overwriting, it allocates each page only once
  * or twice. */
-static struct node *own_version(const struct store *s, const struct node_content *of)
+static struct node *find_overwritable_node(const struct store *s,
+                                           const struct node_content *content)
 {
-    bool hidden;
+    bool is_definitive;
 
-    if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_crdt_collection(of->meta))
+    if (content->type != ITEM_PAGE && !item_is_tree_type(content->type) &&
+        !meta_is_crdt_collection(content->meta))
         return NULL;
-    if (of->more != 0 || of->block != NULL) return NULL;
-    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v) return NULL;
-    struct node *n = hand_find(&s->at_hand, of->place, of->key);
+    if (content->key_delta != 0 || content->block != NULL) return NULL;
+    if (s->last_staged == NULL || node_changed_at(s->last_staged).v != content->changed_at_index.v)
+        return NULL;
+    struct node *n = collection_cache_find(&s->collection_cache, content->position, content->key);
     if (n == NULL)
-        n = staged_find(s, of->place, of->key, &hidden);
-    else if (!hand_is_staged(&s->at_hand, of->place))
+        n = store_find_staged_node(s, content->position, content->key, &is_definitive);
+    else if (!collection_cache_is_staged(&s->collection_cache, content->position))
         return NULL;
-    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n : NULL;
+    return n != NULL && n->kind == NODE_RECORD &&
+                   node_changed_at(n).v == content->changed_at_index.v
+               ? n
+               : NULL;
 }
 
-struct node *stage_node(struct store *s, const struct node_content *of)
+struct node *store_stage_node(struct store *s, const struct node_content *content)
 {
-    struct node *old = own_version(s, of);
-    struct node *n = old != NULL ? node_stage_over(&s->staging, s->staged + 1, of, old)
-                                 : node_stage(&s->staging, s->staged + 1, of);
+    struct node *old = find_overwritable_node(s, content);
+    struct node *n = old != NULL ? node_overwrite_staged(&s->staging, s->n_staged + 1, content, old)
+                                 : node_new_staged(&s->staging, s->n_staged + 1, content);
 
-    if (n != old) stage(s, of->change, n);
+    if (n != old) add_staged_node(s, content->changed_at_index, n);
     return n;
 }
 
-static bool is_of_elements(const struct effect *e)
+static bool is_collection_effect(const struct effect *e)
 {
-    return e->field.len > 0 || e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME ||
-           (e->flags & EFFECT_ELEMENTS) != 0;
+    return e->field.len > 0 || e->kind == EFFECT_FREE_PAGES || e->kind == EFFECT_RENAME ||
+           (e->flags & EFFECT_WAS_COLLECTION) != 0;
 }
 
 /* Applies the effect `e` to a collection, as uncommitted (staged) changes. Returns false
  * if `e` deletes the whole key; the caller must then also stage the deletion of the key's
  * own record. */
-static bool stage_elements(struct store *s, struct log_index index, const struct effect *e,
-                           bool is_final)
+static bool stage_collection_effect(struct store *s, struct log_index index, const struct effect *e,
+                                    bool is_final)
 {
-    if (s->config.bugs.unburied && (e->flags & EFFECT_EXPIRED) != 0) return false;
-    if (e->kind == EFFECT_CLEAR)
-        elements_bury(s, index, e->key);
-    else if (e->kind == EFFECT_SWEEP)
-        elements_sweep(s, index, e->key);
+    if (s->config.bugs.leaks_expired_pages && (e->flags & EFFECT_EXPIRED) != 0) return false;
+    if (e->kind == EFFECT_DELETE)
+        store_stage_collection_delete(s, index, e->key);
+    else if (e->kind == EFFECT_FREE_PAGES)
+        store_stage_page_sweep(s, index, e->key);
     else if (e->kind == EFFECT_RENAME)
-        elements_rename(s, index, e);
+        store_stage_collection_rename(s, index, e);
     else
-        elements_stage(s, index, e, is_final);
-    return e->kind != EFFECT_CLEAR;
+        store_stage_element_effect(s, index, e, is_final);
+    return e->kind != EFFECT_DELETE;
 }
 
 bool effect_reads_data(const struct effect *e)
 {
-    return is_of_elements(e) || e->kind == EFFECT_DEADLINE;
+    return is_collection_effect(e) || e->kind == EFFECT_EXPIRY;
 }
 
-struct staging {
+struct stage_args {
     struct store *s;
     struct log_index index;
     const struct effect *e;
     bool is_final;
 };
 
-static void run_staging(const void *arg)
+static void run_stage_effect(const void *arg)
 {
-    const struct staging *a = arg;
+    const struct stage_args *a = arg;
 
-    if (is_of_elements(a->e) && stage_elements(a->s, a->index, a->e, a->is_final)) return;
+    if (is_collection_effect(a->e) && stage_collection_effect(a->s, a->index, a->e, a->is_final))
+        return;
     if (UNLIKELY(a->e->flags == (EFFECT_SYSTEM | EFFECT_CREATED)))
-        a->s->dead_max += a->e->key.at[0] == SYSTEM_DEAD;
-    struct node *n = make_node(a->s, a->index, a->e, place_of(a->e));
-    if (n != NULL) stage(a->s, a->index, n);
+        a->s->deleted_trees_max += a->e->key.at[0] == SYSTEM_DELETED_TREE;
+    struct node *n = make_node_for_effect(a->s, a->index, a->e, effect_position(a->e));
+    if (n != NULL) add_staged_node(a->s, a->index, n);
 }
 
 static void stage_effect(struct store *s, struct log_index index, const struct effect *e,
                          bool is_final)
 {
-    const struct staging a = {s, index, e, is_final};
+    const struct stage_args a = {s, index, e, is_final};
 
     s->allows_page_fetch = false;
-    grave_on_iteration(s);
+    store_trim_chunk_pools(s);
     /* A corrupt page ends only this effect, unless the caller wants to be cut short too. */
     if (s->unwind.innermost == NULL && effect_reads_data(e))
-        (void)store_try(s, run_staging, &a);
+        (void)store_try_read(s, run_stage_effect, &a);
     else
-        run_staging(&a);
+        run_stage_effect(&a);
 }
 
 void store_stage(struct store *s, struct log_index index, const struct effect *e)
@@ -714,7 +740,7 @@ void store_stage(struct store *s, struct log_index index, const struct effect *e
     stage_effect(s, index, e, false);
 }
 
-void store_stage_final(struct store *s, struct log_index index, const struct effect *e)
+void store_stage_committed(struct store *s, struct log_index index, const struct effect *e)
 {
     stage_effect(s, index, e, true);
 }
@@ -722,149 +748,151 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
 /* Prefetches the hash index entry and the old key version that committing the uncommitted
  * change `n` will access, and returns the next uncommitted change. The prefetch helps
  * because that data has usually left the CPU cache by the time of the commit. */
-static const struct node *expect_commit(const struct store *s, const struct node *n)
+static const struct node *prefetch_for_commit(const struct store *s, const struct node *n)
 {
     if (n == NULL) return NULL;
-    if (node_links(n)->entry == NULL) index_prefetch(&s->index, n->place);
-    mem_prefetch(node_links(n)->entry);
-    node_prefetch(node_links(n)->before);
-    return node_links(n)->later;
+    if (node_links(n)->index_entry == NULL) hash_index_prefetch_bucket(&s->index, n->position);
+    mem_prefetch(node_links(n)->index_entry);
+    node_prefetch(node_links(n)->committed);
+    return node_links(n)->next_staged;
 }
 
 static bool has_staged_upto(const struct store *s, struct log_index upto)
 {
-    return s->first_staged != NULL && node_change(s->first_staged).v <= upto.v;
+    return s->first_staged != NULL && node_changed_at(s->first_staged).v <= upto.v;
 }
 
 void store_commit(struct store *s, struct log_index upto)
 {
-    (void)store_commit_some(s, upto, UINT64_MAX);
+    (void)store_commit_limited(s, upto, UINT64_MAX);
 }
 
-bool store_commit_some(struct store *s, struct log_index upto, uint64_t most)
+bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max)
 {
     const struct node *ahead = s->first_staged;
-    uint32_t taken = 0;
+    uint32_t n_moved = 0;
 
     if (!page_undo_is_empty(s)) page_undo_commit(s, upto);
-    for (uint32_t i = 0; i < COMMIT_AHEAD; i++)
-        ahead = expect_commit(s, ahead);
-    for (; most > 0 && has_staged_upto(s, upto); most--) {
+    for (uint32_t i = 0; i < COMMIT_PREFETCH_DISTANCE; i++)
+        ahead = prefetch_for_commit(s, ahead);
+    for (; n_max > 0 && has_staged_upto(s, upto); n_max--) {
         struct node *n = s->first_staged;
 
-        ahead = expect_commit(s, ahead);
-        s->first_staged = node_links(n)->later;
+        ahead = prefetch_for_commit(s, ahead);
+        s->first_staged = node_links(n)->next_staged;
         if (s->first_staged == NULL) s->last_staged = NULL;
-        s->draft.whole = false;
-        const uint64_t hidden = node_links(n)->hidden.v;
+        s->entry_undo.is_valid = false;
+        const uint64_t replaced_at = node_links(n)->replaced_at.v;
         /* A newer version of the key is committed too, so skip this version. */
-        if (hidden != 0 && hidden <= upto.v) {
-            s->committed++;
-            counts_add(&s->count, n);
+        if (replaced_at != 0 && replaced_at <= upto.v) {
+            s->n_committed++;
+            item_counts_apply_node(&s->count, n);
             continue;
         }
-        if (n->what == NODE_WIPE)
-            s->wipes--;
-        else if (hidden == 0)
+        if (n->kind == NODE_WIPE)
+            s->n_staged_wipes--;
+        else if (replaced_at == 0)
             overlay_remove(&s->overlay, n);
-        take_down(s, n);
-        taken++;
+        commit_node(s, n);
+        n_moved++;
     }
-    read_cache_on_iteration(s, taken);
+    read_cache_compact_after_commit(s, n_moved);
     if (s->first_staged == NULL) {
-        arena_rewind(&s->staging);
+        arena_reset(&s->staging);
         /* All changes are committed, so no uncommitted key or FLUSHALL remains, and the
          * counts with and without uncommitted changes agree (S1, S2 and S5 in
          * store_state.h). */
         check(s->overlay.chains.count == 0);
-        check(s->wipes == 0);
-        check(s->committed == s->staged);
-        check(s->count.keys == s->count_newest.keys);
-        check(s->count.system == s->count_newest.system);
+        check(s->n_staged_wipes == 0);
+        check(s->n_committed == s->n_staged);
+        check(s->count.keys == s->count_with_staged.keys);
+        check(s->count.system_items == s->count_with_staged.system_items);
     } else {
-        arena_release(&s->staging, s->committed);
+        arena_release_upto(&s->staging, s->n_committed);
     }
-    grave_on_iteration(s);
+    store_trim_chunk_pools(s);
     return !has_staged_upto(s, upto);
 }
 
 /* Truncates the list of uncommitted (staged) changes after `last`, or empties the list if
  * `last` is NULL. */
-static void queue_cut(struct store *s, struct node *last)
+static void truncate_staged_queue(struct store *s, struct node *last)
 {
     s->last_staged = last;
     if (last != NULL)
-        node_links(last)->later = NULL;
+        node_links(last)->next_staged = NULL;
     else
         s->first_staged = NULL;
 }
 
 /* Discards the uncommitted changes of the newest log entry, using the undo information in
- * s->draft. Returns the first discarded change. */
-static struct node *draft_undo(struct store *s)
+ * s->entry_undo. Returns the first discarded change. */
+static struct node *undo_newest_entry(struct store *s)
 {
-    const struct draft *d = &s->draft;
-    struct node *first = d->before != NULL ? node_links(d->before)->later : s->first_staged;
+    const struct entry_undo *d = &s->entry_undo;
+    struct node *first = d->previous_last_staged != NULL
+                             ? node_links(d->previous_last_staged)->next_staged
+                             : s->first_staged;
 
-    for (struct node *next, *n = d->hidden; n != NULL; n = next) {
+    for (struct node *next, *n = d->replaced; n != NULL; n = next) {
         next = node_links(n)->next;
-        node_links(n)->hidden.v = 0;
+        node_links(n)->replaced_at.v = 0;
         (void)overlay_put(&s->overlay, n);
     }
-    for (struct node *n = first; n != NULL; n = node_links(n)->later)
+    for (struct node *n = first; n != NULL; n = node_links(n)->next_staged)
         overlay_remove(&s->overlay, n);
-    queue_cut(s, d->before);
-    s->count_newest = d->count_newest;
-    s->staged = d->staged;
+    truncate_staged_queue(s, d->previous_last_staged);
+    s->count_with_staged = d->count_with_staged;
+    s->n_staged = d->n_staged;
     return first;
 }
 
 /* Discards the uncommitted changes of the log entries with index >= `from`, by rebuilding
  * the map of uncommitted changes (the overlay) from the earlier changes. Returns the
  * first discarded change. */
-static struct node *restage(struct store *s, struct log_index from)
+static struct node *rebuild_overlay_before(struct store *s, struct log_index from)
 {
     struct node *n = s->first_staged;
 
-    queue_cut(s, NULL);
+    truncate_staged_queue(s, NULL);
     /* The discarded changes may have removed the last pages of a deleted collection.
-     * Those pages then exist again, so store_dead() must search again. */
-    s->dead_max = DEAD_UNKNOWN;
-    s->wipes = 0;
-    s->staged = s->committed;
-    s->count_newest = s->count;
+     * Those pages then exist again, so store_find_deleted_tree() must search again. */
+    s->deleted_trees_max = DELETED_TREES_UNKNOWN;
+    s->n_staged_wipes = 0;
+    s->n_staged = s->n_committed;
+    s->count_with_staged = s->count;
     overlay_clear(&s->overlay);
-    while (n != NULL && node_change(n).v < from.v) {
-        struct node *later = node_links(n)->later;
-        node_links(n)->later = NULL;
-        node_links(n)->hidden.v = 0;
-        enqueue(s, n);
+    while (n != NULL && node_changed_at(n).v < from.v) {
+        struct node *later = node_links(n)->next_staged;
+        node_links(n)->next_staged = NULL;
+        node_links(n)->replaced_at.v = 0;
+        enqueue_staged_node(s, n);
         n = later;
     }
     return n;
 }
 
-void store_unstage(struct store *s, struct log_index from)
+void store_discard_staged_from(struct store *s, struct log_index from)
 {
-    if (!s->config.bugs.born) s->born = (struct tree_id){0};
-    if (s->last_staged == NULL || node_change(s->last_staged).v < from.v) return;
+    if (!s->config.bugs.keeps_tree_id_counter) s->next_tree_id = (struct tree_id){0};
+    if (s->last_staged == NULL || node_changed_at(s->last_staged).v < from.v) return;
 
-    page_undo_discard(s, from);
-    const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;
-    const struct node *first = known ? draft_undo(s) : restage(s, from);
-    hand_forget(&s->at_hand);
-    arena_rollback(&s->staging, node_links(first), s->staged);
-    if (!known || s->draft.aside) {
-        due_unpark(s);
-        due_reset(s);
+    page_undo_rollback(s, from);
+    const bool can_undo = s->entry_undo.is_valid && node_changed_at(s->last_staged).v == from.v;
+    const struct node *first = can_undo ? undo_newest_entry(s) : rebuild_overlay_before(s, from);
+    collection_cache_clear(&s->collection_cache);
+    arena_rollback(&s->staging, node_links(first), s->n_staged);
+    if (!can_undo || s->entry_undo.has_parked_expiries) {
+        expiry_restore_parked(s);
+        expiry_reset_cursor(s);
     }
-    s->draft.whole = false;
-    grave_on_iteration(s);
+    s->entry_undo.is_valid = false;
+    store_trim_chunk_pools(s);
 }
 
-void store_drop_staged(struct store *s)
+void store_discard_staged(struct store *s)
 {
-    store_unstage(s, (struct log_index){0});
+    store_discard_staged_from(s, (struct log_index){0});
 }
 
 void store_apply(struct store *s, struct log_index index, const struct effect *e)
@@ -872,47 +900,47 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
     check(s->first_staged == NULL);
 
     if (UNLIKELY(effect_reads_data(e))) {
-        store_stage_final(s, index, e);
+        store_stage_committed(s, index, e);
         store_commit(s, index);
         return;
     }
-    struct node *n = make_node(s, index, e, place_of(e));
+    struct node *n = make_node_for_effect(s, index, e, effect_position(e));
     if (n != NULL) {
-        s->staged++;
-        take_down(s, n);
-        read_cache_on_iteration(s, 1);
-        arena_rewind(&s->staging);
-        s->count_newest = s->count;
+        s->n_staged++;
+        commit_node(s, n);
+        read_cache_compact_after_commit(s, 1);
+        arena_reset(&s->staging);
+        s->count_with_staged = s->count;
     }
-    grave_on_iteration(s);
+    store_trim_chunk_pools(s);
 }
 
 /* ---- replacing the whole state ---- */
 
-void frozen_drop(struct store *s)
+void store_free_frozen_memtable(struct store *s)
 {
     if (s->frozen == NULL) return;
 
     memtable_free(s->frozen);
     s->frozen = NULL;
-    s->frozen_next = 0;
+    s->next_part_start = 0;
 }
 
-void state_replace(struct store *s, const struct root *root)
+void store_reset_to_checkpoint(struct store *s, const struct root_record *root)
 {
-    store_drop_staged(s);
-    frozen_drop(s);
+    store_discard_staged(s);
+    store_free_frozen_memtable(s);
     memtable_free(s->memtable);
-    s->memtable = memtable_new(s->config.mem, &s->grave_small);
-    read_cache_forget(s);
-    read_cache_release(s);
+    s->memtable = memtable_new(s->config.mem, &s->small_chunk_pool);
+    read_cache_discard_all(s);
+    read_cache_free_discarded(s);
     quarantine_free(s);
     s->recount = (struct recount){0};
-    s->kept.whole = root->gen == 0;
-    s->dead_max = DEAD_UNKNOWN;
-    root_copy(&s->root, s->config.mem, root);
-    s->count = (struct counts){root->keys, root->system};
-    s->count_newest = s->count;
-    due_reset(s);
+    s->node_memory.has_all_keys = root->gen == 0;
+    s->deleted_trees_max = DELETED_TREES_UNKNOWN;
+    root_record_copy(&s->root, s->config.mem, root);
+    s->count = (struct item_counts){root->keys, root->system_items};
+    s->count_with_staged = s->count;
+    expiry_reset_cursor(s);
     ttl_count_begin(s);
 }

@@ -25,8 +25,8 @@ enum { FIRST_ENTRIES = 32, JOB_ENTRIES = 4096 };
 struct ttl_scan {
     struct kv_reader *reader;
     uint32_t gen;
-    struct ekey next;     /* The index key at which the scan continues. */
-    struct ttl_sum found; /* The result of the last scan_some(). */
+    struct engine_key next; /* The index key at which the scan continues. */
+    struct ttl_sum found;   /* The result of the last scan_expiry_entries(). */
     bool is_done;
     /* A wipe has removed the scanned keys while a job was running. Only the event loop
      * accesses this field. */
@@ -35,30 +35,30 @@ struct ttl_scan {
 
 /* Returns the expiry time of a stored key, or 0 if the key has no TTL. In MODE multi, the
  * time in a record is that of the next cleanup, which tombstones need too. */
-static int64_t expiry_ms(struct item item)
+static int64_t item_expiry_ms(struct item item)
 {
-    if (item.deadline_ms <= 0 || item.type == ITEM_MARK) return 0;
+    if (item.expires_at_ms <= 0 || item.type == ITEM_TOMBSTONE) return 0;
     /* The store does not know the shard's mode, and accepts any metadata with any value. */
     if (meta_is_crdt_collection(item.meta) && item.value.len <= STORE_PIECE_BYTES &&
         crdt_collection_is_decodable(item.value))
-        (void)crdt_collection_show(&item, 0);
-    return item.deadline_ms;
+        (void)crdt_collection_to_visible_item(&item, 0);
+    return item.expires_at_ms;
 }
 
-int64_t ttl_of_record(const struct record *r)
+int64_t record_key_expiry_ms(const struct item_record *r)
 {
-    return expiry_ms((struct item){
-        .type = r->type, .deadline_ms = r->deadline_ms, .meta = r->meta, .value = r->value});
+    return item_expiry_ms((struct item){
+        .type = r->type, .expires_at_ms = r->expires_at_ms, .meta = r->meta, .value = r->value});
 }
 
-int64_t ttl_of_node(const struct node *n)
+int64_t node_key_expiry_ms(const struct node *n)
 {
     struct item item;
 
-    if (n->what != NODE_RECORD) return 0;
+    if (n->kind != NODE_RECORD) return 0;
     if (LIKELY(n->meta_len != CRDT_COLLECTION_META.len)) return node_record_expiry_ms(n);
-    node_item(n, &item);
-    return expiry_ms(item);
+    node_to_item(n, &item);
+    return item_expiry_ms(item);
 }
 
 void ttl_sum_add(struct ttl_sum *sum, int64_t expiry_ms, int64_t sign)
@@ -69,88 +69,92 @@ void ttl_sum_add(struct ttl_sum *sum, int64_t expiry_ms, int64_t sign)
     sum->low_ms += sign * (expiry_ms & UINT32_MAX);
 }
 
-struct store_ttls store_ttls(const struct store *s)
+struct store_ttl_totals store_ttl_totals(const struct store *s)
 {
     const struct ttl_sum *sum = &s->ttls;
 
-    if (sum->keys <= 0) return (struct store_ttls){0};
-    return (struct store_ttls){(uint64_t)sum->keys,
-                               (double)sum->high_ms * 0x1p32 + (double)sum->low_ms};
+    if (sum->keys <= 0) return (struct store_ttl_totals){0};
+    return (struct store_ttl_totals){(uint64_t)sum->keys,
+                                     (double)sum->high_ms * 0x1p32 + (double)sum->low_ms};
 }
 
 /* ---- changes ---- */
 
 /* Returns the expiry time of the committed version that `n` replaces, if that version is
  * not in memory. The storage engine is searched only if `n` may replace anything. */
-static int64_t replaced_on_disk(struct store *s, const struct node *n)
+static int64_t replaced_expiry_on_disk(struct store *s, const struct node *n)
 {
-    /* `more` compares `n` with the previous write, not with the committed state. The two
+    /* `key_delta` compares `n` with the previous write, not with the committed state. The two
      * differ if the commit skips that write, or replays the log over newer data. */
-    const bool is_new = n->more > 0 && !n->hides && s->root.towards.v == 0;
-    struct record r;
-    bool hidden;
+    const bool is_new = n->key_delta > 0 && !n->replaces_staged && s->root.partial_index.v == 0;
+    struct item_record r;
+    bool is_definitive;
 
     if (is_new) return 0;
-    (void)committed_find(s, n->place, node_key(n), &hidden);
-    return !hidden && engine_find(s, n->place, node_key(n), &r) ? ttl_of_record(&r) : 0;
+    (void)store_find_committed_node(s, n->position, node_key(n), &is_definitive);
+    return !is_definitive && store_find_record_in_engine(s, n->position, node_key(n), &r)
+               ? record_key_expiry_ms(&r)
+               : 0;
 }
 
-void ttl_count_commit(struct store *s, const struct node *old, const struct node *n)
+void ttl_count_on_commit(struct store *s, const struct node *old, const struct node *n)
 {
-    if (key_place_kind((struct key_place){n->place}) != PLACE_KEY) return;
+    if (key_position_kind((struct key_position){n->position}) != POSITION_KEY) return;
     if (ttl_count_is_active(s))
-        ttl_sum_add(&s->ttls, old != NULL ? ttl_of_node(old) : replaced_on_disk(s, n), -1);
-    ttl_sum_add(&s->ttls, ttl_of_node(n), 1);
+        ttl_sum_add(&s->ttls, old != NULL ? node_key_expiry_ms(old) : replaced_expiry_on_disk(s, n),
+                    -1);
+    ttl_sum_add(&s->ttls, node_key_expiry_ms(n), 1);
 }
 
 /* ---- the scan ---- */
 
 /* Counts the key of one expiry index entry. Ignores the entry if the key's record is
  * corrupt, or has replaced a corrupt record. */
-static void count_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct bytes key)
+static void count_expiry_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct bytes key)
 {
-    struct ekey record_key;
+    struct engine_key record_key;
     struct data_key at;
     struct bytes value;
-    struct record r;
+    struct item_record r;
     int64_t due_ms;
 
-    if (!due_key_decode(key, &due_ms, &at)) return;
-    ekey_data(&record_key, scan->gen, at.place, at.suffix);
-    if (ops->get(scan->reader, ekey_bytes(&record_key), &value) && record_decode(value, &r) &&
-        record_due_ms(&r) == due_ms)
-        ttl_sum_add(&scan->found, ttl_of_record(&r), 1);
+    if (!expiry_key_decode(key, &due_ms, &at)) return;
+    engine_key_for_item(&record_key, scan->gen, at.position, at.suffix);
+    if (ops->get(scan->reader, engine_key_bytes(&record_key), &value) && record_decode(value, &r) &&
+        record_earliest_expiry_ms(&r) == due_ms)
+        ttl_sum_add(&scan->found, record_key_expiry_ms(&r), 1);
 }
 
-static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
+static void scan_expiry_entries(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
 {
     struct bytes key, value;
-    bool more = ops->seek_in(scan->reader, ekey_bytes(&scan->next), GEN_PREFIX_BYTES, &key, &value);
+    bool more = ops->seek_in(scan->reader, engine_key_bytes(&scan->next), GEN_PREFIX_BYTES, &key,
+                             &value);
 
     scan->found = (struct ttl_sum){0};
-    for (; more && ekey_is_of(key, 'T', scan->gen); entries--) {
+    for (; more && engine_key_has_prefix(key, 'T', scan->gen); entries--) {
         if (entries == 0) {
-            ekey_set(&scan->next, key);
+            engine_key_set(&scan->next, key);
             return;
         }
-        count_entry(ops, scan, key);
+        count_expiry_entry(ops, scan, key);
         ops->release(scan->reader, NULL, 0);
         more = ops->next(scan->reader, &key, &value);
     }
     scan->is_done = true;
 }
 
-static void add_sum(struct ttl_sum *to, const struct ttl_sum *more)
+static void add_ttl_sum(struct ttl_sum *to, const struct ttl_sum *more)
 {
     to->keys += more->keys;
     to->high_ms += more->high_ms;
     to->low_ms += more->low_ms;
 }
 
-static void add_found(struct store *s, const struct ttl_scan *scan)
+static void add_scan_result(struct store *s, const struct ttl_scan *scan)
 {
-    add_sum(&s->ttls, &scan->found);
-    add_sum(&s->recount.ttls_before, &scan->found);
+    add_ttl_sum(&s->ttls, &scan->found);
+    add_ttl_sum(&s->recount.ttls_before, &scan->found);
 }
 
 void ttl_scan_free(struct store *s)
@@ -177,36 +181,36 @@ void ttl_count_begin(struct store *s)
 
     ttl_count_clear(s);
     if (scan.gen == 0) return;
-    ekey_kind(&scan.next, 'T', scan.gen);
-    scan_some(kv.ops, &scan, FIRST_ENTRIES);
-    add_found(s, &scan);
+    engine_key_for_prefix(&scan.next, 'T', scan.gen);
+    scan_expiry_entries(kv.ops, &scan, FIRST_ENTRIES);
+    add_scan_result(s, &scan);
     if (scan.is_done) return;
     scan.reader = kv.ops->reader_open(kv.engine);
     s->ttl_scan = mem_alloc(s->config.mem, sizeof scan);
     *s->ttl_scan = scan;
 }
 
-static int scan_run(struct kv_job *kv, struct kv_txn *txn)
+static int run_ttl_scan_job(struct kv_job *kv, struct kv_txn *txn)
 {
     (void)txn;
-    scan_some(kv->ops, ((struct job *)kv)->ttl_scan, JOB_ENTRIES);
+    scan_expiry_entries(kv->ops, ((struct store_job *)kv)->ttl_scan, JOB_ENTRIES);
     return 0;
 }
 
-struct kv_job *store_count_ttls(struct store *s)
+struct kv_job *store_count_ttls_job(struct store *s)
 {
-    if (s->ttl_scan == NULL || store_busy(s)) return NULL;
+    if (s->ttl_scan == NULL || store_has_job(s)) return NULL;
 
-    struct kv_job *kv = job_begin(s, JOB_COUNT_TTLS, scan_run);
+    struct kv_job *kv = store_begin_job(s, JOB_COUNT_TTLS, run_ttl_scan_job);
     s->job->ttl_scan = s->ttl_scan;
     s->ttl_scan->found = (struct ttl_sum){0};
     return kv;
 }
 
-void ttl_count_job_done(struct store *s)
+void ttl_count_on_job_done(struct store *s)
 {
     const struct ttl_scan *scan = s->ttl_scan;
 
-    if (!scan->is_obsolete) add_found(s, scan);
+    if (!scan->is_obsolete) add_scan_result(s, scan);
     if (scan->is_obsolete || scan->is_done) ttl_scan_free(s);
 }

@@ -5,88 +5,88 @@
 #include "store/disk/kv_memory.h"
 #include "store/store.h"
 
-struct workbench {
+struct scratch_store {
     struct mem *mem;
     /* The storage engine under `store`. It stays empty, because this temporary store
      * never commits its changes. */
     struct kv_memory *engine;
     struct store *store;
-    struct wall now;
-    uint64_t effects;
+    struct wall_time now;
+    uint64_t n_effects;
 };
 
-struct workbench *workbench_new(struct mem *mem, struct wall now)
+struct scratch_store *scratch_store_new(struct mem *mem, struct wall_time now)
 {
-    struct workbench *w = mem_alloc(mem, sizeof *w);
+    struct scratch_store *w = mem_alloc(mem, sizeof *w);
     bool found;
 
-    *w = (struct workbench){.mem = mem, .engine = kv_memory_new(mem), .now = now};
-    const struct store_config config = {.kv = kv_memory_kv(w->engine), .mem = mem};
+    *w = (struct scratch_store){.mem = mem, .engine = kv_memory_new(mem), .now = now};
+    const struct store_config config = {.kv = kv_memory_as_kv(w->engine), .mem = mem};
     w->store = store_open(&config, &found);
     return w;
 }
 
-void workbench_free(struct workbench *w)
+void scratch_store_free(struct scratch_store *w)
 {
     store_free(w->store);
     kv_memory_free(w->engine);
     mem_free(w->mem, w, sizeof *w);
 }
 
-uint64_t workbench_effects(const struct workbench *w)
+uint64_t scratch_store_effect_count(const struct scratch_store *w)
 {
-    return w->effects;
+    return w->n_effects;
 }
 
 /* ---- the callbacks of struct view ---- */
 
-static struct store *store_of(void *ctx)
+static struct store *store_from_ctx(void *ctx)
 {
-    return ((struct workbench *)ctx)->store;
+    return ((struct scratch_store *)ctx)->store;
 }
 
-static bool view_find(void *ctx, struct bytes key, struct item *out)
+static bool on_view_find(void *ctx, struct bytes key, struct item *out)
 {
-    return store_find(store_of(ctx), key, out);
+    return store_find(store_from_ctx(ctx), key, out);
 }
 
-static void view_emit(void *ctx, const struct effect *e)
+static void on_view_emit(void *ctx, const struct effect *e)
 {
-    struct workbench *w = ctx;
+    struct scratch_store *w = ctx;
 
-    w->effects++;
+    w->n_effects++;
     store_stage(w->store, (struct log_index){1}, e);
 }
 
-static bool view_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
-                      struct bytes *key, struct item *out)
+static bool on_view_next_key(void *ctx, struct key_position from, uint32_t skip,
+                             struct key_position *position, struct bytes *key, struct item *out)
 {
-    return store_walk(store_of(ctx), from, skip, place, key, out);
+    return store_next_key(store_from_ctx(ctx), from, skip, position, key, out);
 }
 
-static uint64_t view_count(void *ctx)
+static uint64_t on_view_count(void *ctx)
 {
-    return store_count(store_of(ctx));
+    return store_key_count(store_from_ctx(ctx));
 }
 
-static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
+static void on_view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
-    store_read(store_of(ctx), key, from, len, out);
+    store_read_value(store_from_ctx(ctx), key, from, len, out);
 }
 
-static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
+static struct bytes on_view_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    return store_page(store_of(ctx), id, number);
+    return store_get_page(store_from_ctx(ctx), id, number);
 }
 
-static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+static void on_view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    store_read_page(store_of(ctx), id, number, out);
+    store_read_page(store_from_ctx(ctx), id, number, out);
 }
 
 /* Refuses access to a key that the command's arguments do not name, because such a key
  * was not copied into this temporary store. */
-static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code reject_undeclared_key(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx;
     (void)key;
@@ -94,21 +94,21 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     return ERROR_CROSSSLOT;
 }
 
-void workbench_run(struct workbench *w, const struct command *command, const struct bytes *args,
-                   uint32_t n_args, struct reply *reply)
+void scratch_store_run_command(struct scratch_store *w, const struct command *command,
+                               const struct bytes *args, uint32_t n_args, struct reply *reply)
 {
     const struct view view = {
         .ctx = w,
-        .find = view_find,
-        .emit = view_emit,
-        .walk = view_walk,
-        .count = view_count,
-        .read = view_read,
-        .page = view_page,
-        .chunk = view_page,
-        .read_page = view_read_page,
-        .touch = view_touch,
-        .batches = true,
+        .find = on_view_find,
+        .emit = on_view_emit,
+        .next_key = on_view_next_key,
+        .count_keys = on_view_count,
+        .read_value = on_view_read,
+        .get_page = on_view_page,
+        .get_string_page = on_view_page,
+        .read_page = on_view_read_page,
+        .check_undeclared_key = reject_undeclared_key,
+        .allows_batches = true,
         .scratch = mem_temporary(reply->out->mem),
     };
     struct prng prng = prng_seed((uint64_t)w->now.ms);
@@ -121,10 +121,10 @@ void workbench_run(struct workbench *w, const struct command *command, const str
         .prng = &prng,
         .view = &view,
         .reply = reply,
-        .reply_from = reply->out->len,
+        .reply_start = reply->out->len,
         .may_write = true,
-        .steps_max = 1,
-        .stopped = &stopped,
+        .scan_keys_max = 1,
+        .aborted = &stopped,
     };
 
     command_run(&call);

@@ -4,23 +4,23 @@
  * from a database that has no keyspace, and for commands on copies of keys from several
  * shards. Scripts and locks are not supported.
  *
- *      struct workbench *w = workbench_new(mem, now);
- *      workbench_run(w, command, args, n_args, &reply);
- *      workbench_free(w); */
+ *      struct scratch_store *w = scratch_store_new(mem, now);
+ *      scratch_store_run_command(w, command, args, n_args, &reply);
+ *      scratch_store_free(w); */
 #pragma once
 
 #include "data/command.h"
 
-struct workbench;
+struct scratch_store;
 
 /* Creates an empty workbench (a temporary store outside any shard). Its commands see
  * `now` as the current time. */
-struct workbench *workbench_new(struct mem *mem, struct wall now);
+struct scratch_store *scratch_store_new(struct mem *mem, struct wall_time now);
 /* Frees the temporary store `w` and all its data. */
-void workbench_free(struct workbench *w);
+void scratch_store_free(struct scratch_store *w);
 /* Executes a command on the temporary store `w` and writes the result to `reply`. */
-void workbench_run(struct workbench *w, const struct command *command, const struct bytes *args,
-                   uint32_t n_args, struct reply *reply);
+void scratch_store_run_command(struct scratch_store *w, const struct command *command,
+                               const struct bytes *args, uint32_t n_args, struct reply *reply);
 /* Returns the number of effects (state changes) that commands have produced in the
  * temporary store `w`, which is about one per element written. */
-uint64_t workbench_effects(const struct workbench *w);
+uint64_t scratch_store_effect_count(const struct scratch_store *w);

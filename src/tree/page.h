@@ -16,8 +16,8 @@
  * second entry's key.
  *
  * Only page_edit_apply() can change a page in place; the other editing functions build a
- * new page. Results point into the page's bytes. Untrusted bytes must pass page_is_sound(); all other functions
- * assume a valid page. */
+ * new page. Results point into the page's bytes. Untrusted bytes must pass page_is_valid(); all
+ * other functions assume a valid page. */
 #pragma once
 
 #include "base/buf.h"
@@ -28,22 +28,22 @@ struct page {
     uint8_t level;
     uint32_t n, size; /* Number of entries, and total size in bytes. */
     struct bytes prefix;
-    const uint8_t *body, *ends;
+    const uint8_t *body, *end_offsets;
 };
 
-struct entry {
+struct page_entry {
     struct bytes suffix, value;
     /* The value is a reference to a large value that is stored outside the page. */
-    bool apart;
-    uint32_t at, end; /* Position of this entry, and of the next entry. */
+    bool is_external;
+    uint32_t position, next_position; /* Position of this entry, and of the next entry. */
 };
 
 /* Returns true if `in` is a well-formed page. */
-MUST_USE bool page_is_sound(struct bytes in);
+MUST_USE bool page_is_valid(struct bytes in);
 
 /* A page ends with a table that has the end offset of each entry. Returns the width in
  * bytes of one such offset in a page of `size` bytes. */
-static inline size_t page_end_bytes(size_t size)
+static inline size_t page_offset_width(size_t size)
 {
     return size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
 }
@@ -55,7 +55,7 @@ static inline struct page page_open(struct bytes in)
     const uint8_t *at = in.at + 1, *count = in.at + in.len - sizeof(uint16_t);
     const size_t len = (size_t)load_varint(&at);
     const uint32_t n = load_u16le(count);
-    const uint8_t *ends = count - n * page_end_bytes(in.len);
+    const uint8_t *ends = count - n * page_offset_width(in.len);
 
     check(at + len <= ends);
     return (struct page){in.at[0], n, (uint32_t)in.len, {at, len}, at + len, ends};
@@ -64,76 +64,77 @@ static inline struct page page_open(struct bytes in)
 /* Returns the bytes that the page was opened from. */
 static inline struct bytes page_bytes(const struct page *p)
 {
-    const uint8_t *end = p->ends + p->n * page_end_bytes(p->size) + sizeof(uint16_t);
+    const uint8_t *end = p->end_offsets + p->n * page_offset_width(p->size) + sizeof(uint16_t);
 
     return (struct bytes){end - p->size, p->size};
 }
 
 /* Gets the entry at position `at`. Returns false at the end of the page. */
-bool page_entry(const struct page *p, uint32_t at, struct entry *out);
+bool page_get_entry(const struct page *p, uint32_t at, struct page_entry *out);
 /* Gets the entry before position `end`. Returns false at the start of the page. */
-bool page_entry_before(const struct page *p, uint32_t end, struct entry *out);
+bool page_get_entry_before(const struct page *p, uint32_t end, struct page_entry *out);
 /* Returns the position of the first entry whose key is >= `key`. The position `guess` is
  * tried first; a wrong guess does not affect the result. */
 uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess);
 /* Returns the position that splits the page's bytes in half. The page must have at least
  * two entries. */
-uint32_t page_middle(const struct page *p);
+uint32_t page_split_position(const struct page *p);
 /* Returns true if the entry's full key equals `key`. */
-bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
+bool page_entry_has_key(const struct page *p, const struct page_entry *e, struct bytes key);
 /* Returns true if `key` starts with the common prefix of the page's keys. */
 bool page_has_prefix(const struct page *p, struct bytes key);
 /* Appends the entry's full key (prefix and suffix) to `out`. */
-void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
+void page_append_full_key(const struct page *p, const struct page_entry *e, struct buf *out);
 /* Returns the number of tree elements under the entries [from, to). In a leaf,
  * each entry is one element; in an interior page, each entry is a whole subtree. */
-uint64_t page_count(const struct page *p, uint32_t from, uint32_t to);
+uint64_t page_count_elements(const struct page *p, uint32_t from, uint32_t to);
 
 /* ---- interior pages ---- */
 /* A child page: its page number and the number of elements in its subtree. */
-struct below {
+struct page_child {
     uint64_t number, count;
 };
-enum { BELOW_BYTES_MAX = VARINT_MAX + 8 };
+enum { PAGE_CHILD_BYTES_MAX = VARINT_MAX + 8 };
 /* Returns the page number of the child at position `at`. */
-uint64_t page_below_number(const struct page *p, uint32_t at);
+uint64_t page_child_number(const struct page *p, uint32_t at);
 /* Returns the number of elements in the subtree of the child at position `at`. */
-uint64_t page_below_count(const struct page *p, uint32_t at);
+uint64_t page_child_element_count(const struct page *p, uint32_t at);
 /* Encodes a child's page number and element count as an entry value for the interior page
- * `p`. Returns that value, which is stored in the buffer `room`. */
-struct bytes page_below_value(const struct page *p, struct below below,
-                              uint8_t room[BELOW_BYTES_MAX]);
+ * `p`. Returns that value, which is stored in the buffer `scratch`. */
+struct bytes page_encode_child(const struct page *p, struct page_child child,
+                               uint8_t scratch[PAGE_CHILD_BYTES_MAX]);
 /* Returns the bytes that store the element count of the child at position `at`. */
-struct bytes page_count_at(const struct page *p, uint32_t at);
+struct bytes page_child_count_field(const struct page *p, uint32_t at);
 /* Returns the position of the child whose key range contains `key`. `guess` is tried
  * first. */
-uint32_t page_find_below(const struct page *p, struct bytes key, uint32_t guess);
+uint32_t page_find_child(const struct page *p, struct bytes key, uint32_t guess);
 /* Returns the position of the child that contains the element of rank *rank, and makes
  * *rank relative to that child. `count` is the number of elements in the page's
  * subtree. */
-uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);
+uint32_t page_find_child_by_rank(const struct page *p, uint64_t count, uint64_t *rank);
 
 /* ---- editing: each function replaces the content of `out` with a new page ---- */
 /* Builds an empty page. */
-void page_new(struct buf *out, uint8_t level);
+void page_build_empty(struct buf *out, uint8_t level);
 /* Builds a copy of `p` in which one new entry replaces the positions [at, end). If `at`
  * equals `end`, the entry is inserted. */
-void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes key,
-              struct bytes value, bool apart);
-/* Like page_put(), but the new entry keeps the key of the entry at position `at`. */
-void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes value,
-              bool apart);
+void page_build_with_entry(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
+                           struct bytes key, struct bytes value, bool is_external);
+/* Like page_build_with_entry(), but the new entry keeps the key of the entry at position `at`. */
+void page_build_with_value(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
+                           struct bytes value, bool is_external);
 /* Builds a copy of `p` without the positions [at, end). */
-void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
-/* Builds a copy of `p` without the entries for whose positions `gone` is true. */
-void page_without(struct buf *out, const struct page *p, const bool *gone);
+void page_build_without_range(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
+/* Builds a copy of `p` without the entries for whose positions `is_removed` is true. */
+void page_build_without_marked(struct buf *out, const struct page *p, const bool *is_removed);
 /* Builds a leaf from `elements`, a sequence of blob key and blob value in key order. All
  * keys must start with `prefix`. */
-void page_leaf(struct buf *out, struct bytes prefix, struct bytes elements);
+void page_build_leaf(struct buf *out, struct bytes prefix, struct bytes elements);
 /* Builds a page from the positions [from, to) of `p`. */
-void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
+void page_build_from_range(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
 /* Builds a page from the entries of `a` followed by those of `b`. The first entry of `b`
  * gets the key `first`. In an interior page, searches ignore the first entry's key, so
  * that key need not be a lower bound for its child. The entry is no longer first in the
  * merged page, so it needs a correct key. */
-void page_join(struct buf *out, const struct page *a, const struct page *b, struct bytes first);
+void page_build_merged(struct buf *out, const struct page *a, const struct page *b,
+                       struct bytes first);

@@ -33,17 +33,17 @@ enum {
     /* Maximum page size in bytes. A page with too few entries to split may be larger. */
     TREE_PAGE_MAX = 1900,
     /* A smaller maximum page size, which replaces TREE_PAGE_MAX for a non-root page with
-     * at least TREE_FINE_ENTRIES entries. A change moves or copies part of a page, so small pages
-     * are cheaper. */
-    TREE_FINE_MAX = 1024,
-    TREE_FINE_ENTRIES = 16,
+     * at least TREE_DENSE_PAGE_ENTRIES entries. A change moves or copies part of a page, so small
+     * pages are cheaper. */
+    TREE_DENSE_PAGE_MAX = 1024,
+    TREE_DENSE_PAGE_ENTRIES = 16,
     /* Maximum size of a root that has children. The root is rewritten by every change. */
     TREE_ROOT_MAX = 640,
     /* Values of at least this many bytes are stored outside the leaf. */
-    TREE_APART_MIN = 1024,
+    TREE_EXTERNAL_BYTES_MIN = 1024,
     /* The amount that visiting one element adds to the cost counter tree.work. The unit
      * is bytes: a visit takes about as long as copying this many. */
-    TREE_WORK = 64,
+    TREE_WORK_PER_ELEMENT = 64,
     /* Maximum depth. With the longest keys, a page may have only two children. */
     TREE_LEVELS_MAX = 40,
 };
@@ -51,18 +51,18 @@ enum {
 /* A cache of search positions, which several trees can share. `last` has the position on
  * each level at which the latest search ended, and the next search tries those positions
  * first. This pays off because a command finds an element and then changes it, and queues
- * keep accessing their ends. `expected` has the paths found by tree_finger_expect(). Each
+ * keep accessing their ends. `predicted` has the paths found by tree_predict_search(). Each
  * search verifies a cached position, so the cache never affects results. */
-struct tree_finger {
-    struct tree_way {
+struct tree_search_cache {
+    struct tree_cached_path {
         /* The first 8 bytes of the key whose search path is cached here. */
-        uint64_t head;
-        /* Set only by tree_finger_expect(): the number of the leaf page that holds the key.
+        uint64_t key_head;
+        /* Set only by tree_predict_search(): the number of the leaf page that holds the key.
          * Several trees share this cache, so the number may be left over from another
          * tree. */
-        uint64_t number;
-        uint16_t at[8];
-    } last, expected[256];
+        uint64_t leaf_number;
+        uint16_t positions[8];
+    } last, predicted[256];
 };
 
 struct tree_pages {
@@ -70,15 +70,15 @@ struct tree_pages {
      * large value, the result may have only a length, with `at` NULL; the caller must
      * then read the value from the tree's owner by that number. */
     struct bytes (*find)(void *ctx, uint64_t number);
-    /* Stores a page, or a large value if `apart` is true. */
-    void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
+    /* Stores a page, or a large value if `is_external` is true. */
+    void (*put)(void *ctx, uint64_t number, struct bytes content, bool is_external);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
     /* Applies an edit that removes at most one entry to page `number`, whose content is
      * `page`. Number 0 is the root inside the stored form, which may only be edited in
      * place. If this callback is NULL or returns false, the tree copies the page instead. */
     bool (*edit)(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit);
-    struct tree_finger *finger; /* The cache of recent search positions, or NULL. */
+    struct tree_search_cache *search_cache; /* The cache of recent search positions, or NULL. */
     /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
      * is no page with that number in memory. This callback may be NULL. */
     struct bytes (*peek)(void *ctx, uint64_t number);
@@ -86,21 +86,21 @@ struct tree_pages {
 
 struct tree {
     const struct tree_pages *pages;
-    uint64_t count; /* Number of elements. */
-    uint64_t last;  /* Highest page number assigned so far, or 0. */
+    uint64_t count;            /* Number of elements. */
+    uint64_t last_page_number; /* Highest page number assigned so far, or 0. */
     struct bytes root;
     /* The buffer for the tree's own copy of the root page, which is made at the first
      * change. */
-    struct buf own;
+    struct buf root_copy;
     /* Optional cost counter, which the tree's user may set after tree_open(). The counter
-     * grows by TREE_WORK for each element that is looked up or iterated over. */
+     * grows by TREE_WORK_PER_ELEMENT for each element that is looked up or iterated over. */
     uint64_t *work;
 };
 
-struct element {
+struct tree_element {
     struct bytes key, value;
     /* Page number of a large value, or 0 if the value is stored in the leaf. */
-    uint64_t apart;
+    uint64_t external_page;
 };
 
 /* Opens a tree from `stored`, which must be valid output of tree_encode(). Empty bytes
@@ -114,18 +114,18 @@ void tree_encode_counts(const struct tree *t, struct buf *out);
 /* Frees the tree's copy of its root. */
 void tree_close(struct tree *t);
 /* Returns true if the root is the tree's only page. */
-bool tree_is_whole(const struct tree *t);
+bool tree_is_single_page(const struct tree *t);
 /* Returns true if `stored` is well-formed output of tree_encode(). Only the root page is
  * checked. */
-MUST_USE bool tree_is_sound(struct bytes stored);
+MUST_USE bool tree_is_valid(struct bytes stored);
 
 /* Looks up `key` and returns true if it exists. Leaves out->key empty. */
-bool tree_find(const struct tree *t, struct bytes key, struct element *out);
+bool tree_find(const struct tree *t, struct bytes key, struct tree_element *out);
 /* Searches `page`, which has the given page number, for `key` and caches the position for a
  * later search. Returns the position of the child or, in a leaf, of the key. Call this for
  * each page from the root down. The start of the key suffices, if it has at least 8 bytes. */
-uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page, uint64_t number,
-                            struct bytes key);
+uint32_t tree_predict_search(struct tree_search_cache *f, const struct page *page, uint64_t number,
+                             struct bytes key);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);
 
@@ -139,16 +139,16 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
 void tree_put_all(struct tree *t, struct bytes elements);
 /* Removes an element. Returns true if the key existed. */
 bool tree_remove(struct tree *t, struct bytes key);
-/* Removes at most `most` elements with keys in [from, to), and returns how many were
+/* Removes at most `n_max` elements with keys in [from, to), and returns how many were
  * removed. An empty `to` means the end of the tree. */
-uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t most);
+uint64_t tree_remove_range(struct tree *t, struct bytes from, struct bytes to, uint64_t n_max);
 /* Removes the element at `rank` + i for each bit i that is set in the bitmap `marks`, at
  * a cost per page. Ranks are counted before the call. Bits past the last element are
  * ignored. */
 void tree_remove_marked(struct tree *t, uint64_t rank, struct bytes marks);
 /* Advances *bit to the first bit at or after *bit that is set in the bitmap `marks`.
  * Returns false if there is none. */
-static inline bool tree_next_mark(struct bytes marks, uint64_t *bit)
+static inline bool bitmap_next_set_bit(struct bytes marks, uint64_t *bit)
 {
     for (; *bit / 8 < marks.len; *bit = (*bit | 7) + 1) {
         const unsigned rest = (unsigned)marks.at[*bit / 8] >> *bit % 8;
@@ -163,15 +163,15 @@ static inline bool tree_next_mark(struct bytes marks, uint64_t *bit)
 
 /* A bidirectional iterator, positioned between two elements. Any change to the tree
  * invalidates it. */
-struct tree_walk {
+struct tree_iter {
     const struct tree *tree;
-    struct tree_step {
+    struct tree_path_level {
         struct page page;
         uint64_t number; /* Page number, or 0 for the root. */
         /* In an interior page: the position of the child that the path follows. */
-        uint32_t below;
-    } step[TREE_LEVELS_MAX];
-    /* `step` is the path from the root to the current leaf, and this is the leaf's index
+        uint32_t child;
+    } path[TREE_LEVELS_MAX];
+    /* `path` is the path from the root to the current leaf, and this is the leaf's index
      * in it. */
     uint32_t depth;
     uint32_t at;    /* Position within the leaf. */
@@ -179,14 +179,14 @@ struct tree_walk {
 };
 
 /* Starts an iteration before the first element whose key is >= `key`. */
-void tree_seek(struct tree_walk *w, const struct tree *t, struct bytes key);
+void tree_seek(struct tree_iter *w, const struct tree *t, struct bytes key);
 /* Starts an iteration before the element of the given rank, or at the end if the rank is
  * too high. */
-void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank);
+void tree_seek_rank(struct tree_iter *w, const struct tree *t, uint64_t rank);
 /* Gets the next element and moves forward. Returns false at the end of the tree. */
-bool tree_next(struct tree_walk *w, struct element *out);
+bool tree_next(struct tree_iter *w, struct tree_element *out);
 /* Gets the previous element and moves backward. Returns false at the start of the
  * tree. */
-bool tree_before(struct tree_walk *w, struct element *out);
+bool tree_prev(struct tree_iter *w, struct tree_element *out);
 /* Frees the iterator's key buffer. */
-void tree_walk_end(struct tree_walk *w);
+void tree_iter_close(struct tree_iter *w);

@@ -18,7 +18,7 @@ static uint64_t claim_wait_ms(const struct server *s, const struct transaction *
 {
     if (!x->is_sequential || x->reserver != NULL) return 0;
     if (group >= x->round->first.v) return ms_until(s, x->ends.ns);
-    return server_timeout_ns(s, OUT_OF_ORDER_MS, 2) / MS_NS;
+    return server_timeout_ns(s, OUT_OF_ORDER_MS, 2) / NS_PER_MS;
 }
 
 static void put_watches(struct request *r, const struct transaction *x, uint32_t i)
@@ -28,7 +28,7 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     buf_put(&r->body, part->watches.at, part->watches.len);
     /* FORWARD_EXEC is the second read of a read-only transaction, which checks that no
      * key has changed. Watch each key with the log index of its last change, as the first
-     * read (FORWARD_LOOK) returned it. */
+     * read (FORWARD_TXN_READ) returned it. */
     if (r->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
@@ -37,13 +37,13 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
         for (uint32_t k = 0; k < part->n_keys; k++) {
             struct forward_watch w;
             forward_next_watch(&f, &w);
-            const bool there = get_u64(&changes, &w.change.v);
+            const bool there = get_u64(&changes, &w.last_change.v);
             /* look_done() has checked that the reply has a log index for every key. */
             check(there);
             forward_put_watch(&r->body, &w);
         }
     }
-    if (r->kind == FORWARD_LOOK) buf_put(&r->body, part->keys.at, part->keys.len);
+    if (r->kind == FORWARD_TXN_READ) buf_put(&r->body, part->keys.at, part->keys.len);
 }
 
 int64_t attempt_time_limit_ms(const struct transaction *x)
@@ -106,14 +106,14 @@ void attempt_ask(struct server *s, struct transaction *x, uint32_t i)
     struct request *r = request_new(s, c->kind, part->group, x->plan->resp);
     const struct forward f = {
         .kind = c->kind,
-        .resp = x->plan->resp,
+        .resp_version = x->plan->resp,
         .n_watches = part->n_watches + (prepares ? 0 : part->n_keys),
         .n_commands = part->n_commands + prepares,
         .caller = buf_bytes(&x->plan->caller),
-        .imports = x->plan->imports,
+        .is_import = x->plan->imports,
         .no_touch = x->plan->no_touch,
-        .dedup = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
-                                                     : (struct bytes){NULL, 0},
+        .dedup_id = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
+                                                        : (struct bytes){NULL, 0},
     };
 
     check(!x->plan->stale);
@@ -224,7 +224,7 @@ void attempt_note_fetch(struct transaction *x)
 void attempt_begin(struct server *s, struct transaction *x)
 {
     const bool reads = attempt_reads_without_locks(x);
-    struct round *c = round_new(s, x->plan, reads ? FORWARD_LOOK : FORWARD_PREPARE);
+    struct round *c = round_new(s, x->plan, reads ? FORWARD_TXN_READ : FORWARD_PREPARE);
 
     if (!reads && !know_terms(s, x, c)) {
         round_free(s, c);

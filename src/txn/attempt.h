@@ -41,7 +41,7 @@ struct transaction {
     uint64_t cutover; /* The result of last_cutover() when `ends` was last checked. */
     /* Start time of the transaction, so that each attempt computes the same expiry
      * times. */
-    struct wall wall;
+    struct wall_time wall;
     /* In an earlier attempt, a shard's reply from which the plan derives other commands
      * differed from the reply that the plan expected. */
     bool unstable;
@@ -50,7 +50,7 @@ struct transaction {
 /* Returns the milliseconds until the time `ns`, or 0 if that time has passed. */
 static inline uint64_t ms_until(const struct server *s, uint64_t ns)
 {
-    return ns > s->now.ns ? (ns - s->now.ns) / MS_NS : 0;
+    return ns > s->now.ns ? (ns - s->now.ns) / NS_PER_MS : 0;
 }
 
 /* Starts an attempt. Leaves x->round NULL if a shard's leader is unknown. */

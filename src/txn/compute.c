@@ -37,10 +37,10 @@ static struct sources sources_of(const struct plan *p, const struct plan_call *c
 {
     const struct command *c = call->command;
     const bool stores = (c->flags & CF_WRITE) != 0 && !merges(c);
-    const uint32_t to = stores ? txresult_destination(c, call->args, call->n_args) : 0;
+    const uint32_t to = stores ? txresult_destination_arg(c, call->args, call->n_args) : 0;
     struct sources s = {p->server->mem, .cap = call->n_args};
 
-    s.at = mem_zero(s.mem, s.cap * sizeof *s.at);
+    s.at = mem_alloc_zeroed(s.mem, s.cap * sizeof *s.at);
     for (uint32_t at = 0; (at = command_next_key(c, at, call->args, call->n_args)) != 0;)
         if (at != to) s.at[s.n++].key = call->args[at];
     return s;
@@ -102,7 +102,7 @@ static void fetch_part(struct plan *p, struct source *one, struct bytes members,
  * from moving a large value. A value of the wrong type need not move at all. */
 static void fetch_whole(struct plan *p, struct source *one, bool asks)
 {
-    if (one->size_class == TXSIZE_OTHER)
+    if (one->size_class == TXSIZE_OTHER_TYPE)
         fetch_part(p, one, BYTES_OF(""), asks);
     else
         one->dump = plan_dump(p, one->key,
@@ -147,7 +147,7 @@ static uint64_t elements_in(struct bytes payload)
 
     if (!get_u8(&in, &kind)) return 0;
     if (kind != KIND_LIST && kind != KIND_SET && kind != KIND_ZSET) return 0;
-    return undump_count(&in, &n) ? n : 0;
+    return rdb_parse_length(&in, &n) ? n : 0;
 }
 
 /* Returns whether the sources were fetched, and together are within the limits. If not,
@@ -170,23 +170,23 @@ static bool may_copy(const struct plan *p, const struct sources *s, struct reply
     const uint64_t memory = 2 * bytes + elements * ELEMENT_BYTES;
     if (bytes > p->limits->bytes || elements > p->limits->combined)
         o = p->limits->moves_much;
-    else if (memory > TXN_LEVEL_3_BYTES && !mem_room(s->mem, memory))
+    else if (memory > TXN_LEVEL_3_BYTES && !mem_has_space(s->mem, memory))
         o = ERROR_FULL_MEMORY;
-    if (o != ERROR_NONE) reply_error(out, error_row(o)->text);
+    if (o != ERROR_NONE) reply_error(out, error_by_code(o)->text);
     return o == ERROR_NONE;
 }
 
 /* Restores a source in the temporary store `w`. On failure, writes the error to `out` and
  * returns false. */
-static bool copy_in(struct workbench *w, const struct source *one, struct reply *out)
+static bool copy_in(struct scratch_store *w, const struct source *one, struct reply *out)
 {
     const size_t start = out->out->len;
     struct cursor in = cursor_of(one->dump);
     struct bytes value;
 
     if (!reply_read_bulk(&in, &value)) return true;
-    workbench_run(
-        w, command_row(COMMAND_RESTORE),
+    scratch_store_run_command(
+        w, command_by_id(COMMAND_RESTORE),
         PLAN_ARGS(BYTES_OF("RESTORE"), one->key, BYTES_OF("0"), value, BYTES_OF("REPLACE")), out);
     if (out->out->at[start] == '-') return false;
     out->out->len = start;
@@ -195,18 +195,18 @@ static bool copy_in(struct workbench *w, const struct source *one, struct reply 
 
 /* Runs the command in a new temporary store (workbench) and returns that store, which the
  * caller must free. */
-static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
-                                       const struct sources *s, struct reply *out)
+static struct scratch_store *run_on_copies(const struct plan *p, const struct plan_call *call,
+                                           const struct sources *s, struct reply *out)
 {
     /* The leaders that sent the source values have already left out expired data. Give
      * the temporary store the earliest possible current time (1 ms), so that no further
      * hash field expires here. */
-    struct workbench *w = workbench_new(p->server->mem, (struct wall){1});
+    struct scratch_store *w = scratch_store_new(p->server->mem, (struct wall_time){1});
 
     if (!may_copy(p, s, out)) return w;
     for (uint32_t i = 0; i < s->n; i++)
         if (!copy_in(w, &s->at[i], out)) return w;
-    workbench_run(w, call->command, call->args, call->n_args, out);
+    scratch_store_run_command(w, call->command, call->args, call->n_args, out);
     return w;
 }
 
@@ -230,7 +230,7 @@ void compute_reply(const struct plan *p, const struct plan_call *call, struct by
     const struct bytes *dumps = replies + (n - s.n);
     for (uint32_t i = 0; i < s.n; i++)
         s.at[i].dump = dumps[i == base ? 0 : i + (i < base)];
-    workbench_free(run_on_copies(p, call, &s, out));
+    scratch_store_free(run_on_copies(p, call, &s, out));
     sources_free(&s);
 }
 
@@ -263,11 +263,11 @@ static void store_from_copies(struct plan *p, const struct plan_call *call, stru
     (void)fetch(p, call->command, s, true);
     if (merges(call->command)) until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
     if (p->unknown || p->failure != ERROR_NONE) return;
-    struct workbench *w = run_on_copies(p, call, s, told);
+    struct scratch_store *w = run_on_copies(p, call, s, told);
     if (told->out->at[0] != '-')
-        workbench_run(w, command_row(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), to),
-                      &(struct reply){&dump, 2});
-    workbench_free(w);
+        scratch_store_run_command(w, command_by_id(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), to),
+                                  &(struct reply){&dump, 2});
+    scratch_store_free(w);
     if (dump.len > 0 && dump.at[0] == '-')
         p->failure = ERROR_FULL_MEMORY;
     else if (dump.len > 0)
@@ -308,11 +308,11 @@ static void store_from_shard(struct plan *p, const struct plan_call *call, const
 void compute_plan_store(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     const struct command *c = call->command;
-    const struct bytes to = call->args[txresult_destination(c, call->args, call->n_args)];
+    const struct bytes to = call->args[txresult_destination_arg(c, call->args, call->n_args)];
     struct sources s = sources_of(p, call);
 
     plan_claim(p, to, true);
-    if (p->level_4 && txresult_runs(c) && are_in_one_shard(p, &s) &&
+    if (p->level_4 && txresult_supports(c) && are_in_one_shard(p, &s) &&
         2 + s.n + call->n_args <= FORWARD_ARGS_MAX)
         store_from_shard(p, call, &s, to, told);
     else
@@ -321,7 +321,8 @@ void compute_plan_store(struct plan *p, const struct plan_call *call, struct rep
     /* If the values are too large to combine across shards, fail the whole transaction,
      * not just this command: Redis would have stored the result, and later commands of
      * the EXEC may rely on that. */
-    if (error_is_reply(p->limits->moves_much, buf_bytes(told->out)))
+    if (error_matches_reply(p->limits->moves_much, buf_bytes(told->out)))
         p->failure = p->limits->moves_much;
-    if (error_is_reply(ERROR_FULL_MEMORY, buf_bytes(told->out))) p->failure = ERROR_FULL_MEMORY;
+    if (error_matches_reply(ERROR_FULL_MEMORY, buf_bytes(told->out)))
+        p->failure = ERROR_FULL_MEMORY;
 }

@@ -59,7 +59,7 @@ static bool is_orphan(const struct server *s, const struct txn_id *id)
 static bool is_abandoned(const void *ctx, const struct txn_id *id, struct instant since)
 {
     const struct server *s = ctx;
-    const uint64_t late_ns = server_request_timeout_ns(s) + LATE_MS * MS_NS;
+    const uint64_t late_ns = server_request_timeout_ns(s) + LATE_MS * NS_PER_MS;
 
     return s->now.ns >= since.ns + late_ns || is_orphan(s, id);
 }
@@ -68,7 +68,7 @@ static bool is_due(const struct server *s, const struct txn_open *o)
 {
     if (o->asked.ns != 0 && s->now.ns < o->asked.ns + server_timeout_ns(s, AGAIN_MS, 4))
         return false;
-    if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + FORGET_MS * MS_NS;
+    if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + FORGET_MS * NS_PER_MS;
     return o->left || is_abandoned(s, &o->txn.id, o->since);
 }
 
@@ -175,8 +175,8 @@ static void ask(struct server *s, struct group_state *gs, struct asks *asks)
     const uint32_t n = asks->n;
     struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
     struct buf text = buf_new(s->mem);
-    struct request *r = request_new(s, FORWARD_TELL, asks->to, 2);
-    const struct forward f = {.kind = FORWARD_TELL, .resp = 2, .n_commands = 1};
+    struct request *r = request_new(s, FORWARD_TXN_STATUS, asks->to, 2);
+    const struct forward f = {.kind = FORWARD_TXN_STATUS, .resp_version = 2, .n_commands = 1};
 
     buf_reserve(&text, (size_t)n * TXN_ASK_BYTES);
     for (uint32_t i = 0; i < n; i++) {

@@ -51,15 +51,15 @@ static void note_field_expiries(struct plan *p, struct bytes dump)
     uint64_t base_ms, n, offset;
     uint8_t kind;
 
-    if (!get_u8(&in, &kind) || kind != KIND_HASH_TIMED) return;
-    if (!get_u64(&in, &base_ms) || !undump_count(&in, &n)) return;
-    while (n-- > 0 && undump_count(&in, &offset) && undump_string(&in, &unpacked, &name) &&
-           undump_string(&in, &unpacked, &value))
+    if (!get_u8(&in, &kind) || kind != KIND_HASH_TTL) return;
+    if (!get_u64(&in, &base_ms) || !rdb_parse_length(&in, &n)) return;
+    while (n-- > 0 && rdb_parse_length(&in, &offset) && dump_read_string(&in, &unpacked, &name) &&
+           dump_read_string(&in, &unpacked, &value))
         if (offset > 0) note_expiry(p, (int64_t)(base_ms + offset - 1));
     buf_free(&unpacked);
 }
 
-struct wall move_latest_time(const struct plan *p, struct wall begun)
+struct wall_time move_latest_time(const struct plan *p, struct wall_time begun)
 {
     const bool ignored = p->server->config.mutant == MUTANT_txn_move_expires;
 
@@ -84,7 +84,7 @@ void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes
  * not just this command: Redis would have moved the value, and later commands of the EXEC
  * may rely on that. But nothing has to move if the destination must be absent and exists.
  * A guess is not enough to decide that. */
-static void refuse_large(struct plan *p, const struct destination *to, struct reply *told)
+static void refuse_large(struct plan *p, const struct copy_target *to, struct reply *told)
 {
     const struct bytes absent = BYTES_OF("+none\r\n");
 
@@ -93,7 +93,7 @@ static void refuse_large(struct plan *p, const struct destination *to, struct re
     reply_int(told, 0);
 }
 
-static void move(struct plan *p, enum command_id id, struct bytes key, const struct destination *to,
+static void move(struct plan *p, enum command_id id, struct bytes key, const struct copy_target *to,
                  struct reply *told)
 {
     const struct bytes dump = plan_dump(p, key, p->limits->moved, true);
@@ -102,7 +102,7 @@ static void move(struct plan *p, enum command_id id, struct bytes key, const str
     struct cursor in = cursor_of(dump);
     struct bytes value;
     const bool found = reply_read_bulk(&in, &value);
-    const bool large = error_is_reply(p->limits->moves_much, dump);
+    const bool large = error_matches_reply(p->limits->moves_much, dump);
 
     plan_claim(p, key, id != COMMAND_COPY);
     p->database = to->database;
@@ -115,7 +115,7 @@ static void move(struct plan *p, enum command_id id, struct bytes key, const str
 
     if (large || plan_tells_error(told, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))
-        reply_error(told, error_row(ERROR_NO_SUCH_KEY)->text);
+        reply_error(told, error_by_code(ERROR_NO_SUCH_KEY)->text);
     else if (id == COMMAND_RENAME)
         reply_ok(told);
     else
@@ -125,14 +125,14 @@ static void move(struct plan *p, enum command_id id, struct bytes key, const str
 void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     const enum command_id id = call->command->id;
-    struct destination to = {p->database, call->args[2], id == COMMAND_RENAME};
+    struct copy_target to = {p->database, call->args[2], id == COMMAND_RENAME};
     enum error_code wrong = ERROR_NONE;
 
     if (id == COMMAND_MSETNX) plan_claim_all(p, call);
     if (id == COMMAND_COPY || id == COMMAND_MOVE)
-        wrong = destination_read(call->command, call->args, call->n_args, p->database, &to);
+        wrong = copy_target_parse(call->command, call->args, call->n_args, p->database, &to);
     if (wrong != ERROR_NONE)
-        reply_error(told, error_row(wrong)->text);
+        reply_error(told, error_by_code(wrong)->text);
     else if (id == COMMAND_MSETNX)
         set_all_new(p, call->args, call->n_args, told);
     else

@@ -22,4 +22,4 @@ void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes
  * destination's clock may be ahead, so the result is never after the expiry time of a key
  * or hash field that the plan moves. Otherwise RESTORE would drop a live value, and the
  * rest of the EXEC would not find the value. */
-struct wall move_latest_time(const struct plan *p, struct wall begun);
+struct wall_time move_latest_time(const struct plan *p, struct wall_time begun);

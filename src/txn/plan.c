@@ -60,7 +60,7 @@ enum joining {
 
 struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
 {
-    struct plan *p = mem_zero(s->mem, sizeof *p);
+    struct plan *p = mem_alloc_zeroed(s->mem, sizeof *p);
     const struct bytes dedup = client_ctx_dedup(c);
 
     p->server = s;
@@ -208,7 +208,7 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
      * that. */
-    p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
+    p->writes |= (c->flags & CF_WRITE) != 0 || command_uses_undeclared_keys(c);
     /* Treat FENCE as a write, so that the transaction uses two-phase commit. FENCE can
      * make the whole transaction fail, and only the reply to a PREPARE can report
      * that. */
@@ -354,18 +354,18 @@ static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
 
 static void plan_select(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    const enum error_code o = database_read(call->args[1], &p->database);
+    const enum error_code o = database_parse_number(call->args[1], &p->database);
 
     if (o == ERROR_NONE)
         reply_ok(told);
     else
-        reply_error(told, error_row(o)->text);
+        reply_error(told, error_by_code(o)->text);
 }
 
 static void plan_odd(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     (void)p;
-    reply_errorf(told, error_row(ERROR_ARITY)->text, call->command->name);
+    reply_errorf(told, error_by_code(ERROR_ARITY)->text, call->command->name);
 }
 
 /* Returns how to join the replies if the command is split key by key, or JOIN_NOT if
@@ -391,7 +391,7 @@ bool plan_splits(const struct command *c)
 static void key_by_key(struct plan *p, const struct command *c, const struct bytes *args,
                        uint32_t n_args)
 {
-    const uint32_t step = (uint8_t)c->step;
+    const uint32_t step = (uint8_t)c->key_step;
 
     put_join(p, join_of(c), (n_args - 1) / step);
     for (uint32_t at = 1; at + step <= n_args; at += step) {
@@ -416,7 +416,7 @@ static void plan_command(struct plan *p, const struct plan_call *call)
         plan_put(p, call->args, call->n_args);
     } else if (o != ERROR_CROSSSLOT || !plan_splits(c)) {
         p->failure = o;
-    } else if (c->step == 2 && call->n_args % 2 == 0) {
+    } else if (c->key_step == 2 && call->n_args % 2 == 0) {
         put_planned(p, JOIN_TOLD, plan_odd, call);
     } else if (join_of(c) != JOIN_NOT) {
         key_by_key(p, c, call->args, call->n_args);
@@ -436,7 +436,7 @@ static void plan_command(struct plan *p, const struct plan_call *call)
 /* Decodes the client's next command. The argument array is stored in `room`. */
 static struct plan_call next_call(struct forward *f, struct buf *room)
 {
-    const uint32_t n = forward_peek_args(f);
+    const uint32_t n = forward_peek_n_args(f);
     const struct command *container;
 
     room->len = 0;
@@ -483,7 +483,7 @@ static enum error_code look_over(struct plan *p, const struct client_ctx *c)
                                              : client_ctx_must_see(c, part->group);
     }
     /* A moved value is copied into two requests, and returns in a reply. */
-    if (expected > REPLY_BYTES_FREE && !mem_room(p->server->mem, 3 * expected))
+    if (expected > REPLY_UNCHECKED_BYTES && !mem_has_space(p->server->mem, 3 * expected))
         return ERROR_FULL_MEMORY;
     return ERROR_NONE;
 }
@@ -508,7 +508,7 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
     for (p->call = 0; p->failure == ERROR_NONE && p->call < p->n_commands; p->call++) {
         const struct plan_call call = next_call(&f, &room);
         plan_command(p, &call);
-        if (p->caller.len == 0 && command_asks_caller(call.command)) {
+        if (p->caller.len == 0 && command_needs_caller_permissions(call.command)) {
             const struct bytes caller = caller_encode(p->server, c);
             buf_put(&p->caller, caller.at, caller.len);
         }
@@ -544,7 +544,7 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
     for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
         struct expected *e = expected_at(&p->expected, nth - 1);
         nth = e->next;
-        while (next <= e->number && reply_read_whole(&in, &found))
+        while (next <= e->number && reply_read_any(&in, &found))
             next++;
         if (next != e->number + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
         if (e->required && found.at[0] == '-') p->failure = ERROR_TXN_TARGET;
@@ -570,9 +570,9 @@ static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
         struct cursor in = cursor_of(replies[i]);
         int64_t count = 1;
         if (how == JOIN_SUM && !reply_read_int(replies[i], &count)) return false;
-        if (how == JOIN_LIST && (!reply_read_head(&in, '*', &count) || count != 1)) return false;
+        if (how == JOIN_LIST && (!reply_read_header(&in, '*', &count) || count != 1)) return false;
         sum += count;
-        if (how == JOIN_ONE || how == JOIN_LIST) buf_put(out->out, in.at, cursor_left(&in));
+        if (how == JOIN_ONE || how == JOIN_LIST) buf_put(out->out, in.at, cursor_remaining(&in));
     }
     if (how == JOIN_SUM) reply_int(out, sum);
     if (how == JOIN_OK) reply_ok(out);
@@ -588,9 +588,9 @@ static bool join_one(const struct plan *p, const struct plan_call *call, struct 
     bool good = true;
 
     if (!get_u8(joins, &how) || !get_u32(joins, &n)) return false;
-    struct bytes *replies = mem_zero(p->server->mem, n * sizeof *replies);
+    struct bytes *replies = mem_alloc_zeroed(p->server->mem, n * sizeof *replies);
     for (uint32_t i = 0; good && i < n; i++)
-        good = get_u32(joins, &part) && reply_read_whole(&parts[part], &replies[i]);
+        good = get_u32(joins, &part) && reply_read_any(&parts[part], &replies[i]);
     if (good && how == JOIN_TOLD) {
         good = get_blob(joins, &told);
         if (told.len == 0 && n > 0) told = replies[n - 1];

@@ -89,7 +89,7 @@ struct plan {
     struct buf caller; /* The value of forward.caller in each request. */
     /* The earliest expiry time of a key or hash field that any attempt has moved; 0 if
      * none. */
-    struct wall first_expiry;
+    struct wall_time first_expiry;
 
     /* plan_learn() has changed an expected reply since plan_make() last ran. The commands
      * then do not match the expected replies, and must not be prepared. */

@@ -185,11 +185,11 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
     struct request *request = request_new(s, FORWARD_PREPARE, t->group, p->resp);
     const struct forward f = {
         .kind = FORWARD_PREPARE,
-        .resp = p->resp,
+        .resp_version = p->resp,
         .n_commands = 1 + (part != NULL ? part->n_asked : 0),
-        .dedup = buf_bytes(&p->dedup),
+        .dedup_id = buf_bytes(&p->dedup),
         .caller = buf_bytes(&p->caller),
-        .imports = p->imports,
+        .is_import = p->imports,
         .no_touch = p->no_touch,
     };
 

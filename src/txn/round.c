@@ -11,7 +11,7 @@ static size_t round_size(const struct round *c)
 
 struct round *round_new(struct server *s, const struct plan *plan, enum forward_kind kind)
 {
-    struct round *c = mem_zero(s->mem, sizeof *c + plan->n_parts * sizeof *c->of);
+    struct round *c = mem_alloc_zeroed(s->mem, sizeof *c + plan->n_parts * sizeof *c->of);
 
     c->kind = kind;
     c->id = (struct txn_id){s->identity.server, s->incarnation, ++s->route->next_serial};
@@ -48,7 +48,8 @@ static bool is_uncertain(const struct call *c)
 
     if (c->outcome != ERROR_NONE)
         return c->outcome == ERROR_UNCERTAIN || c->outcome == ERROR_UNCERTAIN_LATE;
-    return error_is_reply(ERROR_UNCERTAIN, reply) || error_is_reply(ERROR_UNCERTAIN_LATE, reply);
+    return error_matches_reply(ERROR_UNCERTAIN, reply) ||
+           error_matches_reply(ERROR_UNCERTAIN_LATE, reply);
 }
 
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
@@ -138,8 +139,8 @@ enum verdict round_verdict(const struct round *c, const struct call **no)
  * (in_doubt.c). */
 void txn_settle(struct server *s, struct group_id group, const struct txn_id *id, enum txn_end end)
 {
-    struct request *r = request_new(s, FORWARD_SETTLE, group, 2);
-    const struct forward f = {.kind = FORWARD_SETTLE, .resp = 2, .n_commands = 1};
+    struct request *r = request_new(s, FORWARD_RESOLVE, group, 2);
+    const struct forward f = {.kind = FORWARD_RESOLVE, .resp_version = 2, .n_commands = 1};
     const uint8_t digit = (uint8_t)('0' + end);
     struct buf txn = buf_new(s->mem);
 

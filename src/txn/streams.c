@@ -30,14 +30,14 @@ static bool is_id(const struct plan *p, struct bytes id)
     if (bytes_equal(id, BYTES_OF(">"))) return true;
     if (bytes_equal(id, BYTES_OF("$"))) return false;
 
-    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+    struct scratch_store *w = scratch_store_new(p->server->mem, p->server->wall);
     struct buf reply = buf_new(p->server->mem);
-    workbench_run(w, command_row(COMMAND_XREAD),
-                  PLAN_ARGS(BYTES_OF("XREAD"), BYTES_OF("STREAMS"), BYTES_OF("k"), id),
-                  &(struct reply){&reply, 2});
+    scratch_store_run_command(w, command_by_id(COMMAND_XREAD),
+                              PLAN_ARGS(BYTES_OF("XREAD"), BYTES_OF("STREAMS"), BYTES_OF("k"), id),
+                              &(struct reply){&reply, 2});
     const bool good = reply.at[0] != '-';
     buf_free(&reply);
-    workbench_free(w);
+    scratch_store_free(w);
     return good;
 }
 
@@ -89,8 +89,8 @@ static struct bytes stream_of(struct bytes reply, uint8_t resp)
     struct cursor in = cursor_of(reply);
     int64_t n;
 
-    if (!reply_read_head(&in, resp == 2 ? '*' : '%', &n) || n != 1) return BYTES_OF("");
-    return (struct bytes){in.at, cursor_left(&in)};
+    if (!reply_read_header(&in, resp == 2 ? '*' : '%', &n) || n != 1) return BYTES_OF("");
+    return (struct bytes){in.at, cursor_remaining(&in)};
 }
 
 void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)

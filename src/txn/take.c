@@ -102,10 +102,10 @@ bool take_is(const struct command *c)
  * arguments, so that an invalid argument gets the command's own error text. */
 void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    struct workbench *w = workbench_new(p->server->mem, p->server->wall);
+    struct scratch_store *w = scratch_store_new(p->server->mem, p->server->wall);
 
-    workbench_run(w, call->command, call->args, call->n_args, told);
-    workbench_free(w);
+    scratch_store_run_command(w, call->command, call->args, call->n_args, told);
+    scratch_store_free(w);
     if (told->out->at[0] == '-') return;
     plan_claim_all(p, call);
     if ((call->command->flags & CF_BLOCKING) && !p->exec)

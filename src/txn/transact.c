@@ -31,7 +31,7 @@ static void note_positions(const struct transaction *x)
 }
 
 /* Returns the size of the header in shard i's reply to the first read of a read-only
- * transaction (FORWARD_LOOK). The array of command replies follows that header. */
+ * transaction (FORWARD_TXN_READ). The array of command replies follows that header. */
 static size_t look_head(const struct transaction *x, uint32_t i)
 {
     return TXN_LOOK_HEAD + x->plan->parts[i].n_keys * sizeof(uint64_t);
@@ -42,16 +42,16 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
 {
     const enum forward_kind kind = x->round->kind;
     struct cursor in = cursor_of(buf_bytes(&x->round->of[i].reply));
-    const size_t head_bytes = kind == FORWARD_PREPARE ? 1
-                              : kind == FORWARD_LOOK  ? look_head(x, i)
-                                                      : 0;
+    const size_t head_bytes = kind == FORWARD_PREPARE    ? 1
+                              : kind == FORWARD_TXN_READ ? look_head(x, i)
+                                                         : 0;
     struct bytes head;
     int64_t n;
 
     if (!get_bytes(&in, head_bytes, &head) ||
-        (kind != FORWARD_PREPARE && !reply_read_head(&in, '*', &n)))
+        (kind != FORWARD_PREPARE && !reply_read_header(&in, '*', &n)))
         return (struct bytes){NULL, 0};
-    return (struct bytes){in.at, cursor_left(&in)};
+    return (struct bytes){in.at, cursor_remaining(&in)};
 }
 
 const char *txn_error_text(const struct plan *p, enum error_code o, char out[ERROR_FORMAT_MAX])
@@ -106,14 +106,15 @@ static void publish(struct server *s, const struct transaction *x)
     if (x->plan->n_parts == 0 || call_said_known(&x->round->of[0])) return;
     s->route->said.len = 0;
     for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n = forward_peek_args(&f);
+        const uint32_t n = forward_peek_n_args(&f);
         struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
         const struct command *container;
         forward_next_command(&f, args);
         const struct command *c = command_find(args, n, &container);
         if (c != NULL && (c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH))
-            outbox_put(&s->route->said, c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD,
-                       args[1], args[2]);
+            outbox_append_message(&s->route->said,
+                                  c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD, args[1],
+                                  args[2]);
         mem_free(s->mem, args, n * sizeof *args);
     }
     route_publish(s);
@@ -199,7 +200,7 @@ static bool retry(struct server *s, struct transaction *x, enum error_code why)
     attempt_end(s, x, TXN_ENDS);
     x->last = why;
     s->stats.transaction_conflicts += why == ERROR_TXNABORT;
-    x->begins.ns = s->now.ns + (PAUSE_MS * MS_NS << x->doubled);
+    x->begins.ns = s->now.ns + (PAUSE_MS * NS_PER_MS << x->doubled);
     if (x->doubled < DOUBLED_MAX) x->doubled++;
     task_pause(s, x->begins);
     return false;
@@ -226,7 +227,7 @@ static bool is_transient(const struct call *no)
 
     for (size_t i = 0; i < sizeof passing / sizeof *passing; i++)
         if (no->outcome == passing[i] ||
-            (no->outcome == ERROR_NONE && error_is_reply(passing[i], reply)))
+            (no->outcome == ERROR_NONE && error_matches_reply(passing[i], reply)))
             return true;
     return false;
 }
@@ -300,7 +301,7 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
 
 /* ---- the task's steps ---- */
 
-/* Handles the replies to the first read (FORWARD_LOOK) of a read-only transaction. Each
+/* Handles the replies to the first read (FORWARD_TXN_READ) of a read-only transaction. Each
  * shard reports how long its keys have been unchanged. If no key has changed since the
  * read began, all values existed together at that moment, and the client gets them. The
  * durations come from different servers' clocks, so twice the elapsed time is required as
@@ -485,7 +486,7 @@ static bool step(struct server *s, struct task *t)
     /* While the plan only fetches the replies that it needs, wait for all shards, so that
      * one attempt learns all of them. */
     switch (x->plan->unknown && c->n_out > 0 ? VERDICT_OPEN : round_verdict(c, &no)) {
-    case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
+    case VERDICT_YES: return c->kind == FORWARD_TXN_READ ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
     case VERDICT_UNCERTAIN:
         attempt_end(s, x, bug ? TXN_ENDS : TXN_LEFT);
@@ -549,12 +550,12 @@ void transact_request(struct server *s, const struct request *r, struct forward 
     /* The client may have changed its settings since it sent the request. */
     p->resp = r->resp;
     p->first_database = r->database;
-    p->imports = f.imports;
+    p->imports = f.is_import;
     p->no_touch = f.no_touch;
     p->dedup.len = 0;
-    buf_put(&p->dedup, f.dedup.at, f.dedup.len);
+    buf_put(&p->dedup, f.dedup_id.at, f.dedup_id.len);
     p->n_commands = f.n_commands;
-    buf_put(&p->commands, f.commands.at, cursor_left(&f.commands));
+    buf_put(&p->commands, f.commands.at, cursor_remaining(&f.commands));
     /* The first step makes the plan, and reports a failure. */
     p->stale = true;
     if (!transact_is_allowed(s)) p->failure = ERROR_CROSSSLOT;

@@ -9,7 +9,7 @@
  *      wal_op_done(wal, op, error, got, now, &out);  durable if out.durable.v >= end.v
  *
  * The host executes the ops in order on a separate thread (for the exception, see
- * wal_op.beside). At most one batch of records is in flight. Records that are appended
+ * wal_op.is_background). At most one batch of records is in flight. Records that are appended
  * meanwhile form the next batch, so one write and one sync serve a whole event loop
  * iteration (group commit). A record body in a shared block is written directly from that
  * block and synced every WAL_SYNC_BYTES, so that the disk reports progress while it
@@ -92,7 +92,7 @@
  * record is a torn tail if it is in the last segment and no later valid record has a
  * watermark beyond it. The log is then truncated there. Any other invalid record is
  * damage: recovery continues with the next valid record and reports the range in
- * wal_out.damage. The caller decides from the log indexes whether a group lost anything.
+ * wal_out.corrupt_ranges. The caller decides from the log indexes whether a group lost anything.
  * A group is intact if its records continue after the damage without a gap. When the log
  * is idle, wal_end_iteration() writes a MARK record with the current watermark, so that
  * damage in the last synced batch is detected too.
@@ -120,30 +120,30 @@
  * A batch that contains only lazy records is written but not synced. Such records (see
  * wal_out.written) survive a process crash, but not a power failure. The next synced
  * batch makes them durable. Otherwise a background sync does, after sync_every_ns or
- * WAL_BESIDE_BYTES, while further batches are written. A segment is still synced before
+ * WAL_BACKGROUND_SYNC_BYTES, while further batches are written. A segment is still synced before
  * the next one starts, so lazy records do not change the recovery rules.
  *
  * FREEING AND READING SEGMENTS
  *
  * A STATE record stores a group's term and vote atomically. Every segment starts with the
  * latest STATE and BASE record of every group (the "opening records"), so that older
- * segments can be dropped. wal_release() declares which entries a group no longer needs,
+ * segments can be dropped. wal_release_entries() declares which entries a group no longer needs,
  * and a segment is retired when no group needs the segment. wal_read() fetches entries
  * that are no longer in memory. It never blocks and holds at most `read_bytes_max`.
  *
  * ERRORS
  *
  * When disk space, quota, file descriptors or memory run out (file_error_is_transient()),
- * the log reports the errno in wal_out.full and buffers appends until wal_retry(). After
- * a failed sync the kernel may have dropped everything written since the last sync, and a
- * second sync would prove nothing. The log therefore keeps all data in memory until it is
- * durable, and rewrites and syncs that data before it writes anything new. Any other
- * write or sync error is fatal: wal_out.failed is set, no further op is issued, and the
- * host ends the process (ATC'20, Rebello et al.).
+ * the log reports the errno in wal_out.shortage_errno and buffers appends until wal_allow_retry().
+ * After a failed sync the kernel may have dropped everything written since the last sync, and a
+ * second sync would prove nothing. The log therefore keeps all data in memory until it is durable,
+ * and rewrites and syncs that data before it writes anything new. Any other write or sync error is
+ * fatal: wal_out.failed is set, no further op is issued, and the host ends the process (ATC'20,
+ * Rebello et al.).
  *
  * MEMORY
  *
- * The log holds one batch in flight, one batch being gathered, WAL_UNSYNCED_BYTES of
+ * The log holds one batch in flight, one batch being gathered, WAL_UNSYNCED_BYTES_MAX of
  * unsynced data, one index entry per WAL_INDEX_EVERY records, and `read_bytes_max`. */
 #pragma once
 
@@ -151,16 +151,16 @@
 #include "base/ids.h"
 
 enum {
-    WAL_SEGMENT_HEAD = 64,
-    WAL_RECORD_HEAD = 64,
-    WAL_NOTE = 64,
+    WAL_SEGMENT_HEADER_BYTES = 64,
+    WAL_RECORD_HEADER_BYTES = 64,
+    WAL_NOTE_BYTES = 64,
     WAL_INDEX_EVERY = 64,
     WAL_SYNC_BYTES = 16 << 20,
     /* This much unsynced data starts a background sync, which keeps each sync short. */
-    WAL_BESIDE_BYTES = 8 << 20,
+    WAL_BACKGROUND_SYNC_BYTES = 8 << 20,
     /* With more unsynced data than this, the next batch is synced even if all its records
      * allow a delayed sync (`lazy`). */
-    WAL_UNSYNCED_BYTES = 32 << 20,
+    WAL_UNSYNCED_BYTES_MAX = 32 << 20,
     /* The first LSN. It is not 0, so that zeros never look like a record with the right
      * LSN. */
     WAL_LSN_FIRST = 64,
@@ -172,7 +172,7 @@ struct lsn {
     uint64_t v;
 };
 
-enum wal_kind {
+enum wal_record_kind {
     /* A Raft log entry with an index, a term and an opaque body. It replaces the group's
      * entries from that index on. */
     WAL_ENTRY = 1,
@@ -182,15 +182,15 @@ enum wal_kind {
     /* The group's log now starts after (index, term), and entries up to that index are
      * obsolete. If the first body byte is 1, later entries are discarded too. */
     WAL_BASE,
-    WAL_FORGET, /* The group was removed from this server. */
+    WAL_REMOVE_GROUP, /* The group was removed from this server. */
     /* An empty record that only stores how far the log was durable (the watermark).
      * Recovery uses that LSN to distinguish corruption from an incomplete write. */
-    WAL_MARK,
+    WAL_WATERMARK,
     WAL_KIND_END,
 };
 
 struct wal_record {
-    enum wal_kind kind;
+    enum wal_record_kind kind;
     struct group_id group;
     struct log_index index;
     struct term term;
@@ -229,10 +229,10 @@ struct wal_op {
     uint64_t length;
     /* For WAL_OP_CREATE: the file will hold one record that is larger than a normal
      * segment, and will not be reused. */
-    bool once;
+    bool is_oversized;
     /* The operation runs in the background. The host need not finish it before later
      * operations, except for later background operations. */
-    bool beside;
+    bool is_background;
     struct bytes data; /* Bytes to write. Valid until the op completes. */
     uint8_t *into;     /* Buffer to read into. Valid until the op completes. */
 };
@@ -249,13 +249,13 @@ struct wal_config {
     /* Bytes of old segments to keep for lagging followers after all groups have released
      * them. These segments are dropped when disk space is short. */
     uint64_t keep_bytes;
-    /* wal_room() returns false once this many bytes of appended records are waiting for
+    /* wal_has_space() returns false once this many bytes of appended records are waiting for
      * their write to be issued. */
     uint64_t batch_bytes_max;
     uint64_t read_bytes_max;
-    /* Write a WAL_MARK record, which stores how far the log is durable, after the log has
+    /* Write a WAL_WATERMARK record, which stores how far the log is durable, after the log has
      * been idle this long; normally 50 ms. */
-    uint64_t idle_mark_ns;
+    uint64_t idle_watermark_ns;
     /* Longest delay before syncing a record that allows a delayed sync (wal_record.lazy);
      * normally 1 s. */
     uint64_t sync_every_ns;
@@ -263,9 +263,9 @@ struct wal_config {
     /* Deliberate bugs (mutants) that the simulator must catch. All are false in the
      * server. */
     bool bug_durable_before_sync;
-    bool bug_tail_damage_is_torn;
+    bool bug_corrupt_tail_is_torn;
     bool bug_full_is_synced;
-    bool bug_any_life;
+    bool bug_accepts_any_seq;
 };
 
 enum wal_open_error {
@@ -278,13 +278,13 @@ enum wal_open_error {
 
 /* A corrupt range of the log that recovery found. If `from` equals `upto`, no record is
  * known to be lost: for example, only a segment header was corrupt. */
-struct wal_damage {
+struct wal_corrupt_range {
     struct lsn from, upto;
     uint32_t file;
     uint64_t offset;
 };
 
-struct wal_read_done {
+struct wal_read_result {
     uint64_t tag; /* The tag that was passed to wal_read(). */
     /* The entries in index order. There may be fewer than requested. */
     const struct wal_record *records;
@@ -313,24 +313,24 @@ struct wal_out {
     enum wal_open_error open_error;
     const char *open_text;
     /* The corrupt ranges that recovery found. Valid only if `opened` is true. */
-    const struct wal_damage *damage;
-    uint32_t n_damage;
+    const struct wal_corrupt_range *corrupt_ranges;
+    uint32_t n_corrupt_ranges;
     /* Set together with `opened` if recovery discarded incomplete records at the end of
      * the log, which is normal after a crash. */
-    bool torn;
-    const struct wal_read_done *reads;
+    bool has_torn_tail;
+    const struct wal_read_result *reads;
     uint32_t n_reads;
     /* A fatal I/O error occurred. `failed_text` names the operation and the file. */
     bool failed;
     const char *failed_text;
     /* The errno of a resource shortage such as a full disk, or 0. While it is set, the
      * caller must refuse client writes. */
-    int full;
-    /* While `full` reports a resource shortage: true if enough space remains to accept
+    int shortage_errno;
+    /* While `shortage_errno` reports a resource shortage: true if enough space remains to accept
      * deletes. */
-    bool low;
+    bool accepts_deletes;
     /* When to call wal_end_iteration() again, or 0 if no timer is needed. */
-    struct instant wake;
+    struct instant wake_at;
 };
 
 struct wal; /* The state of a write-ahead log, defined in wal_state.h. */
@@ -355,17 +355,17 @@ void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n, struct 
 struct lsn wal_append(struct wal *wal, const struct wal_record *record);
 /* Returns false if the current batch is full or the disk cannot take more. The caller
  * must then propose nothing, but may still append entries received from leaders. */
-bool wal_room(const struct wal *wal);
+bool wal_has_space(const struct wal *wal);
 /* Returns the LSN up to which the log is synced, not merely written. */
-struct lsn wal_durable(const struct wal *wal);
+struct lsn wal_durable_lsn(const struct wal *wal);
 /* Syncs the lazy records up to `upto` as soon as they are written. */
-void wal_sync_soon(struct wal *wal, struct lsn upto);
+void wal_request_sync(struct wal *wal, struct lsn upto);
 /* Returns the number of bytes that are appended but not yet durable. */
-uint64_t wal_backlog(const struct wal *wal);
+uint64_t wal_backlog_bytes(const struct wal *wal);
 
 /* Declares that the group no longer needs entries with index <= `upto`. This is not
  * persisted, so the caller must repeat the call after a restart. */
-void wal_release(struct wal *wal, struct group_id group, struct log_index upto);
+void wal_release_entries(struct wal *wal, struct group_id group, struct log_index upto);
 /* Requests the group's entries `from` to `upto` inclusive, limited to about `bytes_max`
  * bytes. The result arrives later in wal_out.reads. */
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
@@ -378,24 +378,24 @@ struct log_index wal_last_index(const struct wal *wal, struct group_id group);
  * so the group's last few entries may be overlooked, but not its first in a segment. */
 bool wal_has_entry_after(const struct wal *wal, struct group_id group, struct lsn lsn);
 /* Replaces wal_config.keep_bytes. */
-void wal_set_keep(struct wal *wal, uint64_t bytes);
+void wal_set_keep_bytes(struct wal *wal, uint64_t bytes);
 /* Allows the log to retry the operation that failed for lack of a resource. Call this
- * periodically while wal_out.full is set. */
-void wal_retry(struct wal *wal);
+ * periodically while wal_out.shortage_errno is set. */
+void wal_allow_retry(struct wal *wal);
 /* Sets whether the storage engine, which shares the disk with the log, has run out of
- * space. While `make_way` is true, the log creates no file (it reports `full` instead),
- * and removes unused files and segments that no group needs. A checkpoint may need that
+ * space. While `is_out_of_space` is true, the log creates no file (it reports `shortage_errno`
+ * instead), and removes unused files and segments that no group needs. A checkpoint may need that
  * space, and only a checkpoint allows the log to be truncated. */
-void wal_make_way(struct wal *wal, bool make_way);
+void wal_set_engine_out_of_space(struct wal *wal, bool is_out_of_space);
 
 /* Ends an event loop iteration and fills `out` with the file operations for the host to
  * execute: usually one write and one sync, plus any file creations, removals and
  * reads. */
 void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out);
 /* Reports that the host has completed the file operation `id`. `error` is 0 or an errno,
- * and `got` is the number of bytes read. `out` may contain further operations to
+ * and `read_bytes` is the number of bytes read. `out` may contain further operations to
  * execute. */
-void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got, struct instant now,
+void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t read_bytes, struct instant now,
                  struct wal_out *out);
 /* Checks the invariants in wal_state.h and aborts if one is violated. */
 void wal_verify(const struct wal *wal);

@@ -5,7 +5,7 @@
  *      gather ──► flight ──► synced: durable, freed
  *                    └─ lazy ──► unsynced ──► syncing ──► durable, freed
  *
- * `gather` collects new records, and `flight` is being written. A batch that allows a
+ * `next_batch` collects new records, and `in_flight` is being written. A batch that allows a
  * delayed sync (lazy) then waits in `unsynced`, and moves to `syncing` when a background
  * sync starts.
  *
@@ -16,57 +16,57 @@
 
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
  * `batch_bytes_max`, or to more than 1/KEPT_PART of the memory limit. */
-enum { BATCH_SLACK = 4, KEPT_PART = 32 };
+enum { BUFFER_SLACK_FACTOR = 4, BUFFER_MEMORY_DIVISOR = 32 };
 /* wal.syncing and wal.unsynced hold copies of records that await a sync. When no records
  * are waiting, their buffers are freed if larger than this size. */
-enum { IDLE_BYTES = 1 << 20 };
+enum { IDLE_BUFFER_BYTES_MAX = 1 << 20 };
 
-static void blocks_let_go(struct wal_batch *batch)
+static void unref_batch_blocks(struct wal_batch *batch)
 {
     for (size_t i = 0; i < batch->n_parts; i++)
         block_unref(batch->parts[i].block);
 }
 
-void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
+void wal_batch_clear(struct wal *wal, struct wal_batch *batch)
 {
-    blocks_let_go(batch);
+    unref_batch_blocks(batch);
     batch->n_parts = 0;
     batch->sync = false;
     batch->bytes.len = 0;
-    if (batch->bytes.cap / BATCH_SLACK > wal->config.batch_bytes_max ||
-        (wal->mem->limit != 0 && batch->bytes.cap > wal->mem->limit / KEPT_PART))
+    if (batch->bytes.cap / BUFFER_SLACK_FACTOR > wal->config.batch_bytes_max ||
+        (wal->mem->limit != 0 && batch->bytes.cap > wal->mem->limit / BUFFER_MEMORY_DIVISOR))
         buf_free(&batch->bytes);
 }
 
 /* Records that are synced only once per second can fill many MB of buffer. Keep such
  * large buffers only while those writes continue, because new memory costs a page fault for
- * every 4 KB. When the writes end, the sync of the last WAL_MARK record frees the buffers. */
-void wal_batch_synced(struct wal *wal)
+ * every 4 KB. When the writes end, the sync of the last WAL_WATERMARK record frees the buffers. */
+void wal_discard_synced_batch(struct wal *wal)
 {
-    wal_batch_empty(wal, &wal->syncing);
-    if (wal->unsynced.n_parts > 0 || wal->unmarked) return;
-    if (wal->syncing.bytes.cap > IDLE_BYTES) buf_free(&wal->syncing.bytes);
-    if (wal->unsynced.bytes.cap > IDLE_BYTES) buf_free(&wal->unsynced.bytes);
+    wal_batch_clear(wal, &wal->syncing);
+    if (wal->unsynced.n_parts > 0 || wal->needs_watermark) return;
+    if (wal->syncing.bytes.cap > IDLE_BUFFER_BYTES_MAX) buf_free(&wal->syncing.bytes);
+    if (wal->unsynced.bytes.cap > IDLE_BUFFER_BYTES_MAX) buf_free(&wal->unsynced.bytes);
 }
 
 void wal_batch_free(struct wal *wal, struct wal_batch *batch)
 {
-    blocks_let_go(batch);
+    unref_batch_blocks(batch);
     buf_free(&batch->bytes);
     mem_free(wal->mem, batch->parts, batch->cap_parts * sizeof *batch->parts);
 }
 
 /* Returns true if `part` directly follows `last`, so that one write can cover both. */
-static bool goes_on(const struct wal_part *last, const struct wal_part *part)
+static bool is_contiguous(const struct wal_batch_part *last, const struct wal_batch_part *part)
 {
     return last->block == NULL && part->block == NULL && !last->sync && last->seq == part->seq &&
            last->offset + last->len == part->offset;
 }
 
-static void part_add(struct wal *wal, struct wal_batch *into, const struct wal_part *part,
-                     const struct wal_batch *from)
+static void copy_part(struct wal *wal, struct wal_batch *into, const struct wal_batch_part *part,
+                      const struct wal_batch *from)
 {
-    struct wal_part copy = *part;
+    struct wal_batch_part copy = *part;
 
     if (part->block != NULL) {
         block_ref(part->block);
@@ -74,7 +74,7 @@ static void part_add(struct wal *wal, struct wal_batch *into, const struct wal_p
         copy.at = into->bytes.len;
         buf_put(&into->bytes, from->bytes.at + part->at, part->len);
     }
-    if (into->n_parts > 0 && goes_on(&into->parts[into->n_parts - 1], &copy)) {
+    if (into->n_parts > 0 && is_contiguous(&into->parts[into->n_parts - 1], &copy)) {
         into->parts[into->n_parts - 1].len += copy.len;
         into->parts[into->n_parts - 1].sync = copy.sync;
         return;
@@ -82,7 +82,7 @@ static void part_add(struct wal *wal, struct wal_batch *into, const struct wal_p
     *WAL_PUSH(wal, into->parts, into->n_parts, into->cap_parts) = copy;
 }
 
-void wal_batch_hold(struct wal *wal, const struct wal_batch *batch)
+void wal_retain_unsynced_batch(struct wal *wal, const struct wal_batch *batch)
 {
     size_t i = batch->n_parts;
 
@@ -91,28 +91,28 @@ void wal_batch_hold(struct wal *wal, const struct wal_batch *batch)
     while (i > 0 && !batch->parts[i - 1].sync)
         i--;
     for (; i < batch->n_parts; i++)
-        part_add(wal, &wal->unsynced, &batch->parts[i], batch);
+        copy_part(wal, &wal->unsynced, &batch->parts[i], batch);
 }
 
-static void join(struct wal *wal, struct wal_batch *into, struct wal_batch *from)
+static void move_batch_into(struct wal *wal, struct wal_batch *into, struct wal_batch *from)
 {
     for (size_t i = 0; i < from->n_parts; i++)
-        part_add(wal, into, &from->parts[i], from);
-    wal_batch_empty(wal, from);
+        copy_part(wal, into, &from->parts[i], from);
+    wal_batch_clear(wal, from);
     /* The next batch may start a new segment, and this data must be durable before that
      * segment's header is written. */
     if (into->n_parts > 0) into->parts[into->n_parts - 1].sync = true;
 }
 
-void wal_batch_again(struct wal *wal)
+void wal_build_rewrite_batch(struct wal *wal)
 {
     struct wal_batch *all = &wal->syncing;
 
-    join(wal, all, &wal->unsynced);
-    join(wal, all, &wal->flight);
+    move_batch_into(wal, all, &wal->unsynced);
+    move_batch_into(wal, all, &wal->in_flight);
     all->sync = true;
 
-    const struct wal_batch empty = wal->flight;
-    wal->flight = *all;
+    const struct wal_batch empty = wal->in_flight;
+    wal->in_flight = *all;
     *all = empty;
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tracks each Raft group's records in the WAL: the latest WAL_STATE record (term and
  * vote) and WAL_BASE record (start of its log), the segments that the group still needs,
- * and a sparse index from log indexes to WAL positions (struct wal_place). */
+ * and a sparse index from log indexes to WAL positions (struct wal_index_item). */
 #include "wal/wal_state.h"
 
 struct wal_group *wal_group_find(const struct wal *wal, struct group_id id)
@@ -9,7 +9,7 @@ struct wal_group *wal_group_find(const struct wal *wal, struct group_id id)
     return hmap_find(&wal->groups, id.v);
 }
 
-static struct wal_group *group_of(struct wal *wal, struct group_id id, uint64_t seq)
+static struct wal_group *get_or_create_group(struct wal *wal, struct group_id id, uint64_t seq)
 {
     struct wal_group *group = wal_group_find(wal, id);
     if (group != NULL) return group;
@@ -19,8 +19,8 @@ static struct wal_group *group_of(struct wal *wal, struct group_id id, uint64_t 
         .id = id,
         .state = buf_new(wal->mem),
         .base = buf_new(wal->mem),
-        .since_seq = seq,
-        .changes = ++wal->changes,
+        .first_valid_seq = seq,
+        .truncation_id = ++wal->truncation_counter,
     };
     hmap_put(&wal->groups, id.v, group);
     return group;
@@ -30,7 +30,7 @@ static void group_free(struct wal *wal, struct wal_group *group)
 {
     buf_free(&group->state);
     buf_free(&group->base);
-    mem_free(wal->mem, group->places, group->cap_places * sizeof *group->places);
+    mem_free(wal->mem, group->sparse_index, group->cap_indexed * sizeof *group->sparse_index);
     mem_free(wal->mem, group, sizeof *group);
 }
 
@@ -47,89 +47,92 @@ void wal_groups_free(struct wal *wal)
 /* Adds an item (log index and LSN) to the group's sparse index of entries. Before the
  * array grows, items that point into segments that the log has already released are
  * dropped, so the index stays proportional to the log. */
-static void place_put(struct wal *wal, struct wal_group *group, struct wal_place place)
+static void add_index_item(struct wal *wal, struct wal_group *group, struct wal_index_item item)
 {
-    if (group->n_places == group->cap_places) {
+    if (group->n_indexed == group->cap_indexed) {
         const uint64_t oldest = wal->segments[0].base;
-        size_t gone = 0;
-        while (gone < group->n_places && group->places[gone].lsn < oldest)
-            gone++;
-        group->n_places -= gone;
-        if (gone > 0)
-            memmove(group->places, group->places + gone, group->n_places * sizeof *group->places);
+        size_t n_obsolete = 0;
+        while (n_obsolete < group->n_indexed && group->sparse_index[n_obsolete].lsn < oldest)
+            n_obsolete++;
+        group->n_indexed -= n_obsolete;
+        if (n_obsolete > 0)
+            memmove(group->sparse_index, group->sparse_index + n_obsolete,
+                    group->n_indexed * sizeof *group->sparse_index);
     }
-    *WAL_PUSH(wal, group->places, group->n_places, group->cap_places) = place;
-    group->since_place = 0;
+    *WAL_PUSH(wal, group->sparse_index, group->n_indexed, group->cap_indexed) = item;
+    group->n_since_indexed = 0;
 }
 
-static void places_cut(struct wal *wal, struct wal_group *group, uint64_t from)
+static void truncate_sparse_index(struct wal *wal, struct wal_group *group, uint64_t from)
 {
-    while (group->n_places > 0 && group->places[group->n_places - 1].index >= from)
-        group->n_places--;
-    group->changes = ++wal->changes;
+    while (group->n_indexed > 0 && group->sparse_index[group->n_indexed - 1].index >= from)
+        group->n_indexed--;
+    group->truncation_id = ++wal->truncation_counter;
 }
 
 /* Returns the item of segment->needs that records the group's highest log index in this
  * segment, and adds the item if necessary. */
-static struct wal_need *need_of(struct wal *wal, struct wal_segment *segment,
-                                struct wal_group *group)
+static struct wal_segment_need *get_or_add_need(struct wal *wal, struct wal_segment *segment,
+                                                struct wal_group *group)
 {
-    if (group->slot_seq != segment->seq) {
-        group->slot_seq = segment->seq;
-        group->slot = segment->n_needs;
+    if (group->newest_seq != segment->seq) {
+        group->newest_seq = segment->seq;
+        group->need_index = segment->n_needs;
         *WAL_PUSH(wal, segment->needs, segment->n_needs,
-                  segment->cap_needs) = (struct wal_need){.group = group->id};
+                  segment->cap_needs) = (struct wal_segment_need){.group = group->id};
     }
-    return &segment->needs[group->slot];
+    return &segment->needs[group->need_index];
 }
 
-static void on_entry(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
-                     uint64_t lsn)
+static void on_entry_record(struct wal *wal, struct wal_segment *segment,
+                            const struct wal_record *record, uint64_t lsn)
 {
-    struct wal_group *group = group_of(wal, record->group, segment->seq);
+    struct wal_group *group = get_or_create_group(wal, record->group, segment->seq);
     const uint64_t index = record->index.v;
-    const bool goes_on = group->n_places > 0 && index == group->last + 1 &&
-                         group->slot_seq == segment->seq;
-    const bool cuts = index <= group->last;
+    const bool is_contiguous = group->n_indexed > 0 && index == group->last_index + 1 &&
+                               group->newest_seq == segment->seq;
+    const bool truncates = index <= group->last_index;
 
     if (UNLIKELY(segment->begun_ms == 0) && wal->time_of != NULL)
         segment->begun_ms = wal->time_of(wal->time_ctx, record);
-    if (cuts) {
-        places_cut(wal, group, index);
-        group->cut_seq = segment->seq;
-        group->cut_index = index;
+    if (truncates) {
+        truncate_sparse_index(wal, group, index);
+        group->truncation_seq = segment->seq;
+        group->truncation_index = index;
     }
     /* Add an item to the group's sparse index at every gap or log truncation, and at the
      * group's first entry in each segment. A scan that starts at an index item then never
      * crosses into another segment or returns a truncated entry. */
-    if (!goes_on || ++group->since_place >= WAL_INDEX_EVERY)
-        place_put(wal, group, (struct wal_place){index, lsn});
+    if (!is_contiguous || ++group->n_since_indexed >= WAL_INDEX_EVERY)
+        add_index_item(wal, group, (struct wal_index_item){index, lsn});
 
-    struct wal_need *need = need_of(wal, segment, group);
-    if (need->highest < index || cuts) need->highest = index;
-    group->last = index;
+    struct wal_segment_need *need = get_or_add_need(wal, segment, group);
+    if (need->highest_index < index || truncates) need->highest_index = index;
+    group->last_index = index;
 }
 
 /* Marks all of the group's existing entries as obsolete. */
-static void group_void(struct wal *wal, struct wal_segment *segment, struct wal_group *group)
+static void discard_group_entries(struct wal *wal, struct wal_segment *segment,
+                                  struct wal_group *group)
 {
-    if (group->slot_seq == segment->seq) segment->needs[group->slot].highest = 0;
-    group->since_seq = segment->seq;
-    places_cut(wal, group, 0);
+    if (group->newest_seq == segment->seq) segment->needs[group->need_index].highest_index = 0;
+    group->first_valid_seq = segment->seq;
+    truncate_sparse_index(wal, group, 0);
 }
 
-static void on_base(struct wal *wal, struct wal_segment *segment, const struct wal_record *record)
+static void on_base_record(struct wal *wal, struct wal_segment *segment,
+                           const struct wal_record *record)
 {
-    struct wal_group *group = group_of(wal, record->group, segment->seq);
+    struct wal_group *group = get_or_create_group(wal, record->group, segment->seq);
     const bool clears = record->body.len > 0 && record->body.at[0] == 1;
 
     if (clears) {
-        group_void(wal, segment, group);
-        group->released = 0;
-        group->last = record->index.v;
+        discard_group_entries(wal, segment, group);
+        group->released_index = 0;
+        group->last_index = record->index.v;
     }
-    if (group->released < record->index.v) group->released = record->index.v;
-    if (group->last < record->index.v) group->last = record->index.v;
+    if (group->released_index < record->index.v) group->released_index = record->index.v;
+    if (group->last_index < record->index.v) group->last_index = record->index.v;
 
     group->has_base = true;
     group->base_term = record->term;
@@ -143,29 +146,29 @@ static void on_base(struct wal *wal, struct wal_segment *segment, const struct w
     if (clears) group->base.at[0] = 0;
 }
 
-void wal_record_note(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
-                     uint64_t lsn)
+void wal_track_record(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
+                      uint64_t lsn)
 {
     struct wal_group *group;
 
     switch (record->kind) {
-    case WAL_ENTRY: on_entry(wal, segment, record, lsn); break;
+    case WAL_ENTRY: on_entry_record(wal, segment, record, lsn); break;
     case WAL_STATE:
-        group = group_of(wal, record->group, segment->seq);
+        group = get_or_create_group(wal, record->group, segment->seq);
         group->has_state = true;
         group->state_term = record->term;
         group->state_index = record->index;
         group->state.len = 0;
         buf_put(&group->state, record->body.at, record->body.len);
         break;
-    case WAL_BASE: on_base(wal, segment, record); break;
-    case WAL_FORGET:
+    case WAL_BASE: on_base_record(wal, segment, record); break;
+    case WAL_REMOVE_GROUP:
         group = hmap_remove(&wal->groups, record->group.v);
         if (group == NULL) break;
-        group_void(wal, segment, group);
+        discard_group_entries(wal, segment, group);
         group_free(wal, group);
         break;
-    case WAL_MARK:
+    case WAL_WATERMARK:
     case WAL_KIND_END: break;
     }
 }

@@ -2,7 +2,7 @@
 /* Implements wal_read(), which fetches Raft entries that are no longer in memory.
  *
  * One request is served at a time; the request in progress is the "fetch". Each group has
- * a sparse index from log indexes to WAL positions (struct wal_place). The fetch looks up
+ * a sparse index from log indexes to WAL positions (struct wal_index_item). The fetch looks up
  * the last indexed position at or before the next entry, and scans the segment forward
  * from there, one buffer ("window") at a time. It ignores records before that position,
  * because Raft may have truncated and replaced them. If the group's log is truncated
@@ -21,7 +21,7 @@ void wal_reads_free(struct wal *wal)
     buf_free(&fetch->bodies);
 }
 
-void wal_reads_trim(struct wal *wal)
+void wal_trim_read_buffers(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
@@ -37,7 +37,7 @@ void wal_reads_trim(struct wal *wal)
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
               struct log_index upto, uint64_t bytes_max)
 {
-    *WAL_PUSH(wal, wal->requests, wal->n_requests, wal->cap_requests) = (struct wal_request){
+    *WAL_PUSH(wal, wal->requests, wal->n_requests, wal->cap_requests) = (struct wal_read_request){
         .tag = tag,
         .group = group,
         .from = from.v,
@@ -47,9 +47,9 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
 }
 
 /* Ends the current wal_read() request and reports the entries found so far. Finding none
- * is a failure, unless `later` is true, which means that the requested entry has been
+ * is a failure, unless `is_unwritten` is true, which means that the requested entry has been
  * appended but not yet written to the file. */
-static void fetch_end(struct wal *wal, bool later)
+static void end_fetch(struct wal *wal, bool is_unwritten)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
@@ -60,16 +60,16 @@ static void fetch_end(struct wal *wal, bool later)
         struct bytes *body = &fetch->records[i].body;
         body->at = fetch->bodies.at + (uintptr_t)body->at;
     }
-    wal->dones[wal->n_dones++] = (struct wal_read_done){
+    wal->read_results[wal->n_read_results++] = (struct wal_read_result){
         .tag = fetch->request.tag,
         .records = fetch->records,
         .n_records = (uint32_t)fetch->n_records,
-        .failed = fetch->n_records == 0 && !later,
+        .failed = fetch->n_records == 0 && !is_unwritten,
     };
     fetch->active = false;
 }
 
-static void fetch_begin(struct wal *wal)
+static void begin_fetch(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
@@ -77,24 +77,24 @@ static void fetch_begin(struct wal *wal)
     wal->n_requests--;
     memmove(wal->requests, wal->requests + 1, wal->n_requests * sizeof *wal->requests);
     fetch->active = true;
-    fetch->next = fetch->request.from;
-    /* fetch_next() resets the read position whenever this value differs from the group's
-     * truncation counter, wal_group.changes. That counter is never 0, so 0 forces the
+    fetch->next_index = fetch->request.from;
+    /* continue_fetch() resets the read position whenever this value differs from the group's
+     * truncation counter, wal_group.truncation_id. That counter is never 0, so 0 forces the
      * first reset. */
-    fetch->changes = 0;
-    fetch->want = 0;
+    fetch->truncation_id = 0;
+    fetch->needed_bytes = 0;
     fetch->n_records = 0;
 }
 
-/* Returns how many items of the group's sparse index (`places`) have a log index <=
+/* Returns how many items of the group's sparse index (`sparse_index`) have a log index <=
  * `index`. A scan for the entry `index` starts at the last of those items. */
-static size_t places_upto(const struct wal_group *group, uint64_t index)
+static size_t count_index_items_upto(const struct wal_group *group, uint64_t index)
 {
-    size_t low = 0, high = group->n_places;
+    size_t low = 0, high = group->n_indexed;
 
     while (low < high) {
         const size_t mid = low + (high - low) / 2;
-        if (group->places[mid].index <= index)
+        if (group->sparse_index[mid].index <= index)
             low = mid + 1;
         else
             high = mid;
@@ -106,9 +106,9 @@ struct log_index wal_first_index(const struct wal *wal, struct group_id id)
 {
     const struct wal_group *group = wal_group_find(wal, id);
 
-    for (size_t i = 0; group != NULL && i < group->n_places; i++)
-        if (group->places[i].lsn >= wal->segments[0].base)
-            return (struct log_index){group->places[i].index};
+    for (size_t i = 0; group != NULL && i < group->n_indexed; i++)
+        if (group->sparse_index[i].lsn >= wal->segments[0].base)
+            return (struct log_index){group->sparse_index[i].index};
     return (struct log_index){0};
 }
 
@@ -116,133 +116,137 @@ struct log_index wal_last_index(const struct wal *wal, struct group_id id)
 {
     const struct wal_group *group = wal_group_find(wal, id);
 
-    return (struct log_index){group != NULL ? group->last : 0};
+    return (struct log_index){group != NULL ? group->last_index : 0};
 }
 
 bool wal_has_entry_after(const struct wal *wal, struct group_id id, struct lsn lsn)
 {
     const struct wal_group *group = wal_group_find(wal, id);
 
-    return group != NULL && group->n_places > 0 && group->places[group->n_places - 1].lsn >= lsn.v;
+    return group != NULL && group->n_indexed > 0 &&
+           group->sparse_index[group->n_indexed - 1].lsn >= lsn.v;
 }
 
 /* Returns the file offset at which the current wal_read() request can stop reading this
  * segment. Anything after that offset is either not requested or not yet written. */
-static uint64_t fetch_limit(const struct wal *wal, const struct wal_segment *segment,
-                            const struct wal_group *group)
+static uint64_t fetch_end_offset(const struct wal *wal, const struct wal_segment *segment,
+                                 const struct wal_group *group)
 {
-    const size_t behind = places_upto(group, wal->fetch.request.upto);
+    const size_t next_item = count_index_items_upto(group, wal->fetch.request.upto);
     uint64_t lsn = segment->end < wal->written ? segment->end : wal->written;
 
-    if (behind < group->n_places && group->places[behind].lsn < lsn)
-        lsn = group->places[behind].lsn;
-    return wal_offset_of(segment, lsn);
+    if (next_item < group->n_indexed && group->sparse_index[next_item].lsn < lsn)
+        lsn = group->sparse_index[next_item].lsn;
+    return wal_file_offset(segment, lsn);
 }
 
-static void window_give(struct wal *wal, const struct wal_segment *segment)
+static void issue_window_read(struct wal *wal, const struct wal_segment *segment)
 {
     struct wal_fetch *fetch = &wal->fetch;
     uint64_t length = wal->config.read_bytes_max / 2;
 
     if (length < WINDOW_MIN) length = WINDOW_MIN;
-    if (length < fetch->want) length = fetch->want;
+    if (length < fetch->needed_bytes) length = fetch->needed_bytes;
     if (length > fetch->limit - fetch->pos) length = fetch->limit - fetch->pos;
     if (fetch->cap_window < length) {
         fetch->window = mem_resize(wal->mem, fetch->window, fetch->cap_window, length);
         fetch->cap_window = length;
     }
-    struct wal_op *op = wal_op_give(wal, WAL_JOB_FETCH, 0);
+    struct wal_op *op = wal_issue_op(wal, WAL_JOB_FETCH, 0);
     op->kind = WAL_OP_READ;
     op->file = segment->file;
     op->offset = fetch->pos;
     op->length = length;
     op->into = fetch->window;
-    fetch->flying = true;
+    fetch->is_in_flight = true;
 }
 
 /* Issues the next file read for the current wal_read() request, or ends the request. */
-static void fetch_next(struct wal *wal)
+static void continue_fetch(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
     const struct wal_group *group = wal_group_find(wal, fetch->request.group);
 
     /* Start from the first requested entry if this read request is new, or if the group's
      * Raft log was truncated since the request started. */
-    if (group != NULL && fetch->changes != group->changes) {
-        fetch->changes = group->changes;
-        fetch->next = fetch->request.from;
+    if (group != NULL && fetch->truncation_id != group->truncation_id) {
+        fetch->truncation_id = group->truncation_id;
+        fetch->next_index = fetch->request.from;
         fetch->seq = 0;
         fetch->n_records = 0;
         fetch->bodies.len = 0;
     }
-    if (group == NULL || fetch->next > group->last || fetch->next > fetch->request.upto) {
-        fetch_end(wal, false);
+    if (group == NULL || fetch->next_index > group->last_index ||
+        fetch->next_index > fetch->request.upto) {
+        end_fetch(wal, false);
         return;
     }
-    const size_t n = places_upto(group, fetch->next);
-    const struct wal_segment *segment = n > 0 ? wal_segment_at(wal, group->places[n - 1].lsn)
-                                              : NULL;
+    const size_t n = count_index_items_upto(group, fetch->next_index);
+    const struct wal_segment *segment =
+        n > 0 ? wal_segment_at_lsn(wal, group->sparse_index[n - 1].lsn) : NULL;
     if (segment == NULL) {
-        fetch_end(wal, false);
+        end_fetch(wal, false);
         return;
     }
-    const uint64_t lsn = group->places[n - 1].lsn;
+    const uint64_t lsn = group->sparse_index[n - 1].lsn;
     if (lsn >= wal->written) {
-        fetch_end(wal, true);
+        end_fetch(wal, true);
         return;
     }
-    const uint64_t pos = wal_offset_of(segment, lsn);
+    const uint64_t pos = wal_file_offset(segment, lsn);
     if (fetch->seq != segment->seq || fetch->pos < pos) fetch->pos = pos;
     fetch->seq = segment->seq;
-    fetch->limit = fetch_limit(wal, segment, group);
-    if (fetch->pos + WAL_RECORD_HEAD > fetch->limit) {
-        const bool later = segment->end > wal->written;
-        fetch_end(wal, later);
+    fetch->limit = fetch_end_offset(wal, segment, group);
+    if (fetch->pos + WAL_RECORD_HEADER_BYTES > fetch->limit) {
+        const bool is_unwritten = segment->end > wal->written;
+        end_fetch(wal, is_unwritten);
         return;
     }
-    window_give(wal, segment);
+    issue_window_read(wal, segment);
 }
 
-void wal_reads_tend(struct wal *wal)
+void wal_process_reads(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
     /* Return at most one non-empty result per call, because all requests share one result
      * buffer and the next request would overwrite the records. */
-    while (wal->n_dones < WAL_DONE_MAX && !fetch->flying) {
+    while (wal->n_read_results < WAL_READ_RESULTS_MAX && !fetch->is_in_flight) {
         if (!fetch->active) {
             if (wal->n_requests == 0) return;
-            if (wal->n_dones > 0 && wal->dones[wal->n_dones - 1].n_records > 0) return;
-            fetch_begin(wal);
+            if (wal->n_read_results > 0 && wal->read_results[wal->n_read_results - 1].n_records > 0)
+                return;
+            begin_fetch(wal);
         }
-        fetch_next(wal);
+        continue_fetch(wal);
     }
 }
 
 /* Copies a record into the result of the current wal_read() request. The buffer `bodies`
  * may still move, so the copy's body pointer holds an offset into that buffer until the
  * request ends. */
-static void record_keep(struct wal_fetch *fetch, struct wal *wal, const struct wal_record *record)
+static void add_fetched_record(struct wal_fetch *fetch, struct wal *wal,
+                               const struct wal_record *record)
 {
     const size_t at = fetch->bodies.len;
 
     buf_put(&fetch->bodies, record->body.at, record->body.len);
-    struct wal_record *kept = WAL_PUSH(wal, fetch->records, fetch->n_records, fetch->cap_records);
-    *kept = *record;
-    kept->body.at = (const uint8_t *)(uintptr_t)at;
+    struct wal_record *copy = WAL_PUSH(wal, fetch->records, fetch->n_records, fetch->cap_records);
+    *copy = *record;
+    copy->body.at = (const uint8_t *)(uintptr_t)at;
 }
 
 /* Returns the lowest LSN that the group's entry with index `next` can have. An earlier
  * record with that index is obsolete, because Raft truncated the log and replaced that
  * entry. */
-static uint64_t run_floor(const struct wal_group *group, uint64_t next)
+static uint64_t min_lsn_of_entry(const struct wal_group *group, uint64_t next)
 {
-    const size_t n = places_upto(group, next);
+    const size_t n = count_index_items_upto(group, next);
 
-    return n > 0 ? group->places[n - 1].lsn : UINT64_MAX;
+    return n > 0 ? group->sparse_index[n - 1].lsn : UINT64_MAX;
 }
 
-static bool fetch_full(const struct wal *wal)
+static bool is_fetch_full(const struct wal *wal)
 {
     const struct wal_fetch *fetch = &wal->fetch;
     const uint64_t held_max = wal->config.read_bytes_max / 2;
@@ -251,61 +255,61 @@ static bool fetch_full(const struct wal *wal)
            (fetch->bodies.len >= fetch->request.bytes_max || fetch->bodies.len >= held_max);
 }
 
-/* Collects the requested entries from the `got` bytes that were just read. Returns false
+/* Collects the requested entries from the `read_bytes` bytes that were just read. Returns false
  * if the wal_read() request should end: it is complete, has reached its size limit or has
  * met a corrupt entry. */
-static bool window_take(struct wal *wal, const struct wal_segment *segment,
-                        const struct wal_group *group, uint64_t got)
+static bool collect_window_entries(struct wal *wal, const struct wal_segment *segment,
+                                   const struct wal_group *group, uint64_t read_bytes)
 {
     struct wal_fetch *fetch = &wal->fetch;
     const uint64_t begin = fetch->pos;
-    uint64_t floor = run_floor(group, fetch->next);
+    uint64_t min_lsn = min_lsn_of_entry(group, fetch->next_index);
 
-    fetch->want = 0;
-    while (fetch->pos - begin + WAL_RECORD_HEAD <= got) {
+    fetch->needed_bytes = 0;
+    while (fetch->pos - begin + WAL_RECORD_HEADER_BYTES <= read_bytes) {
         const uint64_t in = fetch->pos - begin;
-        const uint64_t lsn = segment->base + (fetch->pos - WAL_SEGMENT_HEAD);
-        struct wal_seen seen;
-        const enum wal_verdict verdict = wal_record_get(
-            (struct bytes){fetch->window + in, got - in}, fetch->limit - fetch->pos, segment->seq,
-            lsn, &seen);
-        if (verdict == WAL_RECORD_BROKEN) {
+        const uint64_t lsn = segment->base + (fetch->pos - WAL_SEGMENT_HEADER_BYTES);
+        struct wal_decoded_record decoded;
+        const enum wal_record_status status = wal_decode_record(
+            (struct bytes){fetch->window + in, read_bytes - in}, fetch->limit - fetch->pos,
+            segment->seq, lsn, &decoded);
+        if (status == WAL_RECORD_BAD_HEADER) {
             fetch->pos += 8;
             continue;
         }
-        const bool wanted = seen.record.kind == WAL_ENTRY && lsn >= floor &&
-                            seen.record.group.v == group->id.v &&
-                            seen.record.index.v == fetch->next;
-        if (wanted && verdict == WAL_RECORD_SHORT) {
-            fetch->want = seen.size;
+        const bool wanted = decoded.record.kind == WAL_ENTRY && lsn >= min_lsn &&
+                            decoded.record.group.v == group->id.v &&
+                            decoded.record.index.v == fetch->next_index;
+        if (wanted && status == WAL_RECORD_INCOMPLETE) {
+            fetch->needed_bytes = decoded.size;
             return true;
         }
         /* The entry is corrupt on disk. */
-        if (wanted && verdict == WAL_RECORD_BODY) return false;
-        fetch->pos += seen.size;
+        if (wanted && status == WAL_RECORD_BAD_BODY) return false;
+        fetch->pos += decoded.size;
         if (!wanted) continue;
 
-        record_keep(fetch, wal, &seen.record);
-        fetch->next++;
-        if (fetch->next > fetch->request.upto || fetch_full(wal)) return false;
-        floor = run_floor(group, fetch->next);
+        add_fetched_record(fetch, wal, &decoded.record);
+        fetch->next_index++;
+        if (fetch->next_index > fetch->request.upto || is_fetch_full(wal)) return false;
+        min_lsn = min_lsn_of_entry(group, fetch->next_index);
     }
     return true;
 }
 
-void wal_fetch_done(struct wal *wal, const struct wal_op *op, int error, uint64_t got)
+void wal_on_fetch_done(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes)
 {
     struct wal_fetch *fetch = &wal->fetch;
     const struct wal_group *group = wal_group_find(wal, fetch->request.group);
     const struct wal_segment *segment = wal_segment_find(wal, fetch->seq);
 
-    check(fetch->flying);
-    fetch->flying = false;
-    if (error != 0 || got == 0 || group == NULL || segment == NULL) {
-        fetch_end(wal, false);
+    check(fetch->is_in_flight);
+    fetch->is_in_flight = false;
+    if (error != 0 || read_bytes == 0 || group == NULL || segment == NULL) {
+        end_fetch(wal, false);
         return;
     }
-    if (group->changes != fetch->changes) return;
-    const bool more = window_take(wal, segment, group, got);
-    if (!more || got < op->length) fetch_end(wal, false);
+    if (group->truncation_id != fetch->truncation_id) return;
+    const bool more = collect_window_entries(wal, segment, group, read_bytes);
+    if (!more || read_bytes < op->length) end_fetch(wal, false);
 }

@@ -24,368 +24,384 @@
 #include "wal/wal_state.h"
 
 enum {
-    PIECE_MIN = 4096,
-    PIECE_MAX = 1 << 20,
+    READ_BYTES_MIN = 4096,
+    READ_BYTES_MAX = 1 << 20,
     /* Maximum number of corrupt ranges to report. Further corruption extends the last
      * range. */
-    DAMAGE_MAX = 1024,
+    CORRUPT_RANGES_MAX = 1024,
     /* When a file without a valid header is searched for records, a record's segment
      * number may exceed the highest known segment number by at most this much. */
-    SEQ_AHEAD = 1024,
-    HEAD_AND_NOTE = WAL_SEGMENT_HEAD + WAL_NOTE,
+    SEQ_AHEAD_MAX = 1024,
+    HEADER_AND_NOTE_BYTES = WAL_SEGMENT_HEADER_BYTES + WAL_NOTE_BYTES,
 };
 
 void wal_recover_free(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     mem_free(wal->mem, rec->found, rec->n_found * sizeof *rec->found);
-    mem_free(wal->mem, rec->heads, (size_t)rec->n_found * HEAD_AND_NOTE);
+    mem_free(wal->mem, rec->headers, (size_t)rec->n_found * HEADER_AND_NOTE_BYTES);
     for (int i = 0; i < 2; i++)
         mem_free(wal->mem, rec->buf[i], rec->cap[i]);
     mem_free(wal->mem, rec->records, rec->cap_records * sizeof *rec->records);
-    mem_free(wal->mem, rec->damage, rec->cap_damage * sizeof *rec->damage);
+    mem_free(wal->mem, rec->corrupt_ranges, rec->cap_corrupt_ranges * sizeof *rec->corrupt_ranges);
     *rec = (struct wal_recovery){0};
 }
 
-static void shut(struct wal *wal, enum wal_open_error error)
+static void fail_recovery(struct wal *wal, enum wal_open_error error)
 {
-    wal->phase = WAL_SHUT;
+    wal->phase = WAL_RECOVERY_FAILED;
     wal->open_error = error;
 }
 
-static void open_now(struct wal *wal)
+static void finish_recovery(struct wal *wal)
 {
     wal->phase = WAL_OPEN;
     wal->submitted = wal->written = wal->durable = wal->end;
-    wal->active = wal->now;
-    /* If no record on disk shows that all recovered records are durable, write a WAL_MARK
+    wal->last_active = wal->now;
+    /* If no record on disk shows that all recovered records are durable, write a WAL_WATERMARK
      * record later, so that the next recovery knows this. */
-    wal->unmarked = wal->n_segments > 0 && wal->rec.watermark < wal->end;
+    wal->needs_watermark = wal->n_segments > 0 && wal->recovery.watermark < wal->end;
 }
 
 /* ---- reading ---- */
 
-static uint64_t least(uint64_t a, uint64_t b)
+static uint64_t min_offset(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
 }
 
-static void read_give(struct wal *wal, enum wal_job job, uint32_t file, uint64_t upto)
+static void issue_recovery_read(struct wal *wal, enum wal_op_purpose job, uint32_t file,
+                                uint64_t upto)
 {
-    struct wal_recovery *rec = &wal->rec;
-    uint64_t length = rec->pos < rec->io_retry_upto ? PIECE_MIN : rec->piece;
+    struct wal_recovery *rec = &wal->recovery;
+    uint64_t length = rec->pos < rec->small_reads_upto ? READ_BYTES_MIN : rec->read_bytes;
 
     check(rec->pos < upto);
-    rec->wanted = rec->want > length;
-    if (rec->wanted) length = rec->want;
-    length = least(length, upto - rec->pos);
+    rec->is_single_record_read = rec->needed_bytes > length;
+    if (rec->is_single_record_read) length = rec->needed_bytes;
+    length = min_offset(length, upto - rec->pos);
 
-    rec->which ^= 1;
-    if (rec->cap[rec->which] < length) {
-        rec->buf[rec->which] = mem_resize(wal->mem, rec->buf[rec->which], rec->cap[rec->which],
-                                          length);
-        rec->cap[rec->which] = length;
+    rec->buf_index ^= 1;
+    if (rec->cap[rec->buf_index] < length) {
+        rec->buf[rec->buf_index] = mem_resize(wal->mem, rec->buf[rec->buf_index],
+                                              rec->cap[rec->buf_index], length);
+        rec->cap[rec->buf_index] = length;
     }
-    rec->window = rec->pos;
-    rec->want = 0;
+    rec->buf_offset = rec->pos;
+    rec->needed_bytes = 0;
 
-    struct wal_op *op = wal_op_give(wal, job, 0);
+    struct wal_op *op = wal_issue_op(wal, job, 0);
     op->kind = WAL_OP_READ;
     op->file = file;
     op->offset = rec->pos;
     op->length = length;
-    op->into = rec->buf[rec->which];
+    op->into = rec->buf[rec->buf_index];
 }
 
 /* Handles a read error and returns true if the buffer can be parsed. A failed large read
  * is retried in small pieces. A failed small read, or a failed read of a single record,
  * yields zeros, which never form a valid record. */
-static bool read_usable(struct wal *wal, const struct wal_op *op, int error, uint64_t *got)
+static bool handle_read_error(struct wal *wal, const struct wal_op *op, int error,
+                              uint64_t *read_bytes)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     if (error == 0) return true;
-    if (op->length > PIECE_MIN && !rec->wanted) {
-        rec->io_retry_upto = op->offset + op->length;
+    if (op->length > READ_BYTES_MIN && !rec->is_single_record_read) {
+        rec->small_reads_upto = op->offset + op->length;
         return false;
     }
     memset(op->into, 0, op->length);
-    *got = op->length;
-    if (rec->io_upto != op->offset) rec->io_from = op->offset;
-    rec->io_upto = op->offset + op->length;
+    *read_bytes = op->length;
+    if (rec->unreadable_upto != op->offset) rec->unreadable_from = op->offset;
+    rec->unreadable_upto = op->offset + op->length;
     return true;
 }
 
 /* ---- segment headers ---- */
 
-static void head_read_give(struct wal *wal, uint32_t at, enum wal_job job)
+static void issue_header_or_note_read(struct wal *wal, uint32_t at, enum wal_op_purpose job)
 {
-    const struct wal_found *found = &wal->rec.found[at];
-    uint8_t *into = wal->rec.heads + (size_t)at * HEAD_AND_NOTE;
-    const bool is_head = job == WAL_JOB_HEAD;
+    const struct wal_found_file *found = &wal->recovery.found[at];
+    uint8_t *into = wal->recovery.headers + (size_t)at * HEADER_AND_NOTE_BYTES;
+    const bool is_header = job == WAL_JOB_READ_HEADER;
 
-    struct wal_op *op = wal_op_give(wal, job, at);
+    struct wal_op *op = wal_issue_op(wal, job, at);
     op->kind = WAL_OP_READ;
     op->file = found->file;
-    op->offset = is_head ? 0 : found->length - WAL_NOTE;
-    op->length = is_head ? WAL_SEGMENT_HEAD : WAL_NOTE;
-    op->into = is_head ? into : into + WAL_SEGMENT_HEAD;
-    wal->rec.left++;
+    op->offset = is_header ? 0 : found->length - WAL_NOTE_BYTES;
+    op->length = is_header ? WAL_SEGMENT_HEADER_BYTES : WAL_NOTE_BYTES;
+    op->into = is_header ? into : into + WAL_SEGMENT_HEADER_BYTES;
+    wal->recovery.n_pending_ops++;
 }
 
 void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     if (n == 0) {
-        open_now(wal);
+        finish_recovery(wal);
         return;
     }
-    wal->phase = WAL_HEADS;
+    wal->phase = WAL_READING_HEADERS;
     rec->n_found = n;
-    rec->found = mem_zero(wal->mem, n * sizeof *rec->found);
-    rec->heads = mem_zero(wal->mem, (size_t)n * HEAD_AND_NOTE);
-    rec->piece = least(wal->config.read_bytes_max, PIECE_MAX);
-    if (rec->piece < PIECE_MIN) rec->piece = PIECE_MIN;
+    rec->found = mem_alloc_zeroed(wal->mem, n * sizeof *rec->found);
+    rec->headers = mem_alloc_zeroed(wal->mem, (size_t)n * HEADER_AND_NOTE_BYTES);
+    rec->read_bytes = min_offset(wal->config.read_bytes_max, READ_BYTES_MAX);
+    if (rec->read_bytes < READ_BYTES_MIN) rec->read_bytes = READ_BYTES_MIN;
     for (uint32_t i = 0; i < n; i++) {
         rec->found[i].file = files[i].file;
         rec->found[i].length = files[i].length;
-        if (wal->file_next <= files[i].file) wal->file_next = files[i].file + 1;
-        head_read_give(wal, i, WAL_JOB_HEAD);
-        if (files[i].length >= HEAD_AND_NOTE) head_read_give(wal, i, WAL_JOB_NOTE);
+        if (wal->next_file <= files[i].file) wal->next_file = files[i].file + 1;
+        issue_header_or_note_read(wal, i, WAL_JOB_READ_HEADER);
+        if (files[i].length >= HEADER_AND_NOTE_BYTES)
+            issue_header_or_note_read(wal, i, WAL_JOB_READ_NOTE);
     }
 }
 
-static void refuse_file(struct wal *wal, const struct wal_found *found, enum wal_open_error error,
-                        const char *why)
+static void fail_on_file(struct wal *wal, const struct wal_found_file *found,
+                         enum wal_open_error error, const char *why)
 {
-    shut(wal, error);
-    snprintf(wal->text, sizeof wal->text, "wal-%08x %s", (unsigned)found->file, why);
+    fail_recovery(wal, error);
+    snprintf(wal->error_text, sizeof wal->error_text, "wal-%08x %s", (unsigned)found->file, why);
 }
 
 /* Returns true if the file is shorter than when it was created. A crash cannot cause
  * this, because a file is synced at its full length before its first header is
  * written. */
-static bool has_lost_end(const struct wal_found *found)
+static bool is_file_truncated(const struct wal_found_file *found)
 {
-    return found->length < found->made;
+    return found->length < found->created_length;
 }
 
 /* Returns the file offset at which the records must end, given the file's current size
- * `length` and its size at creation, `made`. The last 64 bytes of a complete file hold no
+ * `length` and its size at creation, `created_length`. The last 64 bytes of a complete file hold no
  * records. */
-static uint64_t records_upto(uint64_t length, uint64_t made)
+static uint64_t records_end_offset(uint64_t length, uint64_t created_length)
 {
-    return least(length, made - WAL_NOTE);
+    return min_offset(length, created_length - WAL_NOTE_BYTES);
 }
 
 /* Returns true if the file is truncated, has a corrupt header, and contains no record
  * that identifies its segment. */
-static bool has_lost_all(const struct wal_found *found)
+static bool has_lost_all_content(const struct wal_found_file *found)
 {
-    return found->verdict == WAL_HEAD_BROKEN && !found->adopted && has_lost_end(found);
+    return found->header_status == WAL_HEADER_CORRUPT && !found->is_identified &&
+           is_file_truncated(found);
 }
 
-static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *at)
+static bool check_file_header(struct wal *wal, struct wal_found_file *found, const uint8_t *at)
 {
-    found->verdict = wal_head_get(at, &found->head, &found->chain);
+    found->header_status = wal_decode_segment_header(at, &found->header, &found->header_checksum);
     /* Bytes past the end of the file appear as zeros in the read buffer. A header whose
      * lost last bytes were zeros would therefore pass its checksum, so check the file's
      * length too. */
-    if (found->verdict == WAL_HEAD_OK && found->length < WAL_SEGMENT_HEAD)
-        found->verdict = WAL_HEAD_BROKEN;
-    if (found->verdict == WAL_HEAD_NEWER) {
-        refuse_file(wal, found, WAL_OPEN_NEWER, "has a newer format than this version supports");
+    if (found->header_status == WAL_HEADER_OK && found->length < WAL_SEGMENT_HEADER_BYTES)
+        found->header_status = WAL_HEADER_CORRUPT;
+    if (found->header_status == WAL_HEADER_NEWER) {
+        fail_on_file(wal, found, WAL_OPEN_NEWER, "has a newer format than this version supports");
         return false;
     }
-    if (found->verdict == WAL_HEAD_OK && (found->head.cluster.v != wal->config.cluster.v ||
-                                          found->head.server.v != wal->config.server.v)) {
-        refuse_file(wal, found, WAL_OPEN_FOREIGN, "belongs to another cluster or server");
+    if (found->header_status == WAL_HEADER_OK &&
+        (found->header.cluster.v != wal->config.cluster.v ||
+         found->header.server.v != wal->config.server.v)) {
+        fail_on_file(wal, found, WAL_OPEN_FOREIGN, "belongs to another cluster or server");
         return false;
     }
     /* Without a valid header, assume that the file had at least the normal size. */
-    found->made = wal->config.segment_bytes;
-    if (found->verdict == WAL_HEAD_OK)
-        found->made = found->head.length;
-    else if (found->made < found->length)
-        found->made = found->length;
+    found->created_length = wal->config.segment_bytes;
+    if (found->header_status == WAL_HEADER_OK)
+        found->created_length = found->header.length;
+    else if (found->created_length < found->length)
+        found->created_length = found->length;
     /* The retirement note, which lists segments as no longer needed, occupies the last 64
      * bytes of a complete file. A truncated file has lost those bytes, so treat it as
      * having no note. */
-    if (has_lost_end(found) || !wal_note_get(at + WAL_SEGMENT_HEAD, &found->over)) found->over = 0;
+    if (is_file_truncated(found) ||
+        !wal_decode_retirement_note(at + WAL_SEGMENT_HEADER_BYTES, &found->retired_seq))
+        found->retired_seq = 0;
     return true;
 }
 
-static const struct wal_found *found_with(const struct wal_recovery *rec, uint64_t seq)
+static const struct wal_found_file *find_segment_file(const struct wal_recovery *rec, uint64_t seq)
 {
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        const struct wal_found *found = &rec->found[i];
-        if ((found->verdict == WAL_HEAD_OK || found->adopted) && found->head.seq == seq)
+        const struct wal_found_file *found = &rec->found[i];
+        if ((found->header_status == WAL_HEADER_OK || found->is_identified) &&
+            found->header.seq == seq)
             return found;
     }
     return NULL;
 }
 
-static uint64_t seq_highest(const struct wal_recovery *rec)
+static uint64_t highest_found_seq(const struct wal_recovery *rec)
 {
     uint64_t highest = 0;
 
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        const struct wal_found *found = &rec->found[i];
-        if (found->verdict != WAL_HEAD_OK && !found->adopted) continue;
-        if (highest < found->head.seq) highest = found->head.seq;
+        const struct wal_found_file *found = &rec->found[i];
+        if (found->header_status != WAL_HEADER_OK && !found->is_identified) continue;
+        if (highest < found->header.seq) highest = found->header.seq;
     }
     return highest;
 }
 
-static void probe_next(struct wal *wal);
+static void continue_probe(struct wal *wal);
 
-static void head_first_take(struct wal_recovery *rec, uint64_t first)
+static void track_oldest_needed_seq(struct wal_recovery *rec, uint64_t first)
 {
-    if (rec->head_second < first)
-        rec->head_second = first < rec->head_first ? first : rec->head_first;
-    if (rec->head_first < first) rec->head_first = first;
+    if (rec->header_oldest_second < first)
+        rec->header_oldest_second = first < rec->header_oldest_max ? first : rec->header_oldest_max;
+    if (rec->header_oldest_max < first) rec->header_oldest_max = first;
 }
 
-static void on_heads(struct wal *wal)
+static void on_all_headers_read(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
-    rec->first = rec->head_first = rec->head_second = 1;
+    rec->oldest_needed_seq = rec->header_oldest_max = rec->header_oldest_second = 1;
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        struct wal_found *found = &rec->found[i];
-        if (!head_judge(wal, found, rec->heads + (size_t)i * HEAD_AND_NOTE)) return;
-        if (found->verdict == WAL_HEAD_OK) head_first_take(rec, found->head.first);
-        if (rec->first <= found->over) rec->first = found->over + 1;
+        struct wal_found_file *found = &rec->found[i];
+        if (!check_file_header(wal, found, rec->headers + (size_t)i * HEADER_AND_NOTE_BYTES))
+            return;
+        if (found->header_status == WAL_HEADER_OK)
+            track_oldest_needed_seq(rec, found->header.oldest_needed_seq);
+        if (rec->oldest_needed_seq <= found->retired_seq)
+            rec->oldest_needed_seq = found->retired_seq + 1;
     }
-    if (rec->first < rec->head_first) rec->first = rec->head_first;
+    if (rec->oldest_needed_seq < rec->header_oldest_max)
+        rec->oldest_needed_seq = rec->header_oldest_max;
     wal->phase = WAL_PROBING;
-    rec->at = 0;
+    rec->current = 0;
     rec->pos = 0;
-    probe_next(wal);
+    continue_probe(wal);
 }
 
 /* Ends the recovery because a read failed, and names the cause. */
-static void refuse_read(struct wal *wal, const struct wal_op *op, int error)
+static void fail_on_read_error(struct wal *wal, const struct wal_op *op, int error)
 {
-    shut(wal, WAL_OPEN_IO);
-    snprintf(wal->text, sizeof wal->text, "wal-%08x cannot be read: %s; %s", (unsigned)op->file,
-             file_error_text(error), file_error_remedy(error));
+    fail_recovery(wal, WAL_OPEN_IO);
+    snprintf(wal->error_text, sizeof wal->error_text, "wal-%08x cannot be read: %s; %s",
+             (unsigned)op->file, file_error_text(error), file_error_remedy(error));
 }
 
-static void on_head_read(struct wal *wal, const struct wal_flying *done, int error)
+static void on_header_read(struct wal *wal, const struct wal_pending_op *done, int error)
 {
-    if (error != 0 && done->job == WAL_JOB_HEAD) {
-        refuse_read(wal, &done->op, error);
+    if (error != 0 && done->job == WAL_JOB_READ_HEADER) {
+        fail_on_read_error(wal, &done->op, error);
         return;
     }
-    if (error != 0) memset(done->op.into, 0, WAL_NOTE);
-    if (--wal->rec.left == 0) on_heads(wal);
+    if (error != 0) memset(done->op.into, 0, WAL_NOTE_BYTES);
+    if (--wal->recovery.n_pending_ops == 0) on_all_headers_read(wal);
 }
 
 /* ---- files without a valid header ---- */
 
-static void scan_begin(struct wal *wal);
+static void begin_scan(struct wal *wal);
 
-static uint64_t probe_upto(const struct wal_recovery *rec, const struct wal_found *found)
+static uint64_t probe_end_offset(const struct wal_recovery *rec, const struct wal_found_file *found)
 {
-    const uint64_t upto = records_upto(found->length, found->made);
+    const uint64_t upto = records_end_offset(found->length, found->created_length);
 
     /* An all-zero header usually means an unused file, so search for records only in the
      * first block read. If the header was lost instead, records appear within that
      * block. */
-    return found->verdict == WAL_HEAD_EMPTY ? least(upto, rec->piece) : upto;
+    return found->header_status == WAL_HEADER_EMPTY ? min_offset(upto, rec->read_bytes) : upto;
 }
 
 /* Issues the next read of the file with an invalid header that is being searched for
  * records, or moves to the next such file. After the last file, starts to scan the
  * segments. */
-static void probe_next(struct wal *wal)
+static void continue_probe(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
-    for (; rec->at < rec->n_found; rec->at++, rec->pos = 0) {
-        const struct wal_found *found = &rec->found[rec->at];
-        if (found->verdict == WAL_HEAD_OK || found->adopted) continue;
-        if (rec->pos == 0) rec->pos = WAL_SEGMENT_HEAD;
-        const uint64_t upto = probe_upto(rec, found);
-        if (rec->pos + WAL_RECORD_HEAD > upto) continue;
-        read_give(wal, WAL_JOB_PROBE, found->file, upto);
+    for (; rec->current < rec->n_found; rec->current++, rec->pos = 0) {
+        const struct wal_found_file *found = &rec->found[rec->current];
+        if (found->header_status == WAL_HEADER_OK || found->is_identified) continue;
+        if (rec->pos == 0) rec->pos = WAL_SEGMENT_HEADER_BYTES;
+        const uint64_t upto = probe_end_offset(rec, found);
+        if (rec->pos + WAL_RECORD_HEADER_BYTES > upto) continue;
+        issue_recovery_read(wal, WAL_JOB_PROBE, found->file, upto);
         return;
     }
-    scan_begin(wal);
+    begin_scan(wal);
 }
 
 /* Determines which segment a file without a valid header holds, from a record found in
  * the file. If that segment is still needed and no other file holds it, assigns the
  * segment to the file and returns true. */
-static bool probe_adopt(struct wal *wal, struct wal_found *found, const struct wal_stand *stand)
+static bool identify_segment_by_record(struct wal *wal, struct wal_found_file *found,
+                                       const struct wal_record_position *position)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const uint64_t into = rec->pos - WAL_SEGMENT_HEAD;
+    struct wal_recovery *rec = &wal->recovery;
+    const uint64_t into = rec->pos - WAL_SEGMENT_HEADER_BYTES;
 
-    if (stand->seq < rec->first || stand->lsn < into + WAL_LSN_FIRST) return false;
-    if (found_with(rec, stand->seq) != NULL) return false;
-    found->adopted = true;
-    found->head = (struct wal_head){.seq = stand->seq, .base = stand->lsn - into};
+    if (position->seq < rec->oldest_needed_seq || position->lsn < into + WAL_LSN_FIRST)
+        return false;
+    if (find_segment_file(rec, position->seq) != NULL) return false;
+    found->is_identified = true;
+    found->header = (struct wal_segment_header){.seq = position->seq, .base = position->lsn - into};
     return true;
 }
 
-static void on_probe(struct wal *wal, const struct wal_op *op, int error, uint64_t got)
+static void on_probe_read(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes)
 {
-    struct wal_recovery *rec = &wal->rec;
-    struct wal_found *found = &rec->found[rec->at];
-    const uint64_t seq_max = seq_highest(rec) + SEQ_AHEAD;
-    const uint64_t room_upto = records_upto(found->length, found->made);
+    struct wal_recovery *rec = &wal->recovery;
+    struct wal_found_file *found = &rec->found[rec->current];
+    const uint64_t seq_max = highest_found_seq(rec) + SEQ_AHEAD_MAX;
+    const uint64_t records_end = records_end_offset(found->length, found->created_length);
 
-    if (!read_usable(wal, op, error, &got)) {
-        probe_next(wal);
+    if (!handle_read_error(wal, op, error, &read_bytes)) {
+        continue_probe(wal);
         return;
     }
-    while (rec->pos - rec->window + WAL_RECORD_HEAD <= got) {
-        const uint64_t in = rec->pos - rec->window;
-        struct wal_stand stand;
+    while (rec->pos - rec->buf_offset + WAL_RECORD_HEADER_BYTES <= read_bytes) {
+        const uint64_t in = rec->pos - rec->buf_offset;
+        struct wal_record_position position;
         uint64_t size;
-        const bool is_record = wal_record_probe((struct bytes){op->into + in, got - in},
-                                                room_upto - rec->pos, seq_max, &stand, &size);
-        if (is_record && probe_adopt(wal, found, &stand)) break;
+        const bool is_record = wal_probe_record_header(
+            (struct bytes){op->into + in, read_bytes - in}, records_end - rec->pos, seq_max,
+            &position, &size);
+        if (is_record && identify_segment_by_record(wal, found, &position)) break;
         rec->pos += is_record ? size : 8;
     }
-    if (found->adopted || got < op->length) rec->pos = found->length;
-    probe_next(wal);
+    if (found->is_identified || read_bytes < op->length) rec->pos = found->length;
+    continue_probe(wal);
 }
 
 /* ---- records ---- */
 
-static void scan_segment(struct wal *wal);
-static void again_begin(struct wal *wal);
+static void begin_segment_scan(struct wal *wal);
+static void begin_rewrite(struct wal *wal);
 
-static struct wal_segment *scanned(struct wal *wal)
+static struct wal_segment *scanned_segment(struct wal *wal)
 {
-    return &wal->segments[wal->rec.at];
+    return &wal->segments[wal->recovery.current];
 }
 
-static bool scans_last(const struct wal *wal)
+static bool is_scanning_last_segment(const struct wal *wal)
 {
-    return wal->rec.at + 1 == wal->n_segments;
+    return wal->recovery.current + 1 == wal->n_segments;
 }
 
-static uint64_t lsn_at(struct wal *wal, uint64_t offset)
+static uint64_t lsn_at_offset(struct wal *wal, uint64_t offset)
 {
-    return scanned(wal)->base + (offset - WAL_SEGMENT_HEAD);
+    return scanned_segment(wal)->base + (offset - WAL_SEGMENT_HEADER_BYTES);
 }
 
-static void damage_add_of(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
-                          uint64_t offset)
+static void add_corrupt_range_in_file(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
+                                      uint64_t offset)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
-    if (rec->n_damage == DAMAGE_MAX) {
-        rec->damage[DAMAGE_MAX - 1].upto.v = upto;
+    if (rec->n_corrupt_ranges == CORRUPT_RANGES_MAX) {
+        rec->corrupt_ranges[CORRUPT_RANGES_MAX - 1].upto.v = upto;
         return;
     }
-    *WAL_PUSH(wal, rec->damage, rec->n_damage, rec->cap_damage) = (struct wal_damage){
+    *WAL_PUSH(wal, rec->corrupt_ranges, rec->n_corrupt_ranges,
+              rec->cap_corrupt_ranges) = (struct wal_corrupt_range){
         .from = {from},
         .upto = {upto},
         .file = file,
@@ -393,9 +409,9 @@ static void damage_add_of(struct wal *wal, uint32_t file, uint64_t from, uint64_
     };
 }
 
-static void damage_add(struct wal *wal, uint64_t from, uint64_t upto, uint64_t offset)
+static void add_corrupt_range(struct wal *wal, uint64_t from, uint64_t upto, uint64_t offset)
 {
-    damage_add_of(wal, scanned(wal)->file, from, upto, offset);
+    add_corrupt_range_in_file(wal, scanned_segment(wal)->file, from, upto, offset);
 }
 
 /* Keeps for reuse, or queues for removal, each file that holds no segment numbered
@@ -403,71 +419,73 @@ static void damage_add(struct wal *wal, uint64_t from, uint64_t upto, uint64_t o
  * log's true last segment, one after the newest that was found. Such a file is not
  * removed until that segment number is no longer needed, so that every restart reports
  * the corruption again. */
-static void idle_sort(struct wal *wal, uint64_t lowest)
+static void collect_unused_files(struct wal *wal, uint64_t lowest)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        const struct wal_found *found = &rec->found[i];
-        const bool has_incarnation = found->verdict == WAL_HEAD_OK || found->adopted;
-        if (has_incarnation && found->head.seq >= lowest) continue;
+        const struct wal_found_file *found = &rec->found[i];
+        const bool has_segment = found->header_status == WAL_HEADER_OK || found->is_identified;
+        if (has_segment && found->header.seq >= lowest) continue;
 
-        uint64_t seq = has_incarnation ? found->head.seq : 0;
-        if (seq < found->over) seq = found->over;
-        if (has_lost_all(found)) seq = seq_highest(rec) + 1;
-        wal_idle_add(wal, (struct wal_idle_file){found->file, found->length, seq});
+        uint64_t seq = has_segment ? found->header.seq : 0;
+        if (seq < found->retired_seq) seq = found->retired_seq;
+        if (has_lost_all_content(found)) seq = highest_found_seq(rec) + 1;
+        wal_add_unused_file(wal, (struct wal_unused_file){found->file, found->length, seq});
     }
 }
 
-static void lost_files_tell(struct wal *wal)
+static void report_lost_files(struct wal *wal)
 {
-    const struct wal_recovery *rec = &wal->rec;
+    const struct wal_recovery *rec = &wal->recovery;
 
     for (uint32_t i = 0; i < rec->n_found; i++)
-        if (has_lost_all(&rec->found[i]))
-            damage_add_of(wal, rec->found[i].file, wal->end, wal->end, 0);
+        if (has_lost_all_content(&rec->found[i]))
+            add_corrupt_range_in_file(wal, rec->found[i].file, wal->end, wal->end, 0);
 }
 
-static void gap_report(struct wal *wal, uint64_t missing)
+static void fail_on_missing_segment(struct wal *wal, uint64_t missing)
 {
-    shut(wal, WAL_OPEN_GAP);
-    snprintf(wal->text, sizeof wal->text,
+    fail_recovery(wal, WAL_OPEN_GAP);
+    snprintf(wal->error_text, sizeof wal->error_text,
              "log segment %llu is missing; the log needs segments from %llu on",
-             (unsigned long long)missing, (unsigned long long)wal->rec.first);
+             (unsigned long long)missing, (unsigned long long)wal->recovery.oldest_needed_seq);
 }
 
 static bool has_lost_note(const struct wal_recovery *rec, uint32_t at)
 {
-    static const uint8_t none[WAL_NOTE];
-    const uint8_t *note = rec->heads + (size_t)at * HEAD_AND_NOTE + WAL_SEGMENT_HEAD;
-    const struct wal_found *found = &rec->found[at];
+    static const uint8_t none[WAL_NOTE_BYTES];
+    const uint8_t *note = rec->headers + (size_t)at * HEADER_AND_NOTE_BYTES +
+                          WAL_SEGMENT_HEADER_BYTES;
+    const struct wal_found_file *found = &rec->found[at];
 
-    return found->over == 0 && found->verdict == WAL_HEAD_OK &&
-           (has_lost_end(found) || memcmp(note, none, sizeof none) != 0);
+    return found->retired_seq == 0 && found->header_status == WAL_HEADER_OK &&
+           (is_file_truncated(found) || memcmp(note, none, sizeof none) != 0);
 }
 
 /* A note in a file's last 64 bytes (the retirement note) may be the only evidence that an
  * old segment was released on purpose. So for each lost or corrupt note, accept one
  * missing segment at the start of the log. */
-static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
+static void allow_gaps_for_lost_notes(struct wal_recovery *rec, uint64_t highest)
 {
     for (uint32_t i = 0; i < rec->n_found; i++)
-        if (has_lost_note(rec, i) && rec->first < highest && found_with(rec, rec->first) == NULL)
-            rec->first++;
+        if (has_lost_note(rec, i) && rec->oldest_needed_seq < highest &&
+            find_segment_file(rec, rec->oldest_needed_seq) == NULL)
+            rec->oldest_needed_seq++;
 }
 
 /* Returns the LSN at which the segment after segment `seq` starts. If there is no such
  * segment, returns an LSN beyond the capacity of every segment with a valid header. */
-static uint64_t base_behind(const struct wal_recovery *rec, uint64_t seq)
+static uint64_t next_segment_base(const struct wal_recovery *rec, uint64_t seq)
 {
-    const struct wal_found *behind = found_with(rec, seq + 1);
+    const struct wal_found_file *next = find_segment_file(rec, seq + 1);
     uint64_t base = WAL_LSN_FIRST;
 
-    if (behind != NULL) return behind->head.base;
+    if (next != NULL) return next->header.base;
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        const struct wal_found *found = &rec->found[i];
-        const uint64_t end = found->head.base + found->made;
-        if (found->verdict == WAL_HEAD_OK && base < end) base = end;
+        const struct wal_found_file *found = &rec->found[i];
+        const uint64_t end = found->header.base + found->created_length;
+        if (found->header_status == WAL_HEADER_OK && base < end) base = end;
     }
     return base;
 }
@@ -475,17 +493,17 @@ static uint64_t base_behind(const struct wal_recovery *rec, uint64_t seq)
 /* Assigns the missing segment `seq` to an unidentified file with a corrupt header, and
  * reports corruption. Such a file suggests that the segment lost its content, not that a
  * file was deleted. Returns false if there is no such file. */
-static bool stand_in(struct wal *wal, uint64_t seq)
+static bool assign_to_corrupt_file(struct wal *wal, uint64_t seq)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const uint64_t base = base_behind(rec, seq);
+    struct wal_recovery *rec = &wal->recovery;
+    const uint64_t base = next_segment_base(rec, seq);
 
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        struct wal_found *found = &rec->found[i];
-        if (found->verdict != WAL_HEAD_BROKEN || found->adopted) continue;
-        found->adopted = true;
-        found->head = (struct wal_head){.seq = seq, .base = base};
-        damage_add_of(wal, found->file, base, base, 0);
+        struct wal_found_file *found = &rec->found[i];
+        if (found->header_status != WAL_HEADER_CORRUPT || found->is_identified) continue;
+        found->is_identified = true;
+        found->header = (struct wal_segment_header){.seq = seq, .base = base};
+        add_corrupt_range_in_file(wal, found->file, base, base, 0);
         return true;
     }
     return false;
@@ -497,205 +515,211 @@ static bool stand_in(struct wal *wal, uint64_t seq)
  * header names the oldest needed segment, so the corrupt header may have said that the
  * missing one was no longer needed. The corrupt segment is kept until the caller has
  * durably recorded the corruption. */
-static void missing_fill(struct wal *wal, uint64_t highest)
+static void resolve_missing_segments(struct wal *wal, uint64_t highest)
 {
-    struct wal_recovery *rec = &wal->rec;
-    bool headless = false;
+    struct wal_recovery *rec = &wal->recovery;
+    bool has_corrupt_header = false;
 
-    for (uint64_t seq = highest; seq >= rec->first; seq--) {
-        if (found_with(rec, seq) == NULL && !stand_in(wal, seq)) {
-            if (headless) rec->first = seq + 1;
+    for (uint64_t seq = highest; seq >= rec->oldest_needed_seq; seq--) {
+        if (find_segment_file(rec, seq) == NULL && !assign_to_corrupt_file(wal, seq)) {
+            if (has_corrupt_header) rec->oldest_needed_seq = seq + 1;
             return;
         }
-        headless = headless || found_with(rec, seq)->adopted;
+        has_corrupt_header = has_corrupt_header || find_segment_file(rec, seq)->is_identified;
     }
 }
 
-static uint32_t found_from(const struct wal_recovery *rec, uint64_t first)
+static uint32_t count_segment_files_from(const struct wal_recovery *rec, uint64_t first)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < rec->n_found; i++)
-        n += (rec->found[i].verdict == WAL_HEAD_OK || rec->found[i].adopted) &&
-             rec->found[i].head.seq >= first;
+        n += (rec->found[i].header_status == WAL_HEADER_OK || rec->found[i].is_identified) &&
+             rec->found[i].header.seq >= first;
     return n;
 }
 
 /* Builds the log's list of segments from the files found. Returns false and fails the
- * recovery unless every segment from the oldest needed one (wal->rec.first) to `highest`
- * exists exactly once. */
-static bool segments_sort(struct wal *wal, uint64_t highest)
+ * recovery unless every segment from the oldest needed one (wal->recovery.oldest_needed_seq) to
+ * `highest` exists exactly once. */
+static bool build_segment_list(struct wal *wal, uint64_t highest)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
-    lost_notes_pass(rec, highest);
-    missing_fill(wal, highest);
-    for (uint64_t seq = rec->first; seq <= highest; seq++) {
-        const struct wal_found *found = found_with(rec, seq);
+    allow_gaps_for_lost_notes(rec, highest);
+    resolve_missing_segments(wal, highest);
+    for (uint64_t seq = rec->oldest_needed_seq; seq <= highest; seq++) {
+        const struct wal_found_file *found = find_segment_file(rec, seq);
         if (found == NULL) {
-            gap_report(wal, seq);
+            fail_on_missing_segment(wal, seq);
             return false;
         }
         const struct wal_segment segment = {
             .seq = seq,
-            .base = found->head.base,
-            .end = found->head.base,
-            .opened = found->adopted ? WAL_NOT_OPENED : found->head.base + found->head.opening,
-            .first = found->head.first,
+            .base = found->header.base,
+            .end = found->header.base,
+            .opening_end = found->is_identified ? WAL_OPENING_INCOMPLETE
+                                                : found->header.base + found->header.opening_bytes,
+            .oldest_needed_seq = found->header.oldest_needed_seq,
             .length = found->length,
-            .made = found->made,
+            .created_length = found->created_length,
             .file = found->file,
-            .chain = found->chain,
-            .bound = true,
-            .headless = found->adopted,
+            .last_checksum = found->header_checksum,
+            .has_file = true,
+            .has_corrupt_header = found->is_identified,
         };
-        const struct wal_segment *before = wal_segment_last(wal);
+        const struct wal_segment *before = wal_last_segment(wal);
         if (before != NULL && segment.base < before->base) {
-            refuse_file(wal, found, WAL_OPEN_GAP,
-                        "starts at a lower log position than the previous segment");
+            fail_on_file(wal, found, WAL_OPEN_GAP,
+                         "starts at a lower log position than the previous segment");
             return false;
         }
         wal_segment_add(wal, &segment);
     }
-    if (found_from(rec, rec->first) == wal->n_segments) return true;
-    shut(wal, WAL_OPEN_GAP);
-    snprintf(wal->text, sizeof wal->text, "two files contain the same log segment");
+    if (count_segment_files_from(rec, rec->oldest_needed_seq) == wal->n_segments) return true;
+    fail_recovery(wal, WAL_OPEN_GAP);
+    snprintf(wal->error_text, sizeof wal->error_text, "two files contain the same log segment");
     return false;
 }
 
-static void scan_begin(struct wal *wal)
+static void begin_scan(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    uint64_t highest = seq_highest(rec);
+    struct wal_recovery *rec = &wal->recovery;
+    uint64_t highest = highest_found_seq(rec);
 
-    if (highest == 0 && rec->first == 1) {
-        idle_sort(wal, 1);
-        lost_files_tell(wal);
-        open_now(wal);
+    if (highest == 0 && rec->oldest_needed_seq == 1) {
+        collect_unused_files(wal, 1);
+        report_lost_files(wal);
+        finish_recovery(wal);
         return;
     }
-    /* Segment rec->first, the oldest needed one, must exist. Extend the range to include
-     * it, so that segments_sort() reports the segment if it is missing. */
-    if (highest < rec->first) highest = rec->first;
-    if (!segments_sort(wal, highest)) return;
+    /* Segment rec->oldest_needed_seq, the oldest needed one, must exist. Extend the range to
+     * include it, so that build_segment_list() reports the segment if it is missing. */
+    if (highest < rec->oldest_needed_seq) highest = rec->oldest_needed_seq;
+    if (!build_segment_list(wal, highest)) return;
 
-    idle_sort(wal, rec->first);
-    wal->seq_next = highest + 1;
-    wal->first_written = rec->head_first;
-    wal->second_written = wal->second_durable = rec->head_second;
+    collect_unused_files(wal, rec->oldest_needed_seq);
+    wal->next_seq = highest + 1;
+    wal->last_header_oldest = rec->header_oldest_max;
+    wal->previous_header_oldest = wal->removable_below_seq = rec->header_oldest_second;
     wal->phase = WAL_SCANNING;
-    rec->at = 0;
+    rec->current = 0;
     /* A segment is started only after all earlier segments are durable, so everything
      * before the last segment's first LSN is known to be durable. */
-    const uint64_t base = wal_segment_last(wal)->base;
+    const uint64_t base = wal_last_segment(wal)->base;
     if (rec->watermark < base) rec->watermark = base;
-    scan_segment(wal);
+    begin_segment_scan(wal);
 }
 
-/* Prepares recovery to scan the records of the segment wal->segments[wal->rec.at]. */
-static void scan_segment(struct wal *wal)
+/* Prepares recovery to scan the records of the segment wal->segments[wal->recovery.at]. */
+static void begin_segment_scan(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const struct wal_segment *segment = scanned(wal);
+    struct wal_recovery *rec = &wal->recovery;
+    const struct wal_segment *segment = scanned_segment(wal);
 
-    rec->limit = records_upto(segment->length, segment->made);
-    if (!scans_last(wal)) {
-        const uint64_t end = wal_offset_of(segment, segment[1].base);
+    rec->limit = records_end_offset(segment->length, segment->created_length);
+    if (!is_scanning_last_segment(wal)) {
+        const uint64_t end = wal_file_offset(segment, segment[1].base);
         if (rec->limit > end) rec->limit = end;
     }
-    rec->pos = WAL_SEGMENT_HEAD;
-    rec->io_from = rec->io_upto = rec->io_retry_upto = 0;
-    rec->chain_known = !segment->headless;
-    rec->chain = segment->chain;
+    rec->pos = WAL_SEGMENT_HEADER_BYTES;
+    rec->unreadable_from = rec->unreadable_upto = rec->small_reads_upto = 0;
+    rec->has_last_checksum = !segment->has_corrupt_header;
+    rec->last_checksum = segment->last_checksum;
     rec->last_lsn = segment->base;
-    rec->in_problem = false;
-    if (segment->headless && (scans_last(wal) || segment[1].base > segment->base))
-        damage_add(wal, segment->base, segment->base, 0);
+    rec->is_skipping = false;
+    if (segment->has_corrupt_header &&
+        (is_scanning_last_segment(wal) || segment[1].base > segment->base))
+        add_corrupt_range(wal, segment->base, segment->base, 0);
 }
 
 /* Checks whether the WAL_STATE and WAL_BASE records at the start of a scanned segment are
  * intact. Those records repeat every group's state. If they are corrupt, the copies in
  * older segments are still needed, so this segment does not allow older segments to be
  * retired. */
-static void opening_judge(struct wal *wal, struct wal_segment *segment)
+static void check_opening_records(struct wal *wal, struct wal_segment *segment)
 {
-    const struct wal_recovery *rec = &wal->rec;
+    const struct wal_recovery *rec = &wal->recovery;
 
-    if (segment->opened > segment->end) segment->opened = WAL_NOT_OPENED;
-    for (size_t i = rec->n_damage; i > 0 && rec->damage[i - 1].upto.v >= segment->base; i--)
-        if (rec->damage[i - 1].from.v < segment->opened) segment->opened = WAL_NOT_OPENED;
+    if (segment->opening_end > segment->end) segment->opening_end = WAL_OPENING_INCOMPLETE;
+    for (size_t i = rec->n_corrupt_ranges;
+         i > 0 && rec->corrupt_ranges[i - 1].upto.v >= segment->base; i--)
+        if (rec->corrupt_ranges[i - 1].from.v < segment->opening_end)
+            segment->opening_end = WAL_OPENING_INCOMPLETE;
 }
 
 /* Returns true if the last segment's file was truncated and that may have removed
  * records. No record is lost if the remaining file still contains the position after the
  * last valid record, and nothing was written there. */
-static bool end_is_lost(const struct wal *wal, const struct wal_segment *last)
+static bool may_have_lost_tail(const struct wal *wal, const struct wal_segment *last)
 {
-    const uint64_t room_upto = last->made - WAL_NOTE;
-    const uint64_t next_upto = wal_offset_of(last, last->end) + WAL_RECORD_HEAD;
+    const uint64_t records_end = last->created_length - WAL_NOTE_BYTES;
+    const uint64_t next_upto = wal_file_offset(last, last->end) + WAL_RECORD_HEADER_BYTES;
 
-    return last->length < room_upto && next_upto <= room_upto &&
-           (wal->rec.torn || next_upto > last->length);
+    return last->length < records_end && next_upto <= records_end &&
+           (wal->recovery.has_torn_tail || next_upto > last->length);
 }
 
 /* Handles a truncated last segment, whose real end is unknown. Reports the segment's
  * whole remaining capacity as corrupt and starts the next segment's LSNs after that
  * range. Every restart then finds the gap again, until no group needs this segment. */
-static void end_lost(struct wal *wal, struct wal_segment *last)
+static void handle_lost_tail(struct wal *wal, struct wal_segment *last)
 {
-    const uint64_t upto = last->base + (last->made - WAL_NOTE - WAL_SEGMENT_HEAD);
+    const uint64_t upto = last->base +
+                          (last->created_length - WAL_NOTE_BYTES - WAL_SEGMENT_HEADER_BYTES);
 
-    damage_add(wal, last->end, upto, wal_offset_of(last, last->end));
+    add_corrupt_range(wal, last->end, upto, wal_file_offset(last, last->end));
     last->end = upto;
-    wal->rec.torn = false;
+    wal->recovery.has_torn_tail = false;
 }
 
 /* Ends the scan. The end of the last segment becomes the end of the log. */
-static void scan_finish(struct wal *wal)
+static void finish_scan(struct wal *wal)
 {
-    struct wal_segment *last = wal_segment_last(wal);
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_segment *last = wal_last_segment(wal);
+    struct wal_recovery *rec = &wal->recovery;
 
-    rec->again_upto = least(wal_offset_of(last, last->end), last->length);
-    if (end_is_lost(wal, last)) end_lost(wal, last);
-    opening_judge(wal, last);
+    rec->rewrite_upto = min_offset(wal_file_offset(last, last->end), last->length);
+    if (may_have_lost_tail(wal, last)) handle_lost_tail(wal, last);
+    check_opening_records(wal, last);
     wal->end = last->end;
-    lost_files_tell(wal);
+    report_lost_files(wal);
     /* Keep appending to this segment only if it is intact and of normal size. Complete
      * old records may follow an incomplete or corrupt record, and new records written
      * before them could make them valid again. */
-    wal->sealed = rec->torn || last->opened == WAL_NOT_OPENED ||
-                  last->length != wal->config.segment_bytes;
-    for (size_t i = 0; i < rec->n_damage; i++)
-        if (rec->damage[i].upto.v >= last->base) wal->sealed = true;
-    again_begin(wal);
+    wal->is_sealed = rec->has_torn_tail || last->opening_end == WAL_OPENING_INCOMPLETE ||
+                     last->length != wal->config.segment_bytes;
+    for (size_t i = 0; i < rec->n_corrupt_ranges; i++)
+        if (rec->corrupt_ranges[i].upto.v >= last->base) wal->is_sealed = true;
+    begin_rewrite(wal);
 }
 
-static void segment_end(struct wal *wal)
+static void finish_segment_scan(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    struct wal_segment *segment = scanned(wal);
+    struct wal_recovery *rec = &wal->recovery;
+    struct wal_segment *segment = scanned_segment(wal);
 
-    if (scans_last(wal)) {
-        if (rec->surveyed && segment->end < rec->watermark) {
-            damage_add(wal, segment->end, rec->watermark, wal_offset_of(segment, segment->end));
+    if (is_scanning_last_segment(wal)) {
+        if (rec->has_looked_ahead && segment->end < rec->watermark) {
+            add_corrupt_range(wal, segment->end, rec->watermark,
+                              wal_file_offset(segment, segment->end));
             segment->end = rec->watermark;
         }
-        scan_finish(wal);
+        finish_scan(wal);
         return;
     }
     const uint64_t end = segment[1].base;
     if (segment->end < end)
-        damage_add(wal, segment->end, end, wal_offset_of(segment, segment->end));
+        add_corrupt_range(wal, segment->end, end, wal_file_offset(segment, segment->end));
     segment->end = end;
-    opening_judge(wal, segment);
-    rec->at++;
-    scan_segment(wal);
+    check_opening_records(wal, segment);
+    rec->current++;
+    begin_segment_scan(wal);
 }
 
 /* Returns true if the invalid bytes at the end of the log contain the expected LSN, and
  * so look like a partly written record. */
-static bool looks_torn(const uint8_t *at, uint64_t lsn)
+static bool looks_like_torn_write(const uint8_t *at, uint64_t lsn)
 {
     return load_u64le(at + 16) == lsn;
 }
@@ -705,196 +729,200 @@ static bool looks_torn(const uint8_t *at, uint64_t lsn)
  * durable when the record was written. A later record's watermark beyond the invalid
  * record proves that the invalid record was durable, so the scan resumes there and
  * reports corruption. Otherwise the log ends there. */
-static void survey_end(struct wal *wal)
+static void finish_lookahead(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const uint64_t lsn = lsn_at(wal, rec->survey_from);
+    struct wal_recovery *rec = &wal->recovery;
+    const uint64_t lsn = lsn_at_offset(wal, rec->lookahead_from);
 
-    rec->surveying = false;
-    if (wal->config.bug_tail_damage_is_torn) rec->watermark = least(rec->watermark, lsn);
+    rec->is_looking_ahead = false;
+    if (wal->config.bug_corrupt_tail_is_torn) rec->watermark = min_offset(rec->watermark, lsn);
     if (rec->watermark > lsn) {
-        rec->surveyed = true;
-        rec->pos = rec->survey_from;
-        rec->torn = false;
+        rec->has_looked_ahead = true;
+        rec->pos = rec->lookahead_from;
+        rec->has_torn_tail = false;
         return;
     }
-    rec->torn = rec->torn || rec->seen_behind;
-    scan_finish(wal);
+    rec->has_torn_tail = rec->has_torn_tail || rec->has_later_record;
+    finish_scan(wal);
 }
 
-static void survey_begin(struct wal *wal, const uint8_t *at, uint64_t size)
+static void begin_lookahead(struct wal *wal, const uint8_t *at, uint64_t size)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
     const uint64_t pos = rec->pos;
 
-    rec->surveying = true;
-    rec->seen_behind = false;
-    rec->survey_from = pos;
-    rec->torn = looks_torn(at, lsn_at(wal, pos));
+    rec->is_looking_ahead = true;
+    rec->has_later_record = false;
+    rec->lookahead_from = pos;
+    rec->has_torn_tail = looks_like_torn_write(at, lsn_at_offset(wal, pos));
     /* A range that cannot be read may well have been durable. Treat the log as durable up
      * to the end of that range, so that the range counts as corruption and not as an
      * incomplete write from a crash. */
-    if (pos < rec->io_upto && pos + size > rec->io_from) {
-        const uint64_t upto = lsn_at(wal, rec->io_upto);
+    if (pos < rec->unreadable_upto && pos + size > rec->unreadable_from) {
+        const uint64_t upto = lsn_at_offset(wal, rec->unreadable_upto);
         if (rec->watermark < upto) rec->watermark = upto;
     }
 }
 
-static void record_emit(struct wal *wal, const struct wal_seen *seen)
+static void emit_recovered_record(struct wal *wal, const struct wal_decoded_record *decoded)
 {
-    struct wal_recovery *rec = &wal->rec;
-    struct wal_segment *segment = scanned(wal);
-    const uint64_t lsn = lsn_at(wal, rec->pos);
+    struct wal_recovery *rec = &wal->recovery;
+    struct wal_segment *segment = scanned_segment(wal);
+    const uint64_t lsn = lsn_at_offset(wal, rec->pos);
 
     if (lsn > segment->end) {
-        damage_add(wal, segment->end, lsn, wal_offset_of(segment, segment->end));
-    } else if (rec->chain_known && rec->chain != seen->chain) {
+        add_corrupt_range(wal, segment->end, lsn, wal_file_offset(segment, segment->end));
+    } else if (rec->has_last_checksum && rec->last_checksum != decoded->previous_checksum) {
         /* Each record stores part of the previous record's checksum (`chain`). A mismatch
          * shows that this record originally followed a different record. */
-        damage_add(wal, rec->last_lsn, lsn, rec->pos);
+        add_corrupt_range(wal, rec->last_lsn, lsn, rec->pos);
     }
-    if (rec->watermark < seen->watermark) rec->watermark = seen->watermark;
-    segment->end = lsn + seen->size;
-    segment->chain = seen->chain_next;
-    wal_record_note(wal, segment, &seen->record, lsn);
-    if (seen->record.kind != WAL_MARK)
-        *WAL_PUSH(wal, rec->records, rec->n_records, rec->cap_records) = seen->record;
-    rec->chain_known = true;
-    rec->chain = seen->chain_next;
+    if (rec->watermark < decoded->watermark) rec->watermark = decoded->watermark;
+    segment->end = lsn + decoded->size;
+    segment->last_checksum = decoded->checksum;
+    wal_track_record(wal, segment, &decoded->record, lsn);
+    if (decoded->record.kind != WAL_WATERMARK)
+        *WAL_PUSH(wal, rec->records, rec->n_records, rec->cap_records) = decoded->record;
+    rec->has_last_checksum = true;
+    rec->last_checksum = decoded->checksum;
     rec->last_lsn = lsn;
-    rec->in_problem = false;
+    rec->is_skipping = false;
 }
 
 /* Examines one position after an invalid record in the last segment. If a valid record
  * header is there, notes its watermark: the LSN that was durable when that record was
  * written. */
-static void survey_place(struct wal_recovery *rec, enum wal_verdict verdict,
-                         const struct wal_seen *seen)
+static void look_ahead_at_position(struct wal_recovery *rec, enum wal_record_status status,
+                                   const struct wal_decoded_record *decoded)
 {
-    if (verdict == WAL_RECORD_BROKEN) {
+    if (status == WAL_RECORD_BAD_HEADER) {
         rec->pos += 8;
         return;
     }
-    rec->seen_behind = true;
-    if (rec->watermark < seen->watermark) rec->watermark = seen->watermark;
-    rec->pos += seen->size;
+    rec->has_later_record = true;
+    if (rec->watermark < decoded->watermark) rec->watermark = decoded->watermark;
+    rec->pos += decoded->size;
 }
 
 /* Processes one position of a segment. A valid record is returned to the caller, and
  * corrupt bytes are skipped. An invalid record in the last segment starts a look-ahead
  * (survey) that decides between corruption and an incomplete write from a crash. */
-static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdict,
-                       const struct wal_seen *seen)
+static void scan_position(struct wal *wal, struct bytes in, enum wal_record_status status,
+                          const struct wal_decoded_record *decoded)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const bool chained = verdict != WAL_RECORD_OK || !rec->chain_known || rec->in_problem ||
-                         rec->chain == seen->chain;
+    struct wal_recovery *rec = &wal->recovery;
+    const bool chained = status != WAL_RECORD_OK || !rec->has_last_checksum || rec->is_skipping ||
+                         rec->last_checksum == decoded->previous_checksum;
 
-    if (verdict == WAL_RECORD_OK && chained) {
-        record_emit(wal, seen);
-        rec->pos += seen->size;
+    if (status == WAL_RECORD_OK && chained) {
+        emit_recovered_record(wal, decoded);
+        rec->pos += decoded->size;
         return;
     }
     /* An invalid record in the last segment may be an incomplete write from a crash.
      * Search the rest of the segment for evidence that the record was durable, unless an
      * earlier search already proved that the log was durable beyond this position. */
-    if (scans_last(wal) && !rec->in_problem &&
-        (!rec->surveyed || lsn_at(wal, rec->pos) >= rec->watermark)) {
-        survey_begin(wal, in.at, verdict == WAL_RECORD_BODY ? seen->size : WAL_RECORD_HEAD);
+    if (is_scanning_last_segment(wal) && !rec->is_skipping &&
+        (!rec->has_looked_ahead || lsn_at_offset(wal, rec->pos) >= rec->watermark)) {
+        begin_lookahead(wal, in.at,
+                        status == WAL_RECORD_BAD_BODY ? decoded->size : WAL_RECORD_HEADER_BYTES);
         return;
     }
-    if (verdict == WAL_RECORD_OK)
-        record_emit(wal, seen);
+    if (status == WAL_RECORD_OK)
+        emit_recovered_record(wal, decoded);
     else
-        rec->in_problem = true;
-    rec->pos += verdict == WAL_RECORD_BROKEN ? 8 : seen->size;
+        rec->is_skipping = true;
+    rec->pos += status == WAL_RECORD_BAD_HEADER ? 8 : decoded->size;
 }
 
 /* Decodes the record at the scan position. The record must have this segment's number and
  * the expected LSN. */
-static enum wal_verdict record_at(struct wal *wal, struct bytes in, struct wal_seen *out)
+static enum wal_record_status decode_current_record(struct wal *wal, struct bytes in,
+                                                    struct wal_decoded_record *out)
 {
-    const struct wal_recovery *rec = &wal->rec;
-    const uint64_t room = rec->limit - rec->pos, seq = scanned(wal)->seq;
-    const enum wal_verdict verdict = wal_record_get(in, room, seq, lsn_at(wal, rec->pos), out);
-    struct wal_stand any;
+    const struct wal_recovery *rec = &wal->recovery;
+    const uint64_t max_bytes = rec->limit - rec->pos, seq = scanned_segment(wal)->seq;
+    const enum wal_record_status status = wal_decode_record(in, max_bytes, seq,
+                                                            lsn_at_offset(wal, rec->pos), out);
+    struct wal_record_position any;
     uint64_t size;
 
-    if (!wal->config.bug_any_life || verdict != WAL_RECORD_BROKEN ||
-        !wal_record_probe(in, room, seq, &any, &size))
-        return verdict;
-    const enum wal_verdict of_any = wal_record_get(in, room, any.seq, any.lsn, out);
-    out->chain = rec->chain;
+    if (!wal->config.bug_accepts_any_seq || status != WAL_RECORD_BAD_HEADER ||
+        !wal_probe_record_header(in, max_bytes, seq, &any, &size))
+        return status;
+    const enum wal_record_status of_any = wal_decode_record(in, max_bytes, any.seq, any.lsn, out);
+    out->previous_checksum = rec->last_checksum;
     return of_any;
 }
 
-/* Parses the records in the `got` bytes that were just read. */
-static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
+/* Parses the records in the `read_bytes` bytes that were just read. */
+static void scan_read_buffer(struct wal *wal, const struct wal_op *op, uint64_t read_bytes)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
-    if (got < op->length && rec->limit > rec->window + got) rec->limit = rec->window + got;
-    while (rec->pos + WAL_RECORD_HEAD <= rec->limit) {
-        const uint64_t in = rec->pos - rec->window;
-        if (in + WAL_RECORD_HEAD > got) return;
+    if (read_bytes < op->length && rec->limit > rec->buf_offset + read_bytes)
+        rec->limit = rec->buf_offset + read_bytes;
+    while (rec->pos + WAL_RECORD_HEADER_BYTES <= rec->limit) {
+        const uint64_t in = rec->pos - rec->buf_offset;
+        if (in + WAL_RECORD_HEADER_BYTES > read_bytes) return;
 
-        const struct bytes bytes = {op->into + in, got - in};
+        const struct bytes bytes = {op->into + in, read_bytes - in};
         /* Most startups search the unused rest of the last segment, so this must be fast. */
-        if (rec->surveying && !wal->config.bug_any_life) {
-            const uint64_t skipped = wal_record_skip(bytes, lsn_at(wal, rec->pos));
+        if (rec->is_looking_ahead && !wal->config.bug_accepts_any_seq) {
+            const uint64_t skipped = wal_count_skippable_bytes(bytes, lsn_at_offset(wal, rec->pos));
             rec->pos += skipped;
             if (skipped > 0) continue;
         }
-        struct wal_seen seen;
-        const enum wal_verdict verdict = record_at(wal, bytes, &seen);
-        if (verdict == WAL_RECORD_SHORT && !rec->surveying) {
-            rec->want = seen.size;
+        struct wal_decoded_record decoded;
+        const enum wal_record_status status = decode_current_record(wal, bytes, &decoded);
+        if (status == WAL_RECORD_INCOMPLETE && !rec->is_looking_ahead) {
+            rec->needed_bytes = decoded.size;
             return;
         }
-        if (rec->surveying)
-            survey_place(rec, verdict, &seen);
+        if (rec->is_looking_ahead)
+            look_ahead_at_position(rec, status, &decoded);
         else
-            scan_place(wal, bytes, verdict, &seen);
+            scan_position(wal, bytes, status, &decoded);
     }
 }
 
 /* Advances the scan until the scan needs another read or has finished. */
-static void scan_next(struct wal *wal)
+static void continue_scan(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     while (wal->phase == WAL_SCANNING) {
-        if (rec->pos + WAL_RECORD_HEAD <= rec->limit) {
-            read_give(wal, WAL_JOB_SCAN, scanned(wal)->file, rec->limit);
+        if (rec->pos + WAL_RECORD_HEADER_BYTES <= rec->limit) {
+            issue_recovery_read(wal, WAL_JOB_SCAN, scanned_segment(wal)->file, rec->limit);
             return;
         }
-        if (rec->surveying)
-            survey_end(wal);
+        if (rec->is_looking_ahead)
+            finish_lookahead(wal);
         else
-            segment_end(wal);
+            finish_segment_scan(wal);
     }
 }
 
-static void on_scan(struct wal *wal, const struct wal_op *op, int error, uint64_t got)
+static void on_scan_read(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes)
 {
-    if (read_usable(wal, op, error, &got)) scan_window(wal, op, got);
-    scan_next(wal);
+    if (handle_read_error(wal, op, error, &read_bytes)) scan_read_buffer(wal, op, read_bytes);
+    continue_scan(wal);
 }
 
 /* ---- rewriting the records that may not be durable ---- */
 
-static void again_next(struct wal *wal)
+static void continue_rewrite(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const struct wal_segment *last = wal_segment_last(wal);
+    struct wal_recovery *rec = &wal->recovery;
+    const struct wal_segment *last = wal_last_segment(wal);
 
-    if (rec->pos < rec->again_upto) {
-        read_give(wal, WAL_JOB_AGAIN_READ, last->file, rec->again_upto);
+    if (rec->pos < rec->rewrite_upto) {
+        issue_recovery_read(wal, WAL_JOB_REWRITE_READ, last->file, rec->rewrite_upto);
     } else {
-        struct wal_op *op = wal_op_give(wal, WAL_JOB_AGAIN_SYNC, 0);
+        struct wal_op *op = wal_issue_op(wal, WAL_JOB_REWRITE_SYNC, 0);
         op->kind = WAL_OP_SYNC;
         op->file = last->file;
-        rec->left++;
+        rec->n_pending_ops++;
     }
 }
 
@@ -903,66 +931,68 @@ static void again_next(struct wal *wal)
  * records the same fact. After a process crash, a note may exist only in the page cache.
  * If the log then reused the file, a power failure could lose both the note and the old
  * segment, and the segment would appear to be missing. */
-static void notes_again(struct wal *wal)
+static void rewrite_retirement_notes(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
 
     for (uint32_t i = 0; i < rec->n_found; i++) {
-        const struct wal_found *found = &rec->found[i];
-        if (found->over < rec->head_first) continue;
+        const struct wal_found_file *found = &rec->found[i];
+        if (found->retired_seq < rec->header_oldest_max) continue;
 
-        struct wal_op *op = wal_op_give(wal, WAL_JOB_AGAIN_WRITE, 0);
+        struct wal_op *op = wal_issue_op(wal, WAL_JOB_REWRITE_WRITE, 0);
         op->kind = WAL_OP_WRITE;
         op->file = found->file;
-        op->offset = found->length - WAL_NOTE;
-        op->length = WAL_NOTE;
-        op->data = (struct bytes){rec->heads + (size_t)i * HEAD_AND_NOTE + WAL_SEGMENT_HEAD,
-                                  WAL_NOTE};
-        op = wal_op_give(wal, WAL_JOB_AGAIN_SYNC, 0);
+        op->offset = found->length - WAL_NOTE_BYTES;
+        op->length = WAL_NOTE_BYTES;
+        op->data = (struct bytes){rec->headers + (size_t)i * HEADER_AND_NOTE_BYTES +
+                                      WAL_SEGMENT_HEADER_BYTES,
+                                  WAL_NOTE_BYTES};
+        op = wal_issue_op(wal, WAL_JOB_REWRITE_SYNC, 0);
         op->kind = WAL_OP_SYNC;
         op->file = found->file;
-        rec->left += 2;
+        rec->n_pending_ops += 2;
     }
 }
 
-static void again_begin(struct wal *wal)
+static void begin_rewrite(struct wal *wal)
 {
-    struct wal_recovery *rec = &wal->rec;
-    const struct wal_segment *last = wal_segment_last(wal);
+    struct wal_recovery *rec = &wal->recovery;
+    const struct wal_segment *last = wal_last_segment(wal);
 
-    wal->phase = WAL_AGAIN;
-    rec->left = 0;
-    notes_again(wal);
-    rec->pos = rec->watermark > last->base ? wal_offset_of(last, rec->watermark) : 0;
-    if (rec->pos < rec->again_upto)
-        again_next(wal);
-    else if (rec->left == 0)
-        open_now(wal);
+    wal->phase = WAL_REWRITING;
+    rec->n_pending_ops = 0;
+    rewrite_retirement_notes(wal);
+    rec->pos = rec->watermark > last->base ? wal_file_offset(last, rec->watermark) : 0;
+    if (rec->pos < rec->rewrite_upto)
+        continue_rewrite(wal);
+    else if (rec->n_pending_ops == 0)
+        finish_recovery(wal);
 }
 
-static void on_again(struct wal *wal, const struct wal_flying *done, int error, uint64_t got)
+static void on_rewrite_op_done(struct wal *wal, const struct wal_pending_op *done, int error,
+                               uint64_t read_bytes)
 {
-    struct wal_recovery *rec = &wal->rec;
+    struct wal_recovery *rec = &wal->recovery;
     const struct wal_op read = done->op;
 
-    if (done->job == WAL_JOB_AGAIN_READ) {
-        if (error != 0 || got == 0) {
+    if (done->job == WAL_JOB_REWRITE_READ) {
+        if (error != 0 || read_bytes == 0) {
             wal_fail(wal, &read, error);
             return;
         }
-        struct wal_op *op = wal_op_give(wal, WAL_JOB_AGAIN_WRITE, 0);
+        struct wal_op *op = wal_issue_op(wal, WAL_JOB_REWRITE_WRITE, 0);
         op->kind = WAL_OP_WRITE;
         op->file = read.file;
         op->offset = read.offset;
-        op->length = got;
-        op->data = (struct bytes){read.into, got};
-        rec->left++;
-        rec->pos += got;
-        again_next(wal);
+        op->length = read_bytes;
+        op->data = (struct bytes){read.into, read_bytes};
+        rec->n_pending_ops++;
+        rec->pos += read_bytes;
+        continue_rewrite(wal);
         return;
     }
-    check(rec->left > 0);
-    if (--rec->left == 0 && rec->pos >= rec->again_upto) open_now(wal);
+    check(rec->n_pending_ops > 0);
+    if (--rec->n_pending_ops == 0 && rec->pos >= rec->rewrite_upto) finish_recovery(wal);
 }
 
 /* Returns whether a read failed for lack of a resource or a permission. Such an error
@@ -972,22 +1002,24 @@ static bool is_environment_error(int error)
     return file_error_is_transient(error) || error == EACCES || error == EPERM || error == EROFS;
 }
 
-void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error, uint64_t got)
+void wal_on_recovery_op_done(struct wal *wal, const struct wal_pending_op *done, int error,
+                             uint64_t read_bytes)
 {
-    if (wal->phase != WAL_SHUT && done->op.kind == WAL_OP_READ && is_environment_error(error)) {
-        refuse_read(wal, &done->op, error);
+    if (wal->phase != WAL_RECOVERY_FAILED && done->op.kind == WAL_OP_READ &&
+        is_environment_error(error)) {
+        fail_on_read_error(wal, &done->op, error);
         return;
     }
     switch (wal->phase) {
-    case WAL_HEADS: on_head_read(wal, done, error); break;
-    case WAL_PROBING: on_probe(wal, &done->op, error, got); break;
-    case WAL_SCANNING: on_scan(wal, &done->op, error, got); break;
-    case WAL_AGAIN: on_again(wal, done, error, got); break;
-    case WAL_SHUT: /* Recovery has already failed; ignore the remaining reads. */
+    case WAL_READING_HEADERS: on_header_read(wal, done, error); break;
+    case WAL_PROBING: on_probe_read(wal, &done->op, error, read_bytes); break;
+    case WAL_SCANNING: on_scan_read(wal, &done->op, error, read_bytes); break;
+    case WAL_REWRITING: on_rewrite_op_done(wal, done, error, read_bytes); break;
+    case WAL_RECOVERY_FAILED: /* Recovery has already failed; ignore the remaining reads. */
     case WAL_NEW:
     case WAL_OPEN: break;
     }
     /* If this operation ended recovery's search of files with invalid headers
      * (WAL_PROBING), issue the first read of the next phase, which scans the segments. */
-    if (wal->phase == WAL_SCANNING && wal->n_flying == 0) scan_next(wal);
+    if (wal->phase == WAL_SCANNING && wal->n_pending_ops == 0) continue_scan(wal);
 }

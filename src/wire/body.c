@@ -3,18 +3,18 @@
  * body has exactly one encoding, and the decoders reject trailing bytes. */
 #include "wire/frame.h"
 
-static bool get_flag(struct cursor *in, bool *out)
+static bool get_bool(struct cursor *in, bool *out)
 {
-    struct cursor ahead = *in;
+    struct cursor lookahead = *in;
     uint8_t v;
 
-    if (!get_u8(&ahead, &v) || v > 1) return false;
+    if (!get_u8(&lookahead, &v) || v > 1) return false;
     *out = v;
-    *in = ahead;
+    *in = lookahead;
     return true;
 }
 
-static bool get_text(struct cursor *in, size_t len_max, struct bytes *out)
+static bool get_bounded_blob(struct cursor *in, size_t len_max, struct bytes *out)
 {
     return get_blob(in, out) && out->len <= len_max;
 }
@@ -27,8 +27,8 @@ void hello_encode(struct buf *out, const struct hello *h)
     buf_put_blob(out, h->name);
     buf_put_blob(out, h->to_name);
     buf_put(out, h->nonce, sizeof h->nonce);
-    buf_put_u8(out, h->secret);
-    buf_put_u32(out, h->feature);
+    buf_put_u8(out, h->has_secret);
+    buf_put_u32(out, h->feature_level);
 }
 
 bool hello_decode(struct bytes in, struct hello *out)
@@ -37,12 +37,12 @@ bool hello_decode(struct bytes in, struct hello *out)
     struct bytes nonce;
     struct hello h;
 
-    if (!get_text(&c, WIRE_NAME_MAX, &h.name)) return false;
-    if (!get_text(&c, WIRE_NAME_MAX, &h.to_name)) return false;
+    if (!get_bounded_blob(&c, WIRE_NAME_MAX, &h.name)) return false;
+    if (!get_bounded_blob(&c, WIRE_NAME_MAX, &h.to_name)) return false;
     if (!get_bytes(&c, sizeof h.nonce, &nonce)) return false;
-    if (!get_flag(&c, &h.secret)) return false;
-    if (!get_u32(&c, &h.feature)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (!get_bool(&c, &h.has_secret)) return false;
+    if (!get_u32(&c, &h.feature_level)) return false;
+    if (cursor_remaining(&c) != 0) return false;
 
     memcpy(h.nonce, nonce.at, sizeof h.nonce);
     *out = h;
@@ -52,7 +52,7 @@ bool hello_decode(struct bytes in, struct hello *out)
 /* The bits of the optional flags byte in a FRAME_JOIN. */
 enum { JOIN_REPLACES = 1, JOIN_HAS_REGION = 2 };
 
-void join_encode(struct buf *out, const struct join *j)
+void join_request_encode(struct buf *out, const struct join_request *j)
 {
     check(j->name.len <= WIRE_NAME_MAX);
     check(j->client.len <= WIRE_ADDRESS_MAX);
@@ -70,28 +70,29 @@ void join_encode(struct buf *out, const struct join *j)
     if (j->region.len > 0) buf_put_blob(out, j->region);
 }
 
-bool join_decode(struct bytes in, struct join *out)
+bool join_request_decode(struct bytes in, struct join_request *out)
 {
     struct cursor c = cursor_of(in);
-    struct join j = {.replace_lost = false};
+    struct join_request j = {.replace_lost = false};
     uint8_t flags = 0;
 
-    if (!get_text(&c, WIRE_NAME_MAX, &j.name)) return false;
-    if (!get_text(&c, WIRE_ADDRESS_MAX, &j.client)) return false;
-    if (!get_text(&c, WIRE_ADDRESS_MAX, &j.peer)) return false;
-    if (!get_text(&c, WIRE_ADDRESS_MAX, &j.zone)) return false;
+    if (!get_bounded_blob(&c, WIRE_NAME_MAX, &j.name)) return false;
+    if (!get_bounded_blob(&c, WIRE_ADDRESS_MAX, &j.client)) return false;
+    if (!get_bounded_blob(&c, WIRE_ADDRESS_MAX, &j.peer)) return false;
+    if (!get_bounded_blob(&c, WIRE_ADDRESS_MAX, &j.zone)) return false;
     if (get_u8(&c, &flags) && (flags == 0 || flags > (JOIN_REPLACES | JOIN_HAS_REGION)))
         return false;
     j.replace_lost = (flags & JOIN_REPLACES) != 0;
-    if (flags & JOIN_HAS_REGION && (!get_text(&c, WIRE_NAME_MAX, &j.region) || j.region.len == 0))
+    if (flags & JOIN_HAS_REGION &&
+        (!get_bounded_blob(&c, WIRE_NAME_MAX, &j.region) || j.region.len == 0))
         return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) != 0) return false;
 
     *out = j;
     return true;
 }
 
-void joined_encode(struct buf *out, const struct joined *j)
+void join_reply_encode(struct buf *out, const struct join_reply *j)
 {
     check(!j->ok || (j->cluster.v != 0 && j->server.v != 0));
 
@@ -101,16 +102,16 @@ void joined_encode(struct buf *out, const struct joined *j)
     buf_put_u32(out, j->server.v);
 }
 
-bool joined_decode(struct bytes in, struct joined *out)
+bool join_reply_decode(struct bytes in, struct join_reply *out)
 {
     struct cursor c = cursor_of(in);
-    struct joined j;
+    struct join_reply j;
 
-    if (!get_flag(&c, &j.ok)) return false;
+    if (!get_bool(&c, &j.ok)) return false;
     if (!get_blob(&c, &j.text)) return false;
     if (!get_u64(&c, &j.cluster.v)) return false;
     if (!get_u32(&c, &j.server.v)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) != 0) return false;
     if (j.ok && (j.cluster.v == 0 || j.server.v == 0)) return false;
 
     *out = j;
@@ -129,16 +130,16 @@ bool probe_decode(struct bytes in, struct probe_body *out)
     struct cursor c = cursor_of(in);
     struct probe_body p;
 
-    if (!get_u64(&c, &p.list_hash) || !get_flag(&c, &p.flag)) return false;
-    if (!get_blob(&c, &p.text) || cursor_left(&c) != 0) return false;
+    if (!get_u64(&c, &p.list_hash) || !get_bool(&c, &p.flag)) return false;
+    if (!get_blob(&c, &p.text) || cursor_remaining(&c) != 0) return false;
 
     *out = p;
     return true;
 }
 
-void piece_encode_head(uint8_t out[PIECE_HEAD], const struct piece *p)
+void piece_encode_header(uint8_t out[PIECE_HEADER_BYTES], const struct piece *p)
 {
-    check(p->bytes.len > 0 && p->bytes.len <= PIECE_BYTES);
+    check(p->bytes.len > 0 && p->bytes.len <= PIECE_BYTES_MAX);
     check(p->bytes.len <= p->total && p->offset <= p->total - p->bytes.len);
 
     store_u64le(out, p->stream);
@@ -148,7 +149,7 @@ void piece_encode_head(uint8_t out[PIECE_HEAD], const struct piece *p)
 
 void piece_encode(struct buf *out, const struct piece *p)
 {
-    piece_encode_head(buf_extend(out, PIECE_HEAD), p);
+    piece_encode_header(buf_extend(out, PIECE_HEADER_BYTES), p);
     buf_put(out, p->bytes.at, p->bytes.len);
 }
 
@@ -160,8 +161,8 @@ bool piece_decode(struct bytes in, struct piece *out)
     if (!get_u64(&c, &p.stream)) return false;
     if (!get_u64(&c, &p.offset)) return false;
     if (!get_u64(&c, &p.total)) return false;
-    if (cursor_left(&c) == 0 || cursor_left(&c) > PIECE_BYTES) return false;
-    if (!get_bytes(&c, cursor_left(&c), &p.bytes)) return false;
+    if (cursor_remaining(&c) == 0 || cursor_remaining(&c) > PIECE_BYTES_MAX) return false;
+    if (!get_bytes(&c, cursor_remaining(&c), &p.bytes)) return false;
     if (p.bytes.len > p.total || p.offset > p.total - p.bytes.len) return false;
 
     *out = p;

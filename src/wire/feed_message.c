@@ -5,7 +5,7 @@
 void feed_message_encode(struct buf *out, const struct feed_message *m)
 {
     buf_put_u8(out, (uint8_t)m->kind);
-    buf_put_u64(out, m->serial);
+    buf_put_u64(out, m->query_id);
     if (m->kind == FEED_MESSAGE_QUERY) {
         buf_put_u8(out, m->query.flags);
         buf_put_u32(out, m->query.count);
@@ -20,14 +20,14 @@ void feed_message_encode(struct buf *out, const struct feed_message *m)
     }
 }
 
-static bool query_decode(struct cursor *in, struct feed_query *q)
+static bool decode_query(struct cursor *in, struct feed_query *q)
 {
     return get_u8(in, &q->flags) && q->flags <= FEED_QUERY_FLAGS && get_u32(in, &q->count) &&
            q->count > 0 && get_u32(in, &q->wait_ms) && get_blob(in, &q->id) &&
-           get_blob(in, &q->caller) && cursor_left(in) == 0;
+           get_blob(in, &q->caller) && cursor_remaining(in) == 0;
 }
 
-static bool outcome_decode(struct cursor *in, struct feed_outcome *o)
+static bool decode_outcome(struct cursor *in, struct feed_outcome *o)
 {
     uint8_t status;
 
@@ -35,7 +35,7 @@ static bool outcome_decode(struct cursor *in, struct feed_outcome *o)
         !get_u32(in, &o->leader.v) || !get_u32(in, &o->n))
         return false;
     o->status = (enum feed_status)status;
-    o->bytes = (struct bytes){in->at, cursor_left(in)};
+    o->bytes = (struct bytes){in->at, cursor_remaining(in)};
     return (o->bytes.len > 0) == (status == FEED_ENTRIES || status == FEED_FAILED);
 }
 
@@ -45,10 +45,11 @@ bool feed_message_decode(struct bytes body, struct feed_message *out)
     uint8_t kind;
 
     *out = (struct feed_message){0};
-    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END || !get_u64(&in, &out->serial))
+    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END ||
+        !get_u64(&in, &out->query_id))
         return false;
     out->kind = (enum feed_message_kind)kind;
-    if (kind == FEED_MESSAGE_QUERY) return query_decode(&in, &out->query);
-    if (kind == FEED_MESSAGE_RESULT) return outcome_decode(&in, &out->outcome);
-    return cursor_left(&in) == 0;
+    if (kind == FEED_MESSAGE_QUERY) return decode_query(&in, &out->query);
+    if (kind == FEED_MESSAGE_RESULT) return decode_outcome(&in, &out->outcome);
+    return cursor_remaining(&in) == 0;
 }

@@ -52,7 +52,7 @@ struct feed_outcome {
 
 struct feed_message {
     enum feed_message_kind kind;
-    uint64_t serial;             /* Identifies the query on the server that sent it. */
+    uint64_t query_id;           /* Identifies the query on the server that sent it. */
     struct feed_query query;     /* Only in FEED_MESSAGE_QUERY. */
     struct feed_outcome outcome; /* Only in FEED_MESSAGE_RESULT. */
 };

@@ -29,7 +29,7 @@ uint64_t forward_limit_bytes(uint8_t limit)
     return limit == 0 || limit == FORWARD_UNLIMITED ? UINT64_MAX : UINT64_C(512) << limit;
 }
 
-uint8_t forward_limit_of(uint64_t bytes)
+uint8_t forward_limit_from_bytes(uint64_t bytes)
 {
     uint8_t limit = 1;
 
@@ -40,25 +40,26 @@ uint8_t forward_limit_of(uint64_t bytes)
 
 /* Returns whether the header fields describe a request that a leader can execute. Both
  * the encoder and the decoder check this. */
-static bool is_valid(const struct forward *f)
+static bool is_valid_header(const struct forward *f)
 {
     if (f->kind < FORWARD_COMMANDS || f->kind >= FORWARD_KIND_END) return false;
     if (f->flow.follows && f->flow.limit == 0) return false;
     if (f->n_watches > FORWARD_COMMANDS_MAX) return false;
     if (f->n_commands > FORWARD_COMMANDS_MAX) return false;
-    if (f->dedup.len > FORWARD_DEDUP_MAX) return false;
-    if (f->dedup.len > 0 && f->kind != FORWARD_COMMANDS && f->kind != FORWARD_EXEC &&
+    if (f->dedup_id.len > FORWARD_DEDUP_MAX) return false;
+    if (f->dedup_id.len > 0 && f->kind != FORWARD_COMMANDS && f->kind != FORWARD_EXEC &&
         f->kind != FORWARD_PREPARE && f->kind != FORWARD_BLOCK)
         return false;
 
     /* The replies to FORWARD_WATCH and FORWARD_WAIT are binary log indexes and counts
      * instead of RESP, so these kinds need no RESP version. */
-    const bool plain = f->kind == FORWARD_WATCH || f->kind == FORWARD_WAIT;
-    if (f->resp != 2 && f->resp != 3 && !(plain && f->resp == 0)) return false;
+    const bool has_binary_reply = f->kind == FORWARD_WATCH || f->kind == FORWARD_WAIT;
+    if (f->resp_version != 2 && f->resp_version != 3 && !(has_binary_reply && f->resp_version == 0))
+        return false;
 
     if (f->kind == FORWARD_WAIT && f->n_watches == 0) return false;
     if (f->kind == FORWARD_META && f->n_commands == 0) return false;
-    if (f->kind == FORWARD_LEAD && f->n_commands == 0) return false;
+    if (f->kind == FORWARD_TRANSFER_LEADER && f->n_commands == 0) return false;
     return true;
 }
 
@@ -66,34 +67,34 @@ static void put_position(struct buf *out, const struct forward_position *p)
 {
     buf_put_u64(out, p->index.v);
     buf_put_u64(out, p->term.v);
-    buf_put_u8(out, p->settled);
+    buf_put_u8(out, p->is_committed);
 }
 
 static bool get_position(struct cursor *in, struct forward_position *out)
 {
-    uint8_t settled;
+    uint8_t is_committed;
 
     if (!get_u64(in, &out->index.v) || !get_u64(in, &out->term.v)) return false;
-    if (!get_u8(in, &settled) || settled > 1) return false;
-    out->settled = settled == 1;
+    if (!get_u8(in, &is_committed) || is_committed > 1) return false;
+    out->is_committed = is_committed == 1;
     return true;
 }
 
 void forward_encode(struct buf *out, const struct forward *f)
 {
-    const uint8_t flags = (uint8_t)(f->imports * CLIENT_IMPORTS | f->no_touch * CLIENT_NO_TOUCH |
+    const uint8_t flags = (uint8_t)(f->is_import * CLIENT_IMPORTS | f->no_touch * CLIENT_NO_TOUCH |
                                     (f->adoption_round != 0) * HAS_ADOPTION_ROUND);
     const bool has_caller = f->caller.len > 0 || flags != 0;
 
-    check(is_valid(f));
+    check(is_valid_header(f));
 
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)(f->kind | (unsigned)f->flow.limit << KIND_BITS));
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT | has_caller * CALLER_BIT |
-                              f->database << RESP_BITS));
+    buf_put_u8(out, (uint8_t)(f->resp_version | f->flow.follows * FOLLOWS_BIT |
+                              has_caller * CALLER_BIT | f->database << RESP_BITS));
     put_position(out, &f->position);
-    buf_put_blob(out, f->dedup);
+    buf_put_blob(out, f->dedup_id);
     if (flags != 0) {
         buf_put_blob(out, BYTES_OF(""));
         buf_put_u8(out, flags);
@@ -107,7 +108,7 @@ void forward_encode(struct buf *out, const struct forward *f)
 void forward_put_watch(struct buf *out, const struct forward_watch *w)
 {
     buf_put_blob(out, w->key);
-    buf_put_u64(out, w->change.v);
+    buf_put_u64(out, w->last_change.v);
 }
 
 void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_args)
@@ -119,14 +120,14 @@ void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_a
         buf_put_blob(out, args[i]);
 }
 
-void forward_put_rest(struct buf *out, const struct forward *f)
+void forward_put_watches_and_commands(struct buf *out, const struct forward *f)
 {
-    buf_put(out, f->watches.at, cursor_left(&f->watches));
-    buf_put(out, f->commands.at, cursor_left(&f->commands));
+    buf_put(out, f->watches.at, cursor_remaining(&f->watches));
+    buf_put(out, f->commands.at, cursor_remaining(&f->commands));
 }
 
-void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
-                     const struct forward_position *position)
+void forward_set_target(uint8_t *body, uint64_t id, struct term term, uint8_t database,
+                        const struct forward_position *position)
 {
     store_u64le(body, id);
     /* The term follows the id (8 bytes) and kind (1 byte). */
@@ -134,7 +135,7 @@ void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t datab
     body[17] = (uint8_t)((body[17] & RESP_MASK) | database << RESP_BITS);
     store_u64le(body + 18, position->index.v);
     store_u64le(body + 26, position->term.v);
-    body[34] = position->settled;
+    body[34] = position->is_committed;
 }
 
 void forward_set_flow(uint8_t *body, struct forward_flow flow)
@@ -143,18 +144,18 @@ void forward_set_flow(uint8_t *body, struct forward_flow flow)
     body[17] = (uint8_t)((body[17] & ~FOLLOWS_BIT) | flow.follows * FOLLOWS_BIT);
 }
 
-static bool get_count(struct cursor *in, uint32_t most, uint32_t *out)
+static bool get_count(struct cursor *in, uint32_t max, uint32_t *out)
 {
     uint64_t v;
 
-    if (!get_varint(in, &v) || v > most) return false;
+    if (!get_varint(in, &v) || v > max) return false;
     *out = (uint32_t)v;
     return true;
 }
 
 static bool get_watch(struct cursor *in, struct forward_watch *out)
 {
-    return get_blob(in, &out->key) && get_u64(in, &out->change.v);
+    return get_blob(in, &out->key) && get_u64(in, &out->last_change.v);
 }
 
 static bool skip_command(struct cursor *in)
@@ -175,7 +176,7 @@ static bool get_caller(struct cursor *in, struct forward *f)
     if (!get_blob(in, &f->caller)) return false;
     if (f->caller.len > 0) return true;
     if (!get_u8(in, &flags) || flags == 0 || flags > FLAGS_ALL) return false;
-    f->imports = (flags & CLIENT_IMPORTS) != 0;
+    f->is_import = (flags & CLIENT_IMPORTS) != 0;
     f->no_touch = (flags & CLIENT_NO_TOUCH) != 0;
     if ((flags & HAS_ADOPTION_ROUND) != 0 &&
         (!get_varint(in, &f->adoption_round) || f->adoption_round == 0))
@@ -183,23 +184,23 @@ static bool get_caller(struct cursor *in, struct forward *f)
     return get_blob(in, &f->caller);
 }
 
-static bool get_head(struct cursor *in, struct forward *f)
+static bool get_header(struct cursor *in, struct forward *f)
 {
     uint8_t kind;
 
     if (!get_u64(in, &f->id)) return false;
     if (!get_u8(in, &kind)) return false;
     if (!get_u64(in, &f->term.v)) return false;
-    if (!get_u8(in, &f->resp)) return false;
-    if (!get_position(in, &f->position) || !get_blob(in, &f->dedup)) return false;
-    if ((f->resp & CALLER_BIT) != 0 && !get_caller(in, f)) return false;
+    if (!get_u8(in, &f->resp_version)) return false;
+    if (!get_position(in, &f->position) || !get_blob(in, &f->dedup_id)) return false;
+    if ((f->resp_version & CALLER_BIT) != 0 && !get_caller(in, f)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
-    f->database = f->resp >> RESP_BITS;
-    f->flow = (struct forward_flow){kind >> KIND_BITS, (f->resp & FOLLOWS_BIT) != 0};
-    f->resp &= RESP_MASK & ~(FOLLOWS_BIT | CALLER_BIT);
+    f->database = f->resp_version >> RESP_BITS;
+    f->flow = (struct forward_flow){kind >> KIND_BITS, (f->resp_version & FOLLOWS_BIT) != 0};
+    f->resp_version &= RESP_MASK & ~(FOLLOWS_BIT | CALLER_BIT);
     f->kind = (enum forward_kind)(kind & KIND_MASK);
-    return is_valid(f);
+    return is_valid_header(f);
 }
 
 bool forward_decode(struct bytes in, struct forward *out)
@@ -208,7 +209,7 @@ bool forward_decode(struct bytes in, struct forward *out)
     struct forward_watch watch;
     struct forward f = {0};
 
-    if (!get_head(&c, &f)) return false;
+    if (!get_header(&c, &f)) return false;
 
     f.watches = c;
     for (uint32_t i = 0; i < f.n_watches; i++)
@@ -218,7 +219,7 @@ bool forward_decode(struct bytes in, struct forward *out)
     f.commands = c;
     for (uint32_t i = 0; i < f.n_commands; i++)
         if (!skip_command(&c)) return false;
-    if (cursor_left(&c) != 0) return false;
+    if (cursor_remaining(&c) != 0) return false;
 
     *out = f;
     return true;
@@ -229,12 +230,12 @@ void forward_next_watch(struct forward *f, struct forward_watch *out)
     check(get_watch(&f->watches, out)); /* forward_decode() has validated the input. */
 }
 
-uint32_t forward_peek_args(const struct forward *f)
+uint32_t forward_peek_n_args(const struct forward *f)
 {
-    struct cursor ahead = f->commands;
+    struct cursor lookahead = f->commands;
     uint32_t n_args = 0;
 
-    check(get_count(&ahead, FORWARD_ARGS_MAX, &n_args));
+    check(get_count(&lookahead, FORWARD_ARGS_MAX, &n_args));
     return n_args;
 }
 
@@ -271,9 +272,9 @@ bool forward_reply_decode(struct bytes in, struct forward_reply *out)
     if (!get_u64(&c, &r.term.v)) return false;
     if (!get_u32(&c, &r.leader.v)) return false;
     if (!get_position(&c, &r.position)) return false;
-    if (!get_bytes(&c, cursor_left(&c), &r.bytes)) return false;
+    if (!get_bytes(&c, cursor_remaining(&c), &r.bytes)) return false;
 
-    r.far = (struct far){0};
+    r.external = (struct external_section){0};
     r.status = (enum forward_status)status;
     *out = r;
     return true;

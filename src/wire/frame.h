@@ -6,7 +6,7 @@
  * All integers are little-endian.
  *
  *    at  size  field
- *     0     4  length       size of the whole frame, FRAME_HEAD to FRAME_MAX
+ *     0     4  length       size of the whole frame, FRAME_HEADER_BYTES to FRAME_BYTES_MAX
  *     4     2  magic        0x5353
  *     6     1  version      1
  *     7     1  kind         enum frame_kind
@@ -20,7 +20,7 @@
  * The body of a BATCH frame is a sequence of messages. Each message is u32 length, u32
  * Raft group, u8 kind (enum message_kind), and `length` bytes of body.
  *
- * A message of more than PIECE_BYTES is sent as a stream of PIECE frames instead. A PIECE
+ * A message of more than PIECE_BYTES_MAX is sent as a stream of PIECE frames instead. A PIECE
  * body is u64 stream number, u64 offset, u64 total size, and bytes. The pieces of a
  * stream arrive in order. BATCH frames may arrive between them, so a large value does not
  * delay heartbeats. The reassembled stream has the format of a BATCH body. From feature
@@ -38,7 +38,12 @@
 #include "base/block.h"
 #include "base/ids.h"
 
-enum { FRAME_HEAD = 40, FRAME_MAX = 1 << 20, PIECE_BYTES = 256 * 1024, FRAME_VERSION = 1 };
+enum {
+    FRAME_HEADER_BYTES = 40,
+    FRAME_BYTES_MAX = 1 << 20,
+    PIECE_BYTES_MAX = 256 * 1024,
+    FRAME_VERSION = 1
+};
 
 enum frame_kind {
     /* First frame in each direction: the sender's name, and a random nonce for
@@ -49,7 +54,7 @@ enum frame_kind {
     /* Reply to FRAME_JOIN: the cluster id and the new member's server id, or the reason
      * for a refusal. */
     FRAME_JOINED,
-    /* The reason for closing the connection: u8 enum refused_for, then text. */
+    /* The reason for closing the connection: u8 enum refusal_reason, then text. */
     FRAME_REFUSED,
     FRAME_BATCH,
     FRAME_PIECE,
@@ -80,24 +85,24 @@ struct frame {
 
 enum frame_result {
     FRAME_OK = 0,
-    FRAME_SHORT, /* The frame is incomplete; `*want` is the input size needed. */
-    FRAME_LENGTH,
-    FRAME_MAGIC,
-    FRAME_VERSION_OTHER,
-    FRAME_KIND_UNKNOWN,
-    FRAME_CRC,
+    FRAME_INCOMPLETE, /* The frame is incomplete; `*want` is the input size needed. */
+    FRAME_BAD_LENGTH,
+    FRAME_BAD_MAGIC,
+    FRAME_BAD_VERSION,
+    FRAME_BAD_KIND,
+    FRAME_BAD_CHECKSUM,
 };
 /* Decodes the frame at the start of `in`. On FRAME_OK, sets `*out` and stores the frame's
- * size in `*used`. On FRAME_SHORT, stores the input size to wait for in `*want`. After
+ * size in `*used`. On FRAME_INCOMPLETE, stores the input size to wait for in `*want`. After
  * any other result, the caller must close the connection. */
-MUST_USE enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want,
+MUST_USE enum frame_result frame_decode(struct bytes in, size_t *used, size_t *needed,
                                         struct frame *out);
 /* Returns a description of `r` for log lines and REFUSED frames. */
 const char *frame_result_text(enum frame_result r);
 
 /* Appends a frame header to `out` and returns the header's offset. The caller then
- * appends a body of at most FRAME_MAX - FRAME_HEAD bytes and calls frame_end(). */
-size_t frame_begin(struct buf *out, const struct frame *head);
+ * appends a body of at most FRAME_BYTES_MAX - FRAME_HEADER_BYTES bytes and calls frame_end(). */
+size_t frame_begin(struct buf *out, const struct frame *header);
 /* Fills in the length and checksum of the frame that begins at offset `start`. */
 void frame_end(struct buf *out, size_t start);
 
@@ -177,11 +182,11 @@ struct message {
 size_t message_begin(struct buf *out, struct group_id group, enum message_kind kind);
 /* Fills in the length of the message that begins at offset `start`. */
 void message_end(struct buf *out, size_t start);
-/* Like message_end(), but the length also includes `more` body bytes that are not in
+/* Like message_end(), but the length also includes `extra_bytes` body bytes that are not in
  * `out`. The caller sends those bytes separately. */
-void message_end_with(struct buf *out, size_t start, size_t more);
+void message_end_with_extra(struct buf *out, size_t start, size_t extra_bytes);
 /* Returns the group and kind of the message that begins at offset `start`. */
-struct message message_head(const struct buf *out, size_t start);
+struct message message_peek_header(const struct buf *out, size_t start);
 enum message_result { MESSAGE_OK, MESSAGE_END, MESSAGE_MALFORMED };
 /* Decodes the next message of a BATCH body and advances the cursor. Returns MESSAGE_END
  * if no input is left. */
@@ -191,19 +196,19 @@ MUST_USE enum message_result message_decode(struct cursor *in, struct message *o
 
 enum { WIRE_NAME_MAX = 64, WIRE_ADDRESS_MAX = 255 };
 
-enum refused_for {
+enum refusal_reason {
     REFUSED_OTHER = 0,
-    REFUSED_REMOVED, /* The connecting server was removed from the cluster. */
-    REFUSED_TWIN,    /* Another process with the same server id is already connected. */
+    REFUSED_REMOVED,      /* The connecting server was removed from the cluster. */
+    REFUSED_DUPLICATE_ID, /* Another process with the same server id is already connected. */
     /* The refused server's software is too old for the cluster's feature level (protocol
      * version). */
-    REFUSED_OLD,
+    REFUSED_OLD_VERSION,
     /* The sender was restored as a new cluster with `sennit recover`, and the connecting
      * server is not a member of that cluster. */
     REFUSED_RECOVERED,
     /* The sender opened this connection and found that the receiver belongs to another
      * cluster. The frame's text is the address for joining the sender's cluster. */
-    REFUSED_FOREIGN,
+    REFUSED_OTHER_CLUSTER,
 };
 
 struct hello {
@@ -212,17 +217,17 @@ struct hello {
     struct bytes name, to_name;
     uint8_t nonce[16];
     /* The sender has a cluster secret, so it sends and requires a FRAME_PROOF. */
-    bool secret;
+    bool has_secret;
     /* The highest feature level (version of the cluster protocol, see meta/meta.h) that
      * the sender announces. */
-    uint32_t feature;
+    uint32_t feature_level;
 };
 /* Appends the body of a FRAME_HELLO to `out`. */
 void hello_encode(struct buf *out, const struct hello *h);
 /* Decodes the body of a FRAME_HELLO. Returns false if the body is malformed. */
 MUST_USE bool hello_decode(struct bytes in, struct hello *out);
 
-struct join {
+struct join_request {
     /* The joining server's name, the addresses that it advertises to clients and to other
      * servers, and its zone. */
     struct bytes name, client, peer, zone;
@@ -230,20 +235,20 @@ struct join {
     struct bytes region; /* Empty without --region. Since feature level 4. */
 };
 /* Appends the body of a FRAME_JOIN to `out`. */
-void join_encode(struct buf *out, const struct join *j);
+void join_request_encode(struct buf *out, const struct join_request *j);
 /* Decodes the body of a FRAME_JOIN. Returns false if the body is malformed. */
-MUST_USE bool join_decode(struct bytes in, struct join *out);
+MUST_USE bool join_request_decode(struct bytes in, struct join_request *out);
 
-struct joined {
+struct join_reply {
     bool ok;
     struct bytes text; /* The reason for the refusal, if `ok` is false. */
     struct cluster_id cluster;
     struct server_id server;
 };
 /* Appends the body of a FRAME_JOINED to `out`. */
-void joined_encode(struct buf *out, const struct joined *j);
+void join_reply_encode(struct buf *out, const struct join_reply *j);
 /* Decodes the body of a FRAME_JOINED. Returns false if the body is malformed. */
-MUST_USE bool joined_decode(struct bytes in, struct joined *out);
+MUST_USE bool join_reply_decode(struct bytes in, struct join_reply *out);
 
 struct probe_body {
     uint64_t list_hash; /* Hash of the sender's --join list, or 0 if it has no list. */
@@ -260,15 +265,15 @@ MUST_USE bool probe_decode(struct bytes in, struct probe_body *out);
 
 /* The size of the header of a FRAME_PIECE body. Such a frame carries one chunk of a
  * message that is too long for a FRAME_BATCH. */
-enum { PIECE_HEAD = 8 + 8 + 8 };
+enum { PIECE_HEADER_BYTES = 8 + 8 + 8 };
 struct piece {
     uint64_t stream, offset, total;
-    /* This chunk of the long message: 1 to PIECE_BYTES bytes. `offset` plus the chunk's
+    /* This chunk of the long message: 1 to PIECE_BYTES_MAX bytes. `offset` plus the chunk's
      * length is at most `total`. */
     struct bytes bytes;
 };
 /* Writes the part of a FRAME_PIECE body that precedes p->bytes. */
-void piece_encode_head(uint8_t out[PIECE_HEAD], const struct piece *p);
+void piece_encode_header(uint8_t out[PIECE_HEADER_BYTES], const struct piece *p);
 /* Appends the body of a FRAME_PIECE to `out`. */
 void piece_encode(struct buf *out, const struct piece *p);
 /* Decodes the body of a FRAME_PIECE. Returns false if the body is malformed. */
@@ -282,19 +287,19 @@ enum forward_kind {
     FORWARD_EXEC,
     FORWARD_WATCH, /* Return the log index of each watched key's last change. */
     /* For the WAIT command: count the replicas that have received the log up to a given
-     * index. The index is sent in the `change` field of the first watched key. */
+     * index. The index is sent in the `last_change` field of the first watched key. */
     FORWARD_WAIT,
     /* A request for the leader of the meta shard, which stores the cluster metadata: a
      * client's KEYSPACE, SERVER or FUNCTION command, or an internal command from
      * meta_command.h. */
     FORWARD_META,
-    FORWARD_LEAD, /* Transfer the leadership of the group. */
-    /* FORWARD_PREPARE, FORWARD_SETTLE, FORWARD_TELL and FORWARD_LOOK implement
+    FORWARD_TRANSFER_LEADER, /* Transfer the leadership of the group. */
+    /* FORWARD_PREPARE, FORWARD_RESOLVE, FORWARD_TXN_STATUS and FORWARD_TXN_READ implement
      * cross-shard transactions (route/request_txn.h). Since feature level 3. */
     FORWARD_PREPARE,
-    FORWARD_SETTLE,
-    FORWARD_TELL,
-    FORWARD_LOOK,
+    FORWARD_RESOLVE,
+    FORWARD_TXN_STATUS,
+    FORWARD_TXN_READ,
     /* A blocking command such as BLPOP (route/blocking/waiters.h). Since feature level
      * 3. */
     FORWARD_BLOCK,
@@ -306,7 +311,7 @@ enum forward_kind {
 
 struct forward_watch {
     struct bytes key;
-    struct log_index change;
+    struct log_index last_change;
 };
 
 enum {
@@ -327,7 +332,7 @@ struct forward_position {
     struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
     /* The entry at `index` is known to be committed. */
-    bool settled;
+    bool is_committed;
 };
 
 /* Flow control for the reply to a forwarded request (route/reply_flow.h). Zeroed below
@@ -341,7 +346,7 @@ enum { FORWARD_UNLIMITED = 15 };
 /* Returns the size that a reply limit stands for. */
 uint64_t forward_limit_bytes(uint8_t limit);
 /* Returns the lowest reply limit that allows a reply of `bytes`. */
-uint8_t forward_limit_of(uint64_t bytes);
+uint8_t forward_limit_from_bytes(uint64_t bytes);
 
 struct forward {
     /* The request id, which the sending server chooses and the reply echoes. The bits
@@ -352,7 +357,7 @@ struct forward {
     /* The leader refuses the request unless this is its current term. 0 means any
      * term. */
     struct term term;
-    uint8_t resp; /* The RESP version for the reply. */
+    uint8_t resp_version; /* The RESP version for the reply. */
     struct forward_flow flow;
     /* The Redis database number (0 to 15) to which the sender believes the target shard
      * belongs. */
@@ -362,12 +367,12 @@ struct forward {
     /* The request id that the client set with CLIENT REQUEST, or empty. The leader uses
      * it to apply a retried request only once. Only FORWARD_COMMANDS, FORWARD_EXEC,
      * FORWARD_PREPARE and FORWARD_BLOCK may have such an id. */
-    struct bytes dedup;
+    struct bytes dedup_id;
     /* The name and rules of the client's user if that user is restricted and a command
      * needs them (route/authorize.h). Otherwise empty. Since feature level 4. */
     struct bytes caller;
-    bool no_touch; /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
-    bool imports;  /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
+    bool no_touch;  /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
+    bool is_import; /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
     /* For commands that visit every shard, such as FLUSHALL: the round of the newest ADOPT
      * cutover that the sender knows, or 0 (route/cutover.h). Since feature level 4. */
     uint64_t adoption_round;
@@ -383,13 +388,13 @@ void forward_put_watch(struct buf *out, const struct forward_watch *w);
 /* Appends one command of a forwarded request. */
 void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_args);
 /* Appends the watched keys and commands of the decoded request `f` unchanged. */
-void forward_put_rest(struct buf *out, const struct forward *f);
+void forward_put_watches_and_commands(struct buf *out, const struct forward *f);
 /* Size of the first bytes of an encoded forwarded request. They hold all fields that
- * forward_address() changes for a retry. */
-enum { FORWARD_ADDRESS_BYTES = 8 + 1 + 8 + 1 + 17 };
+ * forward_set_target() changes for a retry. */
+enum { FORWARD_TARGET_BYTES = 8 + 1 + 8 + 1 + 17 };
 /* Overwrites the fields of the encoded request `body` that differ between retries. */
-void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
-                     const struct forward_position *position);
+void forward_set_target(uint8_t *body, uint64_t id, struct term term, uint8_t database,
+                        const struct forward_position *position);
 /* Overwrites the flow control fields of the encoded request `body`. */
 void forward_set_flow(uint8_t *body, struct forward_flow flow);
 /* Decodes a forwarded request. Returns false if the request is malformed. Validates the
@@ -398,8 +403,8 @@ MUST_USE bool forward_decode(struct bytes in, struct forward *out);
 /* Reads the next watched key of a decoded request. */
 void forward_next_watch(struct forward *f, struct forward_watch *out);
 /* Returns the number of arguments of the next command, without consuming the command. */
-uint32_t forward_peek_args(const struct forward *f);
-/* Reads the next command into `args`, which must have forward_peek_args() elements. */
+uint32_t forward_peek_n_args(const struct forward *f);
+/* Reads the next command into `args`, which must have forward_peek_n_args() elements. */
 void forward_next_command(struct forward *f, struct bytes *args);
 
 enum forward_status {
@@ -427,11 +432,11 @@ struct forward_reply {
     struct bytes bytes;
     /* A large section of the reply, such as one big value, that stays in a shared
      * reference-counted buffer instead of being copied into `bytes`. */
-    struct far far;
+    struct external_section external;
 };
-enum { FORWARD_REPLY_HEAD = 8 + 1 + 8 + 4 + 17 };
+enum { FORWARD_REPLY_HEADER_BYTES = 8 + 1 + 8 + 4 + 17 };
 /* Appends the reply to a forwarded request to `out`. A large section that stays in a
- * shared buffer (r->far) is not appended; the caller sends it separately. */
+ * shared buffer (r->external) is not appended; the caller sends it separately. */
 void forward_reply_encode(struct buf *out, const struct forward_reply *r);
 /* Decodes the reply to a forwarded request. Returns false if the reply is malformed. */
 MUST_USE bool forward_reply_decode(struct bytes in, struct forward_reply *out);

@@ -5,7 +5,7 @@
 static size_t count_fields(enum integrity_kind kind)
 {
     static const size_t sizes[INTEGRITY_KIND_END] = {
-        [INTEGRITY_ASK] = sizeof(struct integrity_ask),
+        [INTEGRITY_QUERY] = sizeof(struct integrity_query),
         [INTEGRITY_STATUS] = sizeof(struct integrity_status),
         [INTEGRITY_COMPARE] = sizeof(struct integrity_compare),
         [INTEGRITY_DIGEST] = sizeof(struct integrity_digest),
@@ -25,7 +25,7 @@ void integrity_encode(struct buf *out, const struct integrity_message *m)
 static bool has_valid_fields(const struct integrity_message *m)
 {
     switch (m->kind) {
-    case INTEGRITY_ASK: return m->ask.state < INTEGRITY_STATE_END;
+    case INTEGRITY_QUERY: return m->query.state < INTEGRITY_STATE_END;
     case INTEGRITY_STATUS:
         return m->status.state < INTEGRITY_STATE_END && m->status.outcome < OUTCOME_END;
     case INTEGRITY_COMPARE: return m->compare.index > 0 && m->compare.outcome < OUTCOME_END;
@@ -46,7 +46,7 @@ bool integrity_decode(struct bytes in, struct integrity_message *out)
     m.kind = (enum integrity_kind)kind;
     for (size_t i = 0; i < count_fields(m.kind); i++)
         if (!get_varint(&c, &m.fields[i])) return false;
-    if (cursor_left(&c) > 0 || !has_valid_fields(&m)) return false;
+    if (cursor_remaining(&c) > 0 || !has_valid_fields(&m)) return false;
     *out = m;
     return true;
 }

@@ -33,20 +33,20 @@ enum integrity_outcome {
 enum integrity_progress {
     DIGEST_PENDING = 0,
     DIGEST_KNOWN,
-    DIGEST_MISSED, /* The replica cannot hash its data at the requested log index. */
-    DIGEST_JUDGED, /* The replica has received the outcome. */
+    DIGEST_MISSED,           /* The replica cannot hash its data at the requested log index. */
+    DIGEST_OUTCOME_RECEIVED, /* The replica has received the outcome. */
     DIGEST_PROGRESS_END,
 };
 
 enum integrity_kind {
-    INTEGRITY_ASK = 1,
+    INTEGRITY_QUERY = 1,
     INTEGRITY_STATUS,
     INTEGRITY_COMPARE,
     INTEGRITY_DIGEST,
     INTEGRITY_KIND_END,
 };
 
-struct integrity_ask {
+struct integrity_query {
     uint64_t state; /* The sender's own enum integrity_state. */
     /* The receiver starts a scrub or a comparison if it has started fewer than this. */
     uint64_t scrubs, comparisons;
@@ -58,7 +58,7 @@ struct integrity_ask {
 struct integrity_status {
     uint64_t state;       /* An enum integrity_state. */
     uint64_t incarnation; /* Identifies the sender's process. */
-    uint64_t leads;       /* 1 if the sender can run a comparison. */
+    uint64_t is_leader;   /* 1 if the sender can run a comparison. */
     /* 1 if the replica needs repair, but no repair is possible now. */
     uint64_t is_blocked;
     uint64_t scrubs_started, scrubs_ended, comparisons_started, comparisons_ended;
@@ -83,7 +83,7 @@ struct integrity_message {
     enum integrity_kind kind;
     uint64_t id;
     union {
-        struct integrity_ask ask;
+        struct integrity_query query;
         struct integrity_status status;
         struct integrity_compare compare;
         struct integrity_digest digest;

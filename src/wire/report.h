@@ -24,11 +24,11 @@
  *               If the keyspace has MAXMEMORY or EVICT (from feature level 4), 128 is added
  *               to the role, and the row ends with
  *                 varint data_bytes  varint limit_bytes  varint evicted
- *               A site's row ends with a blob `more`:
+ *               A site's row ends with a blob `mode_stats`:
  *                 u64 to_forget  u64 to_forget_ms  u32 waits_for
- *                 u64 conflicts  u64 conflicts_lately
+ *                 u64 conflicts  u64 recent_conflicts
  *                 for each other site: u32 to  u64 writes  u64 behind_ms  u64 sent_bytes
- *               An acceptor's row ends with a blob `more`:
+ *               An acceptor's row ends with a blob `mode_stats`:
  *                 u64 owned  u64 taken  u64 ballot_conflicts  u64 ballot_conflicts_recent
  *                 u64 writes  u64 trips  u64 reads  u64 again  u64 waits
  *                 for each other acceptor that is reachable: u32 server
@@ -60,23 +60,23 @@ enum { REPORT_STATUS_FEATURE = 4 }; /* The feature level of status records. */
 #define REPORT_ALL UINT32_MAX
 
 enum report_kind {
-    REPORT_ASK_REPLICAS = 1,
-    REPORT_ASK_DIGESTS,
-    /* Acknowledges REPORT_ASK_DIGESTS. The digests (hashes of each replica's data) follow
+    REPORT_GET_REPLICAS = 1,
+    REPORT_GET_DIGESTS,
+    /* Acknowledges REPORT_GET_DIGESTS. The digests (hashes of each replica's data) follow
      * when they are computed. */
-    REPORT_TAKEN,
+    REPORT_DIGESTS_STARTED,
     REPORT_REPLICAS,
     REPORT_DIGESTS,
-    REPORT_ASK_STATUS,
+    REPORT_GET_STATUS,
     REPORT_STATUS, /* The sender's statistics and its replicas. */
     /* admin/event_exchange.c explains the next three kinds. Their id is 0. */
     REPORT_EVENTS,
-    REPORT_ASK_HISTORY,
+    REPORT_GET_HISTORY,
     REPORT_HISTORY,
     /* controller/reshard/space.h explains the next two kinds. */
-    REPORT_ASK_SPACE,
+    REPORT_GET_SPACE,
     REPORT_SPACE,
-    REPORT_ASK_ACTIVITY, /* See controller/warnings.h. The reply is REPORT_STATUS. */
+    REPORT_GET_ACTIVITY, /* See controller/warnings.h. The reply is REPORT_STATUS. */
     REPORT_KIND_END,
 };
 
@@ -139,8 +139,8 @@ struct report_row {
      * participate in replication (otherwise). Empty if there is no problem. */
     struct bytes problem;
     /* Extra statistics of a MODE multi replica (REPORT_SITE) or MODE paxos replica
-     * (REPORT_ACCEPTOR). Decode them with report_site() or report_acceptor(). */
-    struct bytes more;
+     * (REPORT_ACCEPTOR). Decode them with report_decode_site() or report_decode_acceptor(). */
+    struct bytes mode_stats;
     bool has_usage;
     struct report_usage usage;
     struct mirror_progress mirror; /* Sent unless the state is MIRROR_NONE. */
@@ -150,30 +150,30 @@ struct report_site {
     /* Number of deleted or expired keys whose tombstones await removal, and how long the
      * oldest has waited. struct shard_site_info explains these fields, `waits_for` and
      * the conflict counters. */
-    uint64_t to_forget, to_forget_ms;
+    uint64_t n_tombstones, oldest_tombstone_ms;
     struct server_id waits_for;
-    uint64_t conflicts, conflicts_lately;
+    uint64_t conflicts, recent_conflicts;
     /* Replication progress from this MODE multi replica to each other replica; read with
-     * report_next_send(). */
-    struct cursor sends;
+     * report_next_peer_progress(). */
+    struct cursor peers;
 };
 #define REPORT_UNKNOWN UINT64_MAX
-struct report_send {
+struct report_peer_progress {
     struct server_id to;
     /* Number of writes that the replica on server `to` lacks, or REPORT_UNKNOWN if that
      * replica has not reported its state since a restart. */
-    uint64_t writes;
-    uint64_t behind_ms, sent_bytes;
+    uint64_t missing_writes;
+    uint64_t lag_ms, sent_bytes;
 };
 
 /* Statistics of a MODE paxos replica. struct paxos_info explains the fields, except that
- * `waits` counts all waiting requests on this replica. */
+ * `n_waiting` counts all waiting requests on this replica. */
 struct report_acceptor {
-    uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips, reads, again,
-        waits;
+    uint64_t slots_owned, slots_acquired, ballot_conflicts, ballot_conflicts_recent, writes,
+        round_trips, reads, read_retries, n_waiting;
     /* The other replicas (acceptors) of the shard that this replica can reach; read with
-     * report_next_reached(). */
-    struct cursor reaches;
+     * report_next_reachable(). */
+    struct cursor reachable;
 };
 
 /* Appends the header of a report on this server's replicas, or of a request for one. The
@@ -191,24 +191,25 @@ MUST_USE bool report_decode(struct bytes in, struct report *out);
 void report_next_row(struct report *r, struct report_row *out);
 
 /* Appends the statistics of a MODE multi replica (site), which start the field
- * report_row.more. The caller must then call report_put_send() for each other replica. */
+ * report_row.mode_stats. The caller must then call report_put_peer_progress() for each other
+ * replica. */
 void report_put_site(struct buf *out, const struct report_site *site);
 /* Appends the replication progress toward one other MODE multi replica. */
-void report_put_send(struct buf *out, const struct report_send *send);
-/* Decodes the statistics of a MODE multi replica from report_row.more. Returns false if
+void report_put_peer_progress(struct buf *out, const struct report_peer_progress *progress);
+/* Decodes the statistics of a MODE multi replica from report_row.mode_stats. Returns false if
  * the field is malformed. */
-MUST_USE bool report_site(struct bytes in, struct report_site *out);
+MUST_USE bool report_decode_site(struct bytes in, struct report_site *out);
 /* Reads the replication progress toward the next other MODE multi replica. Returns false
  * at the end. */
-bool report_next_send(struct report_site *site, struct report_send *out);
+bool report_next_peer_progress(struct report_site *site, struct report_peer_progress *out);
 
 /* Appends the statistics of a MODE paxos replica (acceptor), which start the field
- * report_row.more. The caller must then append the u32 server id of each other acceptor
+ * report_row.mode_stats. The caller must then append the u32 server id of each other acceptor
  * that is reachable. */
 void report_put_acceptor(struct buf *out, const struct report_acceptor *a);
-/* Decodes the statistics of a MODE paxos replica from report_row.more. Returns false if
+/* Decodes the statistics of a MODE paxos replica from report_row.mode_stats. Returns false if
  * the field is malformed. */
-MUST_USE bool report_acceptor(struct bytes in, struct report_acceptor *out);
+MUST_USE bool report_decode_acceptor(struct bytes in, struct report_acceptor *out);
 /* Reads the server id of the next replica that the reporting MODE paxos replica can
  * reach. Returns false at the end. */
-bool report_next_reached(struct report_acceptor *a, struct server_id *out);
+bool report_next_reachable(struct report_acceptor *a, struct server_id *out);

@@ -6,16 +6,16 @@
 #include <string.h>
 
 /* Each struct is a series of uint64_t followed by a series of struct bytes. */
-static const struct layout {
-    size_t texts_at, size;
-    uint8_t n_times;    /* The first numbers are times. */
-    bool ends_with_any; /* The last number may use all 64 bits. */
+static const struct record_layout {
+    size_t texts_offset, size;
+    uint8_t n_times;        /* The first numbers are times. */
+    bool is_last_unlimited; /* The last number may use all 64 bits. */
 } layouts[STATUS_RECORD_END] = {
 #define LAYOUT(type, first_text) offsetof(struct type, first_text), sizeof(struct type)
     [STATUS_RECORD_SERVER] = {LAYOUT(status_server, version), 0, false},
     [STATUS_RECORD_KEYSPACE] = {sizeof(struct status_keyspace), sizeof(struct status_keyspace), 0,
                                 false},
-    [STATUS_RECORD_SLOW_COMMAND] = {LAYOUT(status_slow_command, words), 1, false},
+    [STATUS_RECORD_SLOW_COMMAND] = {LAYOUT(status_slow_command, args), 1, false},
     [STATUS_RECORD_CONFLICT] = {LAYOUT(status_conflict, key), 1, false},
     [STATUS_RECORD_PROFILE] = {LAYOUT(status_profile, http), 0, false},
     [STATUS_RECORD_EVENT] = {LAYOUT(status_event, server), 2, true},
@@ -25,26 +25,27 @@ static const struct layout {
 };
 
 /* Returns the highest value of the number at offset `at`. */
-static uint64_t number_max(const struct layout *l, size_t at)
+static uint64_t number_max(const struct record_layout *l, size_t at)
 {
     if (at < l->n_times * sizeof(uint64_t)) return STATUS_TIME_END - 1;
-    return l->ends_with_any && at + sizeof(uint64_t) == l->texts_at ? UINT64_MAX : INT64_MAX;
+    return l->is_last_unlimited && at + sizeof(uint64_t) == l->texts_offset ? UINT64_MAX
+                                                                            : INT64_MAX;
 }
 
 void status_record_put(struct buf *out, const struct status_record *record)
 {
     check(record->kind > 0 && record->kind < STATUS_RECORD_END);
-    const struct layout *l = &layouts[record->kind];
+    const struct record_layout *l = &layouts[record->kind];
     const uint8_t *fields = (const uint8_t *)&record->as;
     struct bytes text;
     uint64_t v;
 
     buf_put_u8(out, (uint8_t)record->kind);
-    for (size_t at = 0; at < l->texts_at; at += sizeof v) {
+    for (size_t at = 0; at < l->texts_offset; at += sizeof v) {
         memcpy(&v, fields + at, sizeof v);
         buf_put_varint(out, v < number_max(l, at) ? v : number_max(l, at));
     }
-    for (size_t at = l->texts_at; at < l->size; at += sizeof text) {
+    for (size_t at = l->texts_offset; at < l->size; at += sizeof text) {
         memcpy(&text, fields + at, sizeof text);
         if (text.len > STATUS_TEXT_MAX) text.len = STATUS_TEXT_MAX;
         buf_put_blob(out, text);
@@ -60,13 +61,13 @@ bool status_record_next(struct cursor *in, struct status_record *out)
     uint64_t v;
 
     if (!get_u8(&c, &kind) || kind == 0 || kind >= STATUS_RECORD_END) return false;
-    const struct layout *l = &layouts[kind];
+    const struct record_layout *l = &layouts[kind];
     out->kind = (enum status_record_kind)kind;
-    for (size_t at = 0; at < l->texts_at; at += sizeof v) {
+    for (size_t at = 0; at < l->texts_offset; at += sizeof v) {
         if (!get_varint(&c, &v) || v > number_max(l, at)) return false;
         memcpy(fields + at, &v, sizeof v);
     }
-    for (size_t at = l->texts_at; at < l->size; at += sizeof text) {
+    for (size_t at = l->texts_offset; at < l->size; at += sizeof text) {
         if (!get_blob(&c, &text) || text.len > STATUS_TEXT_MAX) return false;
         memcpy(fields + at, &text, sizeof text);
     }
@@ -89,5 +90,5 @@ bool status_records_are_valid(struct bytes in)
     struct cursor c = cursor_of(in);
     for (uint32_t n = 0; n < STATUS_RECORDS_MAX && status_record_next(&c, &record); n++)
         continue;
-    return cursor_left(&c) == 0;
+    return cursor_remaining(&c) == 0;
 }

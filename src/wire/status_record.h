@@ -48,7 +48,7 @@ struct status_keyspace {
 
 struct status_slow_command {
     uint64_t time_ms, duration_us;
-    struct bytes words; /* One blob per argument. */
+    struct bytes args; /* One blob per argument. */
 };
 
 /* Concurrent writes to a key in MODE multi. */
@@ -78,7 +78,7 @@ struct status_space {
     uint64_t group; /* The shard that is being counted, or 0 for no count. */
     uint64_t moving_key_bytes, page_bytes;
     uint64_t moving_elements, elements; /* In the collections that have pages. */
-    uint64_t place;                     /* Where the count continues, or UINT64_MAX at its end. */
+    uint64_t cursor;                    /* Where the count continues, or UINT64_MAX at its end. */
     struct bytes prefix; /* The prefix of the moving keys, or empty if all keys move. */
 };
 

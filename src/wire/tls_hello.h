@@ -3,7 +3,7 @@
  *
  * No plain-text connection starts with TLS_FIRST_BYTE. Redis commands and HTTP requests
  * start with a printable character. A peer starts with the low byte of the length of its
- * HELLO frame, and that length is between FRAME_HEAD and 255. */
+ * HELLO frame, and that length is between FRAME_HEADER_BYTES and 255. */
 #pragma once
 
 #include "base/bytes.h"

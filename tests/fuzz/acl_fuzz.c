@@ -32,8 +32,8 @@ static void check_same(const struct acl_user *a, const struct acl_user *b)
     acl_user_encode(b, &y);
     acl_user_describe(a, &x);
     acl_user_describe(b, &y);
-    acl_user_reply(a, &(struct reply){&x, 3});
-    acl_user_reply(b, &(struct reply){&y, 3});
+    acl_user_reply_getuser(a, &(struct reply){&x, 3});
+    acl_user_reply_getuser(b, &(struct reply){&y, 3});
     check(bytes_equal(buf_bytes(&x), buf_bytes(&y)));
     check(a->unrestricted == b->unrestricted);
     buf_free(&x);
@@ -57,7 +57,7 @@ static void check_description(const struct acl_user *user)
     acl_user_describe(user, &text);
     const uint32_t n = split(buf_bytes(&text), ' ', words);
     if (n < WORDS_MAX) {
-        check(acl_user_apply(parsed, words, n, &why));
+        check(acl_user_apply_rules(parsed, words, n, &why));
         check_same(user, parsed);
     }
     acl_user_free(parsed);
@@ -70,14 +70,14 @@ static void check_command(const struct acl_user *user, const struct bytes *args,
     struct acl_denial denial;
 
     if (c == NULL || !command_arity_ok(c, n)) return;
-    if (acl_check(user, c, args, n, &denial)) {
+    if (acl_check_command(user, c, args, n, &denial)) {
         for (uint32_t at = 0; (at = command_next_key(c, at, args, n)) != 0;)
             check(acl_key_allowed(user, c, args[at], 0));
         return;
     }
     struct buf text = buf_new(user->mem);
     check(!user->unrestricted);
-    acl_denial_text(user, c, &denial, true, &text);
+    acl_format_denial(user, c, &denial, true, &text);
     buf_free(&text);
 }
 
@@ -97,7 +97,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (n_rules < n && words[n_rules].len > 0)
         n_rules++;
     user = acl_user_new(&mem, BYTES_OF("u"));
-    if (acl_user_apply(user, words, n_rules, &why)) {
+    if (acl_user_apply_rules(user, words, n_rules, &why)) {
         check_copy(user);
         check_description(user);
         if (n_rules < n) check_command(user, words + n_rules + 1, n - n_rules - 1);

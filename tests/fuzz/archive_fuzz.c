@@ -119,7 +119,7 @@ static void replay_entries(struct mem *mem, struct bytes input)
     check(result != REPLAY_FAILED);
     if (result == REPLAY_APPLIED) {
         store_verify(replay.stores[0]);
-        check(replay_export(&replay, &shard) ? shard.keys == store_count(replay.stores[0])
+        check(replay_export(&replay, &shard) ? shard.keys == store_key_count(replay.stores[0])
                                              : dir.error[0] != 0);
     }
     replay_close(&replay);

@@ -59,7 +59,7 @@ static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_
     return CAUSAL_THERE;
 }
 
-static void write_one(struct site *s, struct wall wall)
+static void write_one(struct site *s, struct wall_time wall)
 {
     struct buf payload = buf_new(&s->mem);
     struct stamp stamp;
@@ -93,10 +93,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .mem = &s.mem,
         .self = {1},
         .start = 1,
-        .beat_ns = SEC_NS,
-        .ask_ns = 100 * MS_NS,
-        .seen_ns = 5 * MS_NS,
-        .resend_ns = SEC_NS,
+        .beat_ns = NS_PER_SEC,
+        .ask_ns = 100 * NS_PER_MS,
+        .seen_ns = 5 * NS_PER_MS,
+        .resend_ns = NS_PER_SEC,
         .ahead_us_max = 1000000,
         .flight_bytes_max = 4096,
         .message_bytes_max = 1024,
@@ -106,8 +106,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .ctx = &s,
     };
     struct cursor in = {data, data + size};
-    struct instant now = {SEC_NS};
-    struct wall wall = {1000};
+    struct instant now = {NS_PER_SEC};
+    struct wall_time wall = {1000};
     struct causal_out out;
     struct bytes body;
     uint8_t from;
@@ -118,7 +118,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (uint32_t i = 0; i < SITES; i++)
         causal_peer_up(s.core, ids[i], now);
     while (get_u8(&in, &from) && get_blob(&in, &body)) {
-        now.ns += 200 * MS_NS;
+        now.ns += 200 * NS_PER_MS;
         wall.ms += 200;
         const struct server_id peer = {from % 4u + 1};
         if (!causal_receive(s.core, peer, body, NULL, now, wall)) write_one(&s, wall);

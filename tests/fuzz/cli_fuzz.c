@@ -28,7 +28,7 @@ static struct prng *splits; /* Chooses the size of each read, unless NULL. */
 ssize_t transport_receive(struct transport *c, void *into, size_t size)
 {
     const size_t most = splits != NULL ? prng_range(splits, 1, 32) : size;
-    const size_t len = most < cursor_left(&unreceived) ? most : cursor_left(&unreceived);
+    const size_t len = most < cursor_remaining(&unreceived) ? most : cursor_remaining(&unreceived);
 
     (void)c;
     memcpy(into, unreceived.at, len);
@@ -221,14 +221,14 @@ static void fuzz_mirror_cursor(struct mem *mem, struct bytes in)
  * number, and must belong to that shard. */
 static void fuzz_mirror_cursor_name(struct mem *mem, struct bytes in)
 {
-    const uint32_t n = mirror_cursor_name_shards(in);
+    const uint32_t n = mirror_cursor_name_shard_count(in);
     char text[MIRROR_NAME_MAX];
 
     (void)mem;
     if (n == 0 || n > SLOTS) return;
     const uint32_t first = SLOTS - SLOTS / n;
     const struct bytes name = mirror_cursor_name(text, BYTES_OF("k"), n, first, SLOTS - 1);
-    check(mirror_cursor_name_shards(name) == n && key_slot(name) >= first);
+    check(mirror_cursor_name_shard_count(name) == n && key_slot(name) >= first);
 }
 
 /* ---- others ---- */

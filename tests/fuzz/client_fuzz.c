@@ -19,7 +19,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 /* Removes the first line from `in`. The result includes the '\n', if there is one. */
 static struct bytes take_line(struct cursor *in)
 {
-    const uint8_t *start = in->at, *end = memchr(start, '\n', cursor_left(in));
+    const uint8_t *start = in->at, *end = memchr(start, '\n', cursor_remaining(in));
 
     in->at = end != NULL ? end + 1 : in->end;
     return (struct bytes){start, (size_t)(in->at - start)};
@@ -29,7 +29,7 @@ static struct bytes take_line(struct cursor *in)
  * incomplete. */
 static void check_replies(struct bytes replies)
 {
-    for (struct cursor in = cursor_of(replies); cursor_left(&in) > 0;) {
+    for (struct cursor in = cursor_of(replies); cursor_remaining(&in) > 0;) {
         const struct bytes line = take_line(&in);
         struct bytes bulk;
         int64_t n;
@@ -55,7 +55,7 @@ static void send_token(struct socket *client, struct bytes positions)
     buf_put(&token, positions.at, positions.len);
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     buf_putf(&command, "SESSION RESUME ");
-    hex_put(&command, buf_bytes(&token));
+    hex_encode(&command, buf_bytes(&token));
     buf_put_u8(&command, '\n');
     socket_send(client, buf_bytes(&command));
     buf_free(&token);
@@ -70,7 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     memory_cluster_begin();
     for (uint32_t i = 0; i < CONNECTIONS; i++)
         clients[i] = memory_cluster_connect(i % CLUSTER_SERVERS, false);
-    for (struct cursor in = cursor_of((struct bytes){data, size}); cursor_left(&in) > 0;) {
+    for (struct cursor in = cursor_of((struct bytes){data, size}); cursor_remaining(&in) > 0;) {
         const struct bytes line = take_line(&in);
         if (line.len < 3 || line.at[0] != '@') {
             socket_send(clients[current], line);

@@ -88,18 +88,19 @@ static uint32_t split(const char *text, const char *between, struct bytes out[WO
     return n;
 }
 
-static void run(struct workbench *w, const struct bytes *args, uint32_t n, struct reply *reply)
+static void run(struct scratch_store *w, const struct bytes *args, uint32_t n, struct reply *reply)
 {
     const struct command *container, *c = command_find(args, n, &container);
-    const uint64_t effects = workbench_effects(w);
+    const uint64_t effects = scratch_store_effect_count(w);
     struct bytes whole;
 
     if (c == NULL || !command_arity_ok(c, n)) return;
     reply->out->len = 0;
-    workbench_run(w, c, args, n, reply);
+    scratch_store_run_command(w, c, args, n, reply);
     struct cursor in = cursor_of(buf_bytes(reply->out));
-    check(reply_read_whole(&in, &whole) && cursor_left(&in) == 0);
-    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0) check(workbench_effects(w) == effects);
+    check(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
+    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0)
+        check(scratch_store_effect_count(w) == effects);
 }
 
 static const struct command *choose(struct cursor *in)
@@ -107,7 +108,7 @@ static const struct command *choose(struct cursor *in)
     uint16_t id;
 
     for (uint32_t i = 1; i < COMMAND_MULTI; i++) {
-        const struct command *c = command_row((enum command_id)i);
+        const struct command *c = command_by_id((enum command_id)i);
         const struct bytes name = bytes_of_str(c->name);
         struct cursor after = *in;
         struct bytes word;
@@ -119,7 +120,7 @@ static const struct command *choose(struct cursor *in)
         }
     }
     if (!get_u16(in, &id)) return NULL;
-    return command_row((enum command_id)(1 + id % (COMMAND_MULTI - 1)));
+    return command_by_id((enum command_id)(1 + id % (COMMAND_MULTI - 1)));
 }
 
 static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *args)
@@ -148,19 +149,19 @@ static enum error_code allow_key(void *ctx, const struct effect *e)
 
 static void eval_effects(const struct command_call *call)
 {
-    struct mirror_effects m = {.call = call, .key_refusal = allow_key};
+    struct mirror_effects m = {.call = call, .check_key = allow_key};
 
     reply_int(call->reply, mirror_effects_emit(&m, call->args[1]) == ERROR_NONE);
 }
 
-static void apply_effects(struct workbench *w, struct bytes effects, struct reply *reply)
+static void apply_effects(struct scratch_store *w, struct bytes effects, struct reply *reply)
 {
-    struct command apply = *command_row(COMMAND_FLUSHDB); /* A write that has no keys. */
+    struct command apply = *command_by_id(COMMAND_FLUSHDB); /* A write that has no keys. */
     struct bytes args[WORDS_MAX] = {BYTES_OF("apply"), effects};
 
     apply.eval = eval_effects;
     reply->out->len = 0;
-    workbench_run(w, &apply, args, 2, reply);
+    scratch_store_run_command(w, &apply, args, 2, reply);
     /* A server undoes the accepted part of refused effects, which a workbench cannot do. */
     if (!bytes_equal(buf_bytes(reply->out), BYTES_OF(":1\r\n"))) return;
     for (size_t i = 0; i < sizeof afterwards / sizeof *afterwards; i++)
@@ -170,7 +171,7 @@ static void apply_effects(struct workbench *w, struct bytes effects, struct repl
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
-    struct workbench *w = workbench_new(&mem, (struct wall){1000});
+    struct scratch_store *w = scratch_store_new(&mem, (struct wall_time){1000});
     struct cursor in = cursor_of((struct bytes){data, size});
     struct buf out = buf_new(&mem);
     struct reply reply = {&out, size % 2 == 0 ? 2 : 3};
@@ -188,7 +189,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (uint32_t i = 0; i < COMMANDS_MAX && (c = choose(&in)) != NULL; i++)
         if ((c->flags & CF_SHARD) != 0) run(w, args, draw(&in, c, args), &reply);
     buf_free(&out);
-    workbench_free(w);
+    scratch_store_free(w);
     check(mem.used == 0);
     return 0;
 }

@@ -34,7 +34,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     look_at(&s, (struct bytes){data, size});
     buf_put(&body, data, size);
     buf_put_u64(&body, hash64_seed(buf_bytes(&body), hash64_seed(BYTES_OF("key"), 7)));
-    hex_put(&text, buf_bytes(&body));
+    hex_encode(&text, buf_bytes(&body));
     look_at(&s, buf_bytes(&text));
     buf_free(&text);
     buf_free(&body);

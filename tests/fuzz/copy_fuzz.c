@@ -14,13 +14,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void put_again(struct backup_writer *w, struct buf *out, const struct backup_record *r)
 {
     switch (r->kind) {
-    case BACKUP_HEAD: backup_put_head(w, out, r->of.group, r->of.term, r->of.index); return;
+    case BACKUP_HEAD:
+        backup_put_head(w, out, r->origin.group, r->origin.term, r->origin.index);
+        return;
     case BACKUP_KEY:
-        backup_put_key(w, out, r->type, r->deadline_ms, r->key, r->length, r->value);
+        backup_put_key(w, out, r->type, r->expires_at_ms, r->key, r->length, r->value);
         return;
     case BACKUP_PIECE: backup_put_piece(w, out, r->value); return;
-    case BACKUP_TRAILER: backup_put_end(w, out); return;
-    case BACKUP_BESIDE: backup_put_beside(w, out, r->values); return;
+    case BACKUP_TRAILER: backup_put_trailer(w, out); return;
+    case BACKUP_SIBLINGS: backup_put_siblings(w, out, r->n_siblings); return;
     case BACKUP_PART: backup_put_part(w, out, r->part); return;
     }
     check(false);
@@ -36,11 +38,12 @@ static void read_all(struct mem *mem, struct bytes in)
         const struct backup_reader before = r;
         struct backup_record record;
         size_t used = 0;
-        const enum backup_result result = backup_read(&r, in, &record, &used);
+        const enum backup_result result = backup_read_record(&r, in, &record, &used);
 
-        if (result != BACKUP_READ) {
-            check(r.chain == before.chain && r.keys == before.keys && r.left == before.left &&
-                  r.beside == before.beside);
+        if (result != BACKUP_OK) {
+            check(r.prev_checksum == before.prev_checksum && r.n_keys == before.n_keys &&
+                  r.value_bytes_left == before.value_bytes_left &&
+                  r.siblings_left == before.siblings_left);
             break;
         }
         again.len = 0;

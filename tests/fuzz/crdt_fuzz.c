@@ -15,30 +15,30 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void check_vector(struct mem *mem, struct bytes of)
 {
     struct cursor in = cursor_of(of);
-    struct vector v = vector_new(mem);
+    struct version_vector v = version_vector_new(mem);
     struct buf again = buf_new(mem);
 
-    if (vector_decode(&in, &v)) {
-        vector_join(&v, &v);
-        vector_encode(&again, &v);
+    if (version_vector_decode(&in, &v)) {
+        version_vector_merge(&v, &v);
+        version_vector_encode(&again, &v);
     }
     check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
     buf_free(&again);
-    vector_free(&v);
+    version_vector_free(&v);
 }
 
-static void check_counter(struct mem *mem, struct writers *w, struct bytes of)
+static void check_counter(struct mem *mem, struct writer_table *w, struct bytes of)
 {
     struct cursor in = cursor_of(of);
-    const struct vector seen = vector_new(mem);
+    const struct version_vector seen = version_vector_new(mem);
     struct counter c = counter_new(mem), twice = counter_new(mem);
     struct buf again = buf_new(mem);
 
     if (counter_decode(&in, w, &c)) {
-        counter_join(&twice, &c, &seen, &c, &seen);
+        counter_merge(&twice, &c, &seen, &c, &seen);
         counter_encode(&again, &twice, w);
         bool bounded;
-        amount_bound(counter_sum(&c), &bounded);
+        amount_clamp_i64(counter_sum(&c), &bounded);
     }
     check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
     buf_free(&again);
@@ -46,21 +46,21 @@ static void check_counter(struct mem *mem, struct writers *w, struct bytes of)
     counter_free(&c);
 }
 
-static void check_reg(struct mem *mem, struct writers *w, struct bytes of, bool lww)
+static void check_reg(struct mem *mem, struct writer_table *w, struct bytes of, bool lww)
 {
     struct cursor in = cursor_of(of);
     struct bytes meta;
     if (!get_blob(&in, &meta)) return;
 
-    const struct bytes value = {in.at, cursor_left(&in)};
-    const struct vector seen = vector_new(mem);
+    const struct bytes value = {in.at, cursor_remaining(&in)};
+    const struct version_vector seen = version_vector_new(mem);
     struct reg r = reg_new(mem, lww), twice = reg_new(mem, lww);
     struct buf again = buf_new(mem), room = buf_new(mem);
     if (reg_decode(meta, value, w, &r)) {
-        reg_join(&twice, &r, &seen, &r, &seen);
+        reg_merge(&twice, &r, &seen, &r, &seen);
         check(bytes_equal(reg_encode(&again, &room, &twice, w), value));
         check(bytes_equal(buf_bytes(&again), meta));
-        check(r.n > 0 || reg_shown(&r, 0) == NULL);
+        check(r.n > 0 || reg_visible_version(&r, 0) == NULL);
     }
     buf_free(&again);
     buf_free(&room);
@@ -68,7 +68,7 @@ static void check_reg(struct mem *mem, struct writers *w, struct bytes of, bool 
     reg_free(&r);
 }
 
-static void check_cell_bytes(const struct cell *c, struct writers *w, struct bytes meta,
+static void check_cell_bytes(const struct cell *c, struct writer_table *w, struct bytes meta,
                              struct bytes value)
 {
     struct buf again = buf_new(w->mem), room = buf_new(w->mem);
@@ -81,18 +81,18 @@ static void check_cell_bytes(const struct cell *c, struct writers *w, struct byt
 
 /* Applies the write `by` to the cell. An accepted write must leave a cell that can be
  * encoded and decoded, and must be idempotent. A refused write must change nothing. */
-static void check_write(struct cell *c, struct writers *w, const struct write *by,
+static void check_write(struct cell *c, struct writer_table *w, const struct cell_write *by,
                         struct bytes meta, struct bytes value)
 {
     struct buf after = buf_new(w->mem), room = buf_new(w->mem);
     struct cell back = cell_new(w->mem, c->reg.lww);
-    struct clash clash;
+    struct write_conflict clash;
 
-    if (cell_write(c, by, &clash)) {
+    if (cell_apply_write(c, by, &clash)) {
         value = cell_encode(&after, &room, c, w);
         meta = buf_bytes(&after);
         check(cell_decode(meta, value, w, &back));
-        check(cell_write(c, by, NULL));
+        check(cell_apply_write(c, by, NULL));
     }
     check_cell_bytes(c, w, meta, value);
     cell_free(&back);
@@ -102,22 +102,22 @@ static void check_write(struct cell *c, struct writers *w, const struct write *b
 
 /* Decodes a cell and applies a write. The layout of `of` is: blob metadata, blob value,
  * u8 kind of the write, and then the write's `seen` bytes. */
-static void check_cell(struct mem *mem, struct writers *w, struct bytes of, bool lww)
+static void check_cell(struct mem *mem, struct writer_table *w, struct bytes of, bool lww)
 {
     struct cursor in = cursor_of(of);
     struct bytes meta, value;
     uint8_t kind;
     if (!get_blob(&in, &meta) || !get_blob(&in, &value) || !get_u8(&in, &kind)) return;
 
-    const struct vector seen = vector_new(mem);
+    const struct version_vector seen = version_vector_new(mem);
     struct cell c = cell_new(mem, lww), twice = cell_new(mem, lww);
-    struct write by = {.kind = kind % WRITE_DEADLINE + 1, .dot = {UINT64_C(7) << 32, 9}};
-    by.time = by.deadline_ms = kind;
-    by.seen = (struct bytes){in.at, cursor_left(&in)};
+    struct cell_write by = {.kind = kind % WRITE_EXPIRY + 1, .dot = {UINT64_C(7) << 32, 9}};
+    by.time = by.expires_at_ms = kind;
+    by.seen = (struct bytes){in.at, cursor_remaining(&in)};
     if (cell_decode(meta, value, w, &c)) {
-        struct shown shown;
-        check(!cell_shown(&c, 0, &shown) || cell_is_key(&c));
-        cell_join(&twice, &c, &seen, &c, &seen);
+        struct visible_state shown;
+        check(!cell_visible_state(&c, 0, &shown) || cell_counts_as_key(&c));
+        cell_merge(&twice, &c, &seen, &c, &seen);
         check_cell_bytes(&twice, w, meta, value);
         check_write(&c, w, &by, meta, value);
     }
@@ -127,20 +127,20 @@ static void check_cell(struct mem *mem, struct writers *w, struct bytes of, bool
 
 /* Decodes a mass write, and applies it to the cell in the next two blobs. The result must be a
  * cell that can be encoded and decoded. */
-static void check_mass(struct mem *mem, struct writers *w, struct bytes of)
+static void check_mass(struct mem *mem, struct writer_table *w, struct bytes of)
 {
     struct cursor in = cursor_of(of);
-    struct mass_write by = mass_new(mem);
+    struct bulk_write by = bulk_write_new(mem);
     struct cell c = cell_new(mem, false), back = cell_new(mem, false);
     struct buf again = buf_new(mem), room = buf_new(mem);
     struct bytes meta, value;
 
-    if (mass_decode(&in, &by)) {
-        mass_encode(&again, &by);
+    if (bulk_write_decode(&in, &by)) {
+        bulk_write_encode(&again, &by);
         check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
         again.len = 0;
         if (get_blob(&in, &meta) && get_blob(&in, &value) && cell_decode(meta, value, w, &c) &&
-            mass_apply(&by, &c)) {
+            bulk_write_apply(&by, &c)) {
             value = cell_encode(&again, &room, &c, w);
             check(cell_decode(buf_bytes(&again), value, w, &back));
         }
@@ -149,20 +149,20 @@ static void check_mass(struct mem *mem, struct writers *w, struct bytes of)
     buf_free(&room);
     cell_free(&back);
     cell_free(&c);
-    mass_free(&by);
+    bulk_write_free(&by);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
-    struct writers w = writers_new(&mem);
+    struct writer_table w = writer_table_new(&mem);
     if (size == 0) return 0;
 
     const struct bytes of = {data + 1, size - 1};
     for (uint64_t i = 0; i < 40; i++)
         /* Fill the writer table in an order that differs from the order of the writer
          * ids. */
-        writers_place(&w, i * 7 % 40 << 32);
+        writer_table_intern(&w, i * 7 % 40 << 32);
     switch (data[0] % KINDS) {
     case VECTOR: check_vector(&mem, of); break;
     case COUNTER: check_counter(&mem, &w, of); break;
@@ -171,7 +171,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     case REG_LWW: check_reg(&mem, &w, of, data[0] % KINDS == REG_LWW); break;
     default: check_cell(&mem, &w, of, data[0] % KINDS == CELL_LWW); break;
     }
-    writers_free(&w);
+    writer_table_free(&w);
     check(mem.used == 0);
     return 0;
 }

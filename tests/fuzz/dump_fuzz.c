@@ -16,21 +16,21 @@ static void check_elements(enum item_type type, struct bytes all)
     struct effect e = {.kind = EFFECT_PUT, .type = type};
 
     check(type == ITEM_STRING || all.len > 0);
-    while (type != ITEM_STRING && cursor_left(&in) > 0) {
+    while (type != ITEM_STRING && cursor_remaining(&in) > 0) {
         check(get_blob(&in, &e.field) && get_blob(&in, &e.value));
-        check(effect_is_sound(&e));
+        check(effect_is_valid(&e));
     }
 }
 
 static void restore(struct mem *mem, struct bytes input)
 {
     struct buf payload = buf_new(mem);
-    struct undumped u = {.value = buf_new(mem)};
+    struct decoded_payload u = {.value = buf_new(mem)};
 
     buf_put(&payload, input.at, input.len);
-    dump_put_tail(&payload, KIND_STRING, crc64(0, input));
-    check(undump_is_whole(buf_bytes(&payload)) == (input.len > 0));
-    if (input.len > 0 && undump(buf_bytes(&payload), &u) == ERROR_NONE)
+    dump_put_footer(&payload, KIND_STRING, crc64(0, input));
+    check(dump_footer_is_valid(buf_bytes(&payload)) == (input.len > 0));
+    if (input.len > 0 && dump_decode_payload(buf_bytes(&payload), &u) == ERROR_NONE)
         check_elements(u.type, buf_bytes(&u.value));
     buf_free(&payload);
     buf_free(&u.value);
@@ -38,18 +38,18 @@ static void restore(struct mem *mem, struct bytes input)
 
 static void walk(struct bytes content)
 {
-    struct entry e = {0}, back;
+    struct page_entry e = {0}, back;
 
-    if (!page_is_sound(content)) return;
+    if (!page_is_valid(content)) return;
     const struct page page = page_open(content);
-    while (page_entry(&page, e.end, &e)) {
-        check(page_entry_before(&page, e.end, &back) && back.at == e.at);
-        if (page.level > 0) (void)page_below_number(&page, e.at);
+    while (page_get_entry(&page, e.next_position, &e)) {
+        check(page_get_entry_before(&page, e.next_position, &back) && back.position == e.position);
+        if (page.level > 0) (void)page_child_number(&page, e.position);
     }
-    check(e.end == page.n);
-    (void)page_count(&page, 0, e.end);
+    check(e.next_position == page.n);
+    (void)page_count_elements(&page, 0, e.next_position);
     const uint32_t at = page_seek(&page, content, 0);
-    check(at <= e.end && page_seek(&page, content, content.at[content.len / 2]) == at);
+    check(at <= e.next_position && page_seek(&page, content, content.at[content.len / 2]) == at);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

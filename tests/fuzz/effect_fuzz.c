@@ -15,13 +15,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static struct cursor skip_meta(struct mem *mem, struct bytes payload)
 {
     struct bytes meta;
-    const struct cursor in = entry_effects(payload, &meta);
-    const size_t len = payload.len - cursor_left(&in);
+    const struct cursor in = entry_effects_cursor(payload, &meta);
+    const size_t len = payload.len - cursor_remaining(&in);
 
     check((len > 0) == (meta.len > 0));
     if (len == 0) return in;
     struct buf again = buf_new(mem);
-    entry_put_meta(&again, meta);
+    entry_encode_meta(&again, meta);
     check(bytes_equal(buf_bytes(&again), (struct bytes){payload.at, len}));
     buf_free(&again);
     return in;
@@ -71,7 +71,7 @@ static void check_rollback_lines(struct mem *mem, struct bytes payload)
     buf_put_u32(&entry, (uint32_t)payload.len);
     buf_put(&entry, payload.at, payload.len);
     struct cursor in = cursor_of(buf_bytes(&entry));
-    check(server_rollback_lines(&in, 1, &lines) && cursor_left(&in) == 0);
+    check(server_rollback_lines(&in, 1, &lines) && cursor_remaining(&in) == 0);
     for (size_t at = 0; at < lines.len;) {
         char *line = (char *)lines.at + at, *end = memchr(line, '\n', lines.len - at);
         check(end != NULL);
@@ -96,7 +96,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
         if (r != EFFECT_OK) {
             check(in.at == before);
-            check((r == EFFECT_END) == (cursor_left(&in) == 0));
+            check((r == EFFECT_END) == (cursor_remaining(&in) == 0));
             break;
         }
         struct buf again = buf_new(&mem);

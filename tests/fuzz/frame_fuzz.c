@@ -53,7 +53,7 @@ static void walk_forward(struct bytes in, struct buf *again)
         forward_put_watch(again, &w);
     }
     for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n_args = forward_peek_args(&f);
+        const uint32_t n_args = forward_peek_n_args(&f);
         struct bytes *args = malloc(n_args * sizeof *args);
         check(args != NULL);
         forward_next_command(&f, args);
@@ -61,7 +61,7 @@ static void walk_forward(struct bytes in, struct buf *again)
         if (f.kind == FORWARD_META) walk_order(args, n_args, again->mem);
         free(args);
     }
-    check(cursor_left(&f.watches) == 0 && cursor_left(&f.commands) == 0);
+    check(cursor_remaining(&f.watches) == 0 && cursor_remaining(&f.commands) == 0);
     check(bytes_equal(buf_bytes(again), in));
 }
 
@@ -81,7 +81,7 @@ static void check_json(struct bytes text, struct mem *mem)
 
     if (json_is_flat_object(text)) check(utf8_is_printable(text));
     json_open(&object, NULL, '{');
-    json_pair_text(&object, "text", text);
+    json_add_text(&object, "text", text);
     json_close(&object, '}');
     check(json_is_flat_object(buf_bytes(&object)));
     buf_free(&object);
@@ -114,7 +114,7 @@ static void walk_report(struct bytes in, struct buf *again)
         report_next_row(&r, &row);
         report_put_row(again, r.kind, &row);
     }
-    check(cursor_left(&r.rows) == 0);
+    check(cursor_remaining(&r.rows) == 0);
     check(bytes_equal(buf_bytes(again), in));
 }
 
@@ -125,7 +125,7 @@ static void walk_feed(struct bytes in, struct buf *again)
     if (!feed_message_decode(in, &m)) return;
     feed_message_encode(again, &m);
     check(feed_message_decode(buf_bytes(again), &second));
-    check(second.kind == m.kind && second.serial == m.serial);
+    check(second.kind == m.kind && second.query_id == m.query_id);
     check(bytes_equal(second.query.id, m.query.id));
     check(bytes_equal(second.outcome.bytes, m.outcome.bytes));
 }
@@ -173,8 +173,8 @@ static void walk_body(const struct frame *f, struct mem *mem)
     struct buf again = buf_new(mem);
     union {
         struct hello hello;
-        struct join join;
-        struct joined joined;
+        struct join_request join;
+        struct join_reply joined;
         struct piece piece;
         struct probe_body probe;
     } got;
@@ -186,12 +186,12 @@ static void walk_body(const struct frame *f, struct mem *mem)
         if (known) hello_encode(&again, &got.hello);
         break;
     case FRAME_JOIN:
-        known = join_decode(f->body, &got.join);
-        if (known) join_encode(&again, &got.join);
+        known = join_request_decode(f->body, &got.join);
+        if (known) join_request_encode(&again, &got.join);
         break;
     case FRAME_JOINED:
-        known = joined_decode(f->body, &got.joined);
-        if (known) joined_encode(&again, &got.joined);
+        known = join_reply_decode(f->body, &got.joined);
+        if (known) join_reply_encode(&again, &got.joined);
         break;
     case FRAME_PIECE:
         known = piece_decode(f->body, &got.piece);
@@ -222,9 +222,9 @@ static void as_it_stands(struct bytes in, struct mem *mem)
 
     for (;;) {
         const enum frame_result r = frame_decode(in, &used, &want, &f);
-        if (r == FRAME_SHORT) check(want > in.len);
+        if (r == FRAME_INCOMPLETE) check(want > in.len);
         if (r != FRAME_OK) return;
-        check(used >= FRAME_HEAD && used <= in.len);
+        check(used >= FRAME_HEADER_BYTES && used <= in.len);
         walk_body(&f, mem);
         in = (struct bytes){in.at + used, in.len - used};
     }
@@ -232,12 +232,12 @@ static void as_it_stands(struct bytes in, struct mem *mem)
 
 static void put_right(struct bytes in, struct mem *mem)
 {
-    if (in.len < FRAME_HEAD || in.len > FRAME_MAX) return;
+    if (in.len < FRAME_HEADER_BYTES || in.len > FRAME_BYTES_MAX) return;
     const uint8_t kind = (uint8_t)(in.at[7] % (FRAME_KIND_END - 1) + 1);
 
     struct buf b = buf_new(mem);
     const size_t start = frame_begin(&b, &(struct frame){.kind = (enum frame_kind)kind});
-    buf_put(&b, in.at + FRAME_HEAD, in.len - FRAME_HEAD);
+    buf_put(&b, in.at + FRAME_HEADER_BYTES, in.len - FRAME_HEADER_BYTES);
     frame_end(&b, start);
 
     struct frame f;

@@ -37,13 +37,13 @@ static int run(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct sandbox_bound bound = {100 * 1000 * 1000, 1 << 30};
+    const struct sandbox_limits bound = {100 * 1000 * 1000, 1 << 30};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
     struct buf why = buf_new(&mem);
     struct bytes text = {data, size};
 
-    sandbox_add(sandbox, cjson_open);
+    sandbox_add_globals(sandbox, cjson_open);
     const bool done = sandbox_run(sandbox, bound, run, &text, &why);
     check(done || why.len > 0);
     sandbox_free(sandbox);

@@ -115,7 +115,7 @@ static void report_input(struct server *server, struct socket *s)
     const size_t len = s->unread.len < space ? s->unread.len : space;
 
     memcpy(to, s->unread.at, len);
-    buf_cut_front(&s->unread, len);
+    buf_remove_prefix(&s->unread, len);
     (s->is_peer ? server_peer_data : server_client_data)(server, s->conn, len);
     wake_owner(s);
 }
@@ -171,7 +171,7 @@ static void complete_pending(struct machine *m)
         if (a->kind == SERVER_WAL) complete_wal_op(m, &a->wal_op);
         if (a->kind == SERVER_ROLLBACK) server_rollback_done(m->server, a->group);
         if (a->kind == SERVER_JOB)
-            server_job_done(m->server, a->job, kv_memory_run(m->engine, a->job, 0));
+            server_job_done(m->server, a->job, kv_memory_run_job(m->engine, a->job, 0));
     }
     m->pending.len = 0;
 }
@@ -235,9 +235,9 @@ static void perform(uint32_t server, const struct server_action *a)
 
 /* ---- running ---- */
 
-static struct wall wall_now(void)
+static struct wall_time wall_now(void)
 {
-    return (struct wall){INT64_C(1800000000000) + (int64_t)(cluster.now.ns / MS_NS)};
+    return (struct wall_time){INT64_C(1800000000000) + (int64_t)(cluster.now.ns / NS_PER_MS)};
 }
 
 void memory_cluster_iterate(uint32_t server)
@@ -282,7 +282,7 @@ static void run_until_idle(void)
 void memory_cluster_run(uint32_t ms)
 {
     run_until_idle();
-    cluster.now.ns += ms * MS_NS;
+    cluster.now.ns += ms * NS_PER_MS;
     run_until_idle();
 }
 
@@ -300,7 +300,7 @@ static struct server_limits small_limits(void)
 
     limits.value_bytes_max = 1 << 20;
     limits.wal_segment_bytes = 64 << 10;
-    limits.script_limit_ns = 10 * MS_NS;
+    limits.script_limit_ns = 10 * NS_PER_MS;
     limits.compress = COMPRESS_NO; /* The heap snapshot would miss the state of zstd. */
     return limits;
 }
@@ -325,7 +325,7 @@ static void start_server(uint32_t i)
         .seed = i + 1,
         .boot = 1,
         .limits = small_limits(),
-        .kv = kv_memory_kv(m->engine),
+        .kv = kv_memory_as_kv(m->engine),
         .mem = &m->mem,
         .mac = mac,
     };
@@ -365,7 +365,7 @@ static void start_cluster(void)
     };
 
     cluster = (struct cluster){
-        .mem = heap_snapshot_mem(), .now = {SEC_NS}, .rounds_left = UINT32_MAX};
+        .mem = heap_snapshot_mem(), .now = {NS_PER_SEC}, .rounds_left = UINT32_MAX};
     for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
         start_server(i);
         run_seconds(1);

@@ -10,13 +10,13 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void run(struct merge *m, struct buf *said)
+static void run(struct merge_function *m, struct buf *said)
 {
     const struct bytes values[] = {BYTES_OF("b=2,a=1"), BYTES_OF("10")};
     struct buf why = buf_new(said->mem);
 
     said->len = 0;
-    if (!merge_run(m, BYTES_OF("key"), values, 2, said, &why)) {
+    if (!merge_function_run(m, BYTES_OF("key"), values, 2, said, &why)) {
         check(said->len == 0 && why.len > 0);
         buf_put(said, why.at, why.len);
     }
@@ -27,8 +27,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
     struct buf here = buf_new(&mem), there = buf_new(&mem);
-    struct merge *a = merge_new(&mem, (struct bytes){data, size}, &here);
-    struct merge *b = merge_new(&mem, (struct bytes){data, size}, &there);
+    struct merge_function *a = merge_function_new(&mem, (struct bytes){data, size}, &here);
+    struct merge_function *b = merge_function_new(&mem, (struct bytes){data, size}, &there);
 
     check(bytes_equal(buf_bytes(&here), buf_bytes(&there)));
     check((a == NULL) == (here.len > 0));
@@ -38,8 +38,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         run(b, &there);
         check(bytes_equal(buf_bytes(&here), buf_bytes(&there)));
     }
-    merge_free(a);
-    merge_free(b);
+    merge_function_free(a);
+    merge_function_free(b);
     buf_free(&here);
     buf_free(&there);
     check(mem.used == 0);

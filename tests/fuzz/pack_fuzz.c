@@ -38,15 +38,15 @@ static int run(lua_State *L)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     /* Long inputs reach both the step limit and the memory limit. */
-    const struct sandbox_bound bound = {100 * 1000, 1 << 20};
+    const struct sandbox_limits bound = {100 * 1000, 1 << 20};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
     struct buf why = buf_new(&mem);
     struct bytes input = {data, size};
 
-    sandbox_add(sandbox, msgpack_open);
-    sandbox_add(sandbox, struct_open);
-    check(sandbox_load(sandbox, "program", bytes_of_str(program), &why));
+    sandbox_add_globals(sandbox, msgpack_open);
+    sandbox_add_globals(sandbox, struct_open);
+    check(sandbox_compile(sandbox, "program", bytes_of_str(program), &why));
     check(sandbox_run(sandbox, bound, run, &input, &why) || why.len > 0);
     sandbox_free(sandbox);
     buf_free(&why);

@@ -96,7 +96,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     paxos_peer_up(m.core, ids[2]);
     struct cursor in = {data, data + size};
     while (get_u8(&in, &from) && get_u8(&in, &len)) {
-        const size_t n = len < cursor_left(&in) ? len : cursor_left(&in);
+        const size_t n = len < cursor_remaining(&in) ? len : cursor_remaining(&in);
         const struct bytes letter = {in.at, n};
         in.at += n;
         now.ns += from;

@@ -93,7 +93,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         strangers[i] = memory_cluster_connect(i, true);
     }
     for (uint32_t n = 0; n < STEPS_MAX && get_bytes(&in, 5, &header) && get_blob(&in, &body) &&
-                         body.len <= FRAME_MAX / 2;
+                         body.len <= FRAME_BYTES_MAX / 2;
          n++) {
         const struct step_header h = {header.at[0] % STEP_END, header.at[1] % CLUSTER_SERVERS,
                                       header.at[2] % CLUSTER_SERVERS, header.at[3], header.at[4]};

@@ -36,8 +36,8 @@ static struct raft *core_new(struct mem *mem, uint32_t votes)
 {
     const struct raft_settings settings = {
         .self = {1},
-        .election_ns = SEC_NS,
-        .heartbeat_ns = SEC_NS / 10,
+        .election_ns = NS_PER_SEC,
+        .heartbeat_ns = NS_PER_SEC / 10,
         .append_entries_max = 16,
         .append_bytes_max = 4096,
         .inflight_max = 4,
@@ -49,9 +49,9 @@ static struct raft *core_new(struct mem *mem, uint32_t votes)
     };
     const struct raft_start start = {
         .config = {.voters = {{1}, {2}, {3}}, .n_voters = 3},
-        .now = {SEC_NS},
+        .now = {NS_PER_SEC},
     };
-    const struct instant now = {10 * SEC_NS};
+    const struct instant now = {10 * NS_PER_SEC};
     struct raft *raft = raft_new(&settings, &start);
     const struct raft_entry entry = {{1}, {1}, RAFT_COMMAND, BYTES_OF("one"), NULL};
 
@@ -78,7 +78,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct mem mem = mem_for_test();
     struct cursor in = {data, data + size};
     struct raft *cores[CORES];
-    struct instant now = {20 * SEC_NS};
+    struct instant now = {20 * NS_PER_SEC};
     struct bytes one;
 
     for (uint32_t i = 0; i < CORES; i++)
@@ -93,7 +93,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         check(bytes_equal(buf_bytes(&again), one));
         buf_free(&again);
 
-        now.ns += SEC_NS / 10;
+        now.ns += NS_PER_SEC / 10;
         msg.to.v = 1;
         for (uint32_t i = 0; i < CORES; i++)
             hear(cores[i], now, &msg);

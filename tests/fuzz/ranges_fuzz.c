@@ -31,7 +31,7 @@ static uint32_t decode(struct mem *mem, struct bytes edits)
     struct cursor in = cursor_of(edits);
     struct bytes record;
 
-    while (range_can_decode(&d, (struct bytes){in.at, cursor_left(&in)}, 1 << 20))
+    while (range_can_decode(&d, (struct bytes){in.at, cursor_remaining(&in)}, 1 << 20))
         for ((void)range_decode(&d, &in, 4, 1 << 20); range_take_record(&d, &record); n++)
             check(record.len > 0 && record.len <= 16);
     range_decoder_free(&d);

@@ -21,17 +21,17 @@ struct sum {
 /* Decodes a payload as RESTORE does, and returns its size as RESTORE ... AT counts it. */
 static uint64_t restore(const struct sum *s, struct bytes payload)
 {
-    struct undumped u = {.value = buf_new(s->mem)};
+    struct decoded_payload u = {.value = buf_new(s->mem)};
     struct effect e = {.kind = EFFECT_PUT, .type = s->key->type};
     uint64_t n = 0;
 
-    check(undump_is_whole(payload) && undump(payload, &u) == ERROR_NONE);
-    check(u.type == s->key->type && u.timed == s->key->has_field_ttls);
+    check(dump_footer_is_valid(payload) && dump_decode_payload(payload, &u) == ERROR_NONE);
+    check(u.type == s->key->type && u.has_field_ttls == s->key->has_field_ttls);
     struct cursor in = cursor_of(buf_bytes(&u.value));
-    while (u.type != ITEM_STRING && cursor_left(&in) > 0) {
-        check(get_blob(&in, &e.field) && get_blob(&in, &e.value) && effect_is_sound(&e));
+    while (u.type != ITEM_STRING && cursor_remaining(&in) > 0) {
+        check(get_blob(&in, &e.field) && get_blob(&in, &e.value) && effect_is_valid(&e));
         const uint8_t part = e.field.at[0];
-        if (part != PART_HEAD && part != PART_TIMES) n += part == PART_PENDING ? 2 : 1;
+        if (part != PART_HEAD && part != PART_TTLS) n += part == PART_PENDING ? 2 : 1;
     }
     if (u.type == ITEM_STRING) n = u.value.len;
     buf_free(&u.value);
@@ -60,15 +60,15 @@ static bool take_part(void *ctx, struct bytes payload, uint64_t before)
 static void check_key(struct rdb_file *f, const struct rdb_record *key, struct mem *mem)
 {
     const bool is_string = key->type == ITEM_STRING;
-    const uint64_t size = is_string ? key->length : key->elements;
+    const uint64_t size = is_string ? key->decoded_bytes : key->n_elements;
     struct sum s = {.mem = mem, .key = key};
     struct buf payload = buf_new(mem);
 
-    rdb_key_payload(key, &payload);
+    rdb_key_append_payload(key, &payload);
     check(restore(&s, buf_bytes(&payload)) == size);
     buf_free(&payload);
-    check(is_string ? rdb_key_string(f, key, take_piece, &s)
-                    : rdb_key_parts(f, key, take_part, &s));
+    check(is_string ? rdb_key_read_string(f, key, take_piece, &s)
+                    : rdb_key_split_into_parts(f, key, take_part, &s));
     check(s.least <= size && size <= s.most);
 }
 

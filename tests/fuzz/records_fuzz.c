@@ -65,7 +65,7 @@ static void check_lookups(const struct meta *m)
         check(meta_keyspace_named(m, meta_text_bytes(&k->name)) == k);
         policy_print(&options, &k->policy);
     }
-    for (uint32_t database = 0; database < DATABASES; database++) {
+    for (uint32_t database = 0; database < N_DATABASES; database++) {
         const struct meta_shard *s = meta_route(m, (uint8_t)database, BYTES_OF("k:a"));
         check(s == NULL || meta_shard(m, s->group) == s);
     }
@@ -82,7 +82,7 @@ static void fuzz_metadata(struct mem *mem, struct bytes input)
 
     meta_init(&m, mem, META_FEATURE);
     while (get_blob(&in, &e.key) && get_blob(&in, &e.value)) {
-        e.kind = e.value.len > 0 ? EFFECT_PUT : EFFECT_CLEAR;
+        e.kind = e.value.len > 0 ? EFFECT_PUT : EFFECT_DELETE;
         check_rewrite(mem, e.key, e.value);
         if (!meta_apply(&m, &e)) break;
         check_lookups(&m);
@@ -96,13 +96,13 @@ static void check_installed(struct store *s, struct bytes stream, struct mem *me
 {
     struct store_snapshot *snapshot = store_snapshot_open(s);
     struct buf again = buf_new(mem);
-    struct key_place from = {0}, at;
+    struct key_position from = {0}, at;
     struct bytes key;
     struct item item, found;
     bool is_last;
 
     store_verify(s);
-    for (uint32_t skip = 0; store_walk(s, from, skip, &at, &key, &item); from = at) {
+    for (uint32_t skip = 0; store_next_key(s, from, skip, &at, &key, &item); from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
         check(store_find(s, key, &found) && found.type == item.type);
     }
@@ -123,15 +123,15 @@ static void fuzz_snapshot(struct mem *mem, struct bytes input)
     uint64_t chain = 0;
     bool found;
     struct store *s = store_open(
-        &(struct store_config){.group = {1}, .kv = kv_memory_kv(engine), .mem = mem}, &found);
+        &(struct store_config){.group = {1}, .kv = kv_memory_as_kv(engine), .mem = mem}, &found);
 
     for (struct cursor in = cursor_of(input); get_blob(&in, &record) && record.len > 0;)
-        store_snapshot_frame(&stream, record, &chain);
+        store_snapshot_append_record(&stream, record, &chain);
     store_install_begin(s, &(struct store_base){.index = {1}, .term = {1}});
-    if (store_install_take(s, buf_bytes(&stream)) == STORE_INSTALL_WHOLE) {
+    if (store_install_receive(s, buf_bytes(&stream)) == STORE_INSTALL_COMPLETE) {
         struct kv_job *job = store_install_job(s);
-        store_job_done(s, job, kv_memory_run(engine, job, 0));
-        check(store_installed(s));
+        store_job_done(s, job, kv_memory_run_job(engine, job, 0));
+        check(store_poll_installed(s));
         check_installed(s, buf_bytes(&stream), mem);
     }
     store_free(s);
@@ -150,7 +150,7 @@ static void fuzz_checksums(struct mem *mem, struct bytes input)
 
     if (!get_blob(&in, &key) || key.len == 0 || key.len > KV_KEY_MAX) return;
     /* An entry of the expiry index has no value. */
-    const struct bytes value = {in.at, key.at[0] == 'T' ? 0 : cursor_left(&in)};
+    const struct bytes value = {in.at, key.at[0] == 'T' ? 0 : cursor_remaining(&in)};
     const size_t len = checksum_stored_bytes(key, value.len);
     uint8_t *stored = mem_alloc(mem, len);
 
@@ -167,12 +167,12 @@ static void fuzz_checksums(struct mem *mem, struct bytes input)
 /* A shard's root record must encode to the same bytes. */
 static void fuzz_root(struct mem *mem, struct bytes input)
 {
-    static uint8_t again[ROOT_MAX];
-    struct root root = {.gen = 0};
+    static uint8_t again[ROOT_RECORD_BYTES_MAX];
+    struct root_record root = {.gen = 0};
 
-    if (root_decode(input, mem, &root))
-        check(bytes_equal((struct bytes){again, root_encode(&root, again)}, input));
-    root_free(&root, mem);
+    if (root_record_decode(input, mem, &root))
+        check(bytes_equal((struct bytes){again, root_record_encode(&root, again)}, input));
+    root_record_free(&root, mem);
 }
 
 /* Raft's persistent state and a configuration must survive encoding and decoding. */
@@ -234,9 +234,9 @@ static void fuzz_transaction(struct mem *mem, struct bytes input)
     (void)mem;
     if (!get_blob(&in, &key) || !txn_read_key(key, &id, &part)) return;
     check(part != 0 || txn_id_hash(&id) == hash64(key));
-    if (!txn_read_done((struct bytes){in.at, cursor_left(&in)}, &groups)) return;
+    if (!txn_read_done((struct bytes){in.at, cursor_remaining(&in)}, &groups)) return;
     const size_t len = (size_t)(groups.at - in.at) + groups.len;
-    check(len <= cursor_left(&in) && groups.len % sizeof(uint32_t) == 0);
+    check(len <= cursor_remaining(&in) && groups.len % sizeof(uint32_t) == 0);
     check(!txn_read_done((struct bytes){in.at, len - 1}, &groups));
 }
 

@@ -36,7 +36,7 @@ void kv_rocksdb_close(struct kv_rocksdb *l)
 
 struct kv kv_rocksdb_kv(struct kv_rocksdb *l)
 {
-    return kv_memory_kv(l->engine);
+    return kv_memory_as_kv(l->engine);
 }
 
 void kv_rocksdb_destroy(const char *dir)
@@ -46,7 +46,7 @@ void kv_rocksdb_destroy(const char *dir)
 
 int kv_rocksdb_run(void *engine, struct kv_job *job)
 {
-    return kv_memory_run(((struct kv_rocksdb *)engine)->engine, job, 0);
+    return kv_memory_run_job(((struct kv_rocksdb *)engine)->engine, job, 0);
 }
 
 int shard_file_create(struct backup_dir *d, uint32_t shard)

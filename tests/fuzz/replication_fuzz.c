@@ -20,14 +20,14 @@ static bool parse_commands(struct replica *r)
         struct resp_parsed parsed;
         const enum resp_result result = stream_parse_command(&r->parser, buf_bytes(&r->commands),
                                                              &parsed);
-        if (result == RESP_MORE) return true;
+        if (result == RESP_INCOMPLETE) return true;
         buf_put_u8(r->trace, (uint8_t)result);
         if (result != RESP_COMMAND) return false;
         check(parsed.n_args > 0 && parsed.used <= r->commands.len);
         buf_put_varint(r->trace, parsed.used);
         for (uint32_t i = 0; i < parsed.n_args; i++)
             buf_put_blob(r->trace, parsed.args[i]);
-        buf_cut_front(&r->commands, parsed.used);
+        buf_remove_prefix(&r->commands, parsed.used);
     }
 }
 
@@ -50,8 +50,8 @@ static bool decode(struct replica *r)
             if (event == STREAM_REFUSED || event == STREAM_BROKEN) return false;
         }
     }
-    check(cursor_left(&in) < STREAM_LINE_MAX);
-    buf_cut_front(&r->unread, r->unread.len - cursor_left(&in));
+    check(cursor_remaining(&in) < STREAM_LINE_MAX);
+    buf_remove_prefix(&r->unread, r->unread.len - cursor_remaining(&in));
     return true;
 }
 

@@ -28,13 +28,13 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
     check(reshard_entry_is_batch(batch->logged));
     check(effect_decode(&in, &e) == EFFECT_OK);
     while (effect_decode(&in, &e) == EFFECT_OK)
-        check((e.flags & EFFECT_SYSTEM) == 0 && e.kind != EFFECT_WIPE);
-    check(cursor_left(&in) == 0);
+        check((e.flags & EFFECT_SYSTEM) == 0 && e.kind != EFFECT_FLUSH);
+    check(cursor_remaining(&in) == 0);
     for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;) {
         check((e.flags & EFFECT_SYSTEM) != 0 && batch_takes_system_effect(&e));
         if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK) check(lock_decode(e.value, &lock));
     }
-    check(cursor_left(&in) == 0);
+    check(cursor_remaining(&in) == 0);
 
     stream_record_put(encoded, &batch->record);
     check(encoded->len == batch_head_bytes(&batch->record));
@@ -65,7 +65,7 @@ static void fuzz_reports(struct bytes input)
     struct reshard_report report;
 
     for (size_t n = 1; reshard_report_decode(&in, &report); n++) {
-        check(cursor_left(&in) + n * REPORT_BYTES == input.len);
+        check(cursor_remaining(&in) + n * REPORT_BYTES == input.len);
         check(report.state >= RESHARD_STATE_COPYING && report.state < RESHARD_STATE_END);
         check(reshard_failure_text(report.failure) != NULL);
     }
@@ -77,7 +77,7 @@ static struct bytes value_of(const struct buf *effects)
     struct cursor in = cursor_of(buf_bytes(effects));
     struct effect e;
 
-    check(effect_decode(&in, &e) == EFFECT_OK && cursor_left(&in) == 0);
+    check(effect_decode(&in, &e) == EFFECT_OK && cursor_remaining(&in) == 0);
     return e.value;
 }
 

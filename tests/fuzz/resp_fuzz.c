@@ -18,7 +18,7 @@ static void tell(struct buf *story, enum resp_result r, const struct resp_parsed
     buf_put_u32(story, got->n_args);
     for (uint32_t i = 0; r == RESP_COMMAND && i < got->n_args; i++)
         buf_put_blob(story, got->args[i]);
-    if (r == RESP_BROKEN) buf_put_blob(story, bytes_of_str(got->error));
+    if (r == RESP_PROTOCOL_ERROR) buf_put_blob(story, bytes_of_str(got->error));
 }
 
 /* Parses `in`, in random pieces unless `cuts` is NULL, and records the results in
@@ -30,10 +30,10 @@ static void feed(struct bytes in, struct prng *cuts, struct buf *story)
         .bulk_max = 1 << 20, .args_max = 64, .inline_max = 100};
     struct resp_parser p;
     size_t from = 0, to = 0;
-    enum resp_result r = RESP_MORE;
+    enum resp_result r = RESP_INCOMPLETE;
 
     resp_parser_init(&p, story->mem);
-    while (to < in.len && r != RESP_BROKEN) {
+    while (to < in.len && r != RESP_PROTOCOL_ERROR) {
         to = cuts == NULL ? in.len : (size_t)prng_range(cuts, to + 1, in.len);
         do {
             const size_t len = to - from;
@@ -44,11 +44,11 @@ static void feed(struct bytes in, struct prng *cuts, struct buf *story)
             struct resp_parsed got;
             r = resp_parse(&p, &limits, (struct bytes){run, len}, &got);
             check(got.used <= len);
-            check(r != RESP_MORE || got.want > len);
-            if (r != RESP_MORE) tell(story, r, &got);
+            check(r != RESP_INCOMPLETE || got.min_input_len > len);
+            if (r != RESP_INCOMPLETE) tell(story, r, &got);
             from += got.used;
             free(run);
-        } while (r == RESP_COMMAND || r == RESP_NOTHING);
+        } while (r == RESP_COMMAND || r == RESP_EMPTY);
     }
     resp_parser_free(&p);
 }

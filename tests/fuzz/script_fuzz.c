@@ -19,16 +19,16 @@ static enum error_code touch(void *ctx, struct bytes key, bool writes)
     return ERROR_LUA_KEY_APART;
 }
 
-static bool walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
+static bool walk(void *ctx, struct key_position from, uint32_t skip, struct key_position *place,
                  struct bytes *key, struct item *out)
 {
     (void)ctx, (void)from, (void)skip, (void)place, (void)key, (void)out;
     return false;
 }
 
-static void run(struct scripts *s, enum command_id id, struct bytes program)
+static void run(struct script_cache *s, enum command_id id, struct bytes program)
 {
-    const struct command *command = command_row(id);
+    const struct command *command = command_by_id(id);
     const struct bytes args[] = {bytes_of_str(command->name), program, BYTES_OF("0"),
                                  BYTES_OF("10")};
     struct buf out = buf_new(s->mem);
@@ -41,14 +41,14 @@ static void run(struct scripts *s, enum command_id id, struct bytes program)
         .args = args,
         .n_args = sizeof args / sizeof *args,
         .prng = &prng,
-        .view = &(struct view){.touch = touch, .walk = walk},
+        .view = &(struct view){.check_undeclared_key = touch, .next_key = walk},
         .reply = &(struct reply){&out, (uint8_t)(2 + program.len % 2)},
         .may_write = true,
         .scripts = s,
-        .stopped = &stopped,
+        .aborted = &stopped,
     });
     struct cursor in = cursor_of(buf_bytes(&out));
-    check(reply_read_whole(&in, &whole) && cursor_left(&in) == 0);
+    check(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
     check(!stopped || out.at[0] == '-');
     buf_free(&out);
 }
@@ -57,18 +57,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct bytes input = {data, size};
     struct mem mem = mem_for_test();
-    struct scripts *s = command_scripts(&mem);
+    struct script_cache *s = command_new_script_cache(&mem);
     struct buf dump = buf_new(&mem), why = buf_new(&mem);
 
     buf_put(&dump, data, size);
-    dump_put_tail(&dump, KIND_STRING, crc64(0, input));
-    if (function_load(s, input, &s->functions, &why) ||
-        function_undump(s, buf_bytes(&dump), &s->functions, &why) ||
-        functions_put(&s->functions, input))
+    dump_put_footer(&dump, KIND_STRING, crc64(0, input));
+    if (function_load_library(s, input, &s->functions, &why) ||
+        function_restore_libraries(s, buf_bytes(&dump), &s->functions, &why) ||
+        library_set_put(&s->functions, input))
         run(s, COMMAND_FCALL, BYTES_OF("f"));
     else
         run(s, COMMAND_EVAL, input);
-    scripts_free(s);
+    script_cache_free(s);
     buf_free(&dump);
     buf_free(&why);
     check(mem.used == 0);

@@ -27,11 +27,11 @@ static void fuzz_glob(struct mem *mem, struct bytes in)
 
     const struct bytes pattern = {in.at, (size_t)(newline - in.at)};
     const struct bytes key = {newline + 1, in.len - pattern.len - 1};
-    struct glob g = glob_open(mem, pattern);
-    const bool matches = glob_test(&g, key);
+    struct glob g = glob_compile(mem, pattern);
+    const bool matches = glob_matches_text(&g, key);
     struct key_pattern derived;
 
-    glob_close(&g);
+    glob_free(&g);
     check(matches == glob_match(pattern, key));
     key_pattern_parse(&derived, pattern);
     if (!matches) return;
@@ -118,12 +118,13 @@ static void fuzz_numbers(struct mem *mem, struct bytes in)
     if (feed_id_parse(in, &id))
         check(feed_id_parse(feed_id_format(id, text), &again) && again.term.v == id.term.v &&
               again.index.v == id.index.v);
-    if (hex_get(in, &raw)) {
-        hex_put(&hex, buf_bytes(&raw));
+    if (hex_decode(in, &raw)) {
+        hex_encode(&hex, buf_bytes(&raw));
         check(bytes_equal(buf_bytes(&hex), in));
     }
-    if (number_parse(in, &number) && isfinite(number) && float80_parse(in, &portable))
-        check(LDBL_MANT_DIG != 64 || !isnormal(number) || float80_value(portable) == number);
+    if (number_parse_long_double(in, &number) && isfinite(number) && float80_parse(in, &portable))
+        check(LDBL_MANT_DIG != 64 || !isnormal(number) ||
+              float80_to_long_double(portable) == number);
     buf_free(&raw);
     buf_free(&hex);
 }

@@ -33,19 +33,20 @@ struct run {
 
 static void heal(struct file *f)
 {
-    if (f->len < WAL_SEGMENT_HEAD) return;
+    if (f->len < WAL_SEGMENT_HEADER_BYTES) return;
     store_u64le(f->at + 8, hash64_seed((struct bytes){f->at + 16, 48}, f->at[7]));
-    if (f->len >= WAL_SEGMENT_HEAD + WAL_NOTE) {
-        uint8_t *note = f->at + f->len - WAL_NOTE;
+    if (f->len >= WAL_SEGMENT_HEADER_BYTES + WAL_NOTE_BYTES) {
+        uint8_t *note = f->at + f->len - WAL_NOTE_BYTES;
         store_u64le(note + 8, hash64_seed((struct bytes){note + 16, 48}, note[7]));
     }
     const uint64_t seq = load_u64le(f->at + 16);
-    for (size_t pos = WAL_SEGMENT_HEAD; pos + WAL_RECORD_HEAD <= f->len;) {
+    for (size_t pos = WAL_SEGMENT_HEADER_BYTES; pos + WAL_RECORD_HEADER_BYTES <= f->len;) {
         uint8_t *at = f->at + pos;
         const uint64_t size = wal_record_size(load_u32le(at + 32));
         if (size > f->len - pos) return;
-        store_u64le(at + 8, hash64((struct bytes){at + WAL_RECORD_HEAD, size - WAL_RECORD_HEAD}));
-        store_u64le(at, hash64_seed((struct bytes){at + 8, WAL_RECORD_HEAD - 8}, seq));
+        store_u64le(at + 8, hash64((struct bytes){at + WAL_RECORD_HEADER_BYTES,
+                                                  size - WAL_RECORD_HEADER_BYTES}));
+        store_u64le(at, hash64_seed((struct bytes){at + 8, WAL_RECORD_HEADER_BYTES - 8}, seq));
         pos += size;
     }
 }
@@ -139,7 +140,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .segment_bytes = SEGMENT_BYTES,
         .batch_bytes_max = 4096,
         .read_bytes_max = 4096,
-        .idle_mark_ns = 10,
+        .idle_watermark_ns = 10,
         .mem = &mem,
     };
     const struct wal_file files[FILES] = {{0, split}, {1, n - split}};

@@ -204,6 +204,6 @@ bool archive_dir_delete_oldest(struct archive_dir *d)
 {
     const uint32_t number = archive_dir_number(d, 0);
 
-    buf_cut_front(&d->numbers, sizeof number);
+    buf_remove_prefix(&d->numbers, sizeof number);
     return rename_generation(d, number, true) && archive_dir_discard(d, number);
 }

@@ -88,14 +88,15 @@ static void note_record(struct extract *x, const struct archive_record *r)
     uint32_t shard;
     uint64_t limit;
 
-    if (is_change(r)) cut_note_entry(&x->cut, &r->entry);
+    if (is_change(r)) restore_cut_add_entry(&x->cut, &r->entry);
     if (r->kind == ARCHIVE_DROP)
         for (uint64_t at = 0; (s = catalog_next(&c->streams, &at)) != NULL;)
-            if (s->keyspace == catalog_keyspace(c, r->name)) cut_remove_shard(&x->cut, s->shard);
+            if (s->keyspace == catalog_keyspace(c, r->name))
+                restore_cut_remove_shard(&x->cut, s->shard);
     if (r->kind != ARCHIVE_HORIZON) return;
     for (struct cursor in = cursor_of(r->limits); get_u32(&in, &shard) && get_u64(&in, &limit);)
-        cut_note_limit(&x->cut, shard, limit);
-    if (!span_has(r->span, x->time_ms)) cut_note_horizon(&x->cut);
+        restore_cut_set_shard_limit(&x->cut, shard, limit);
+    if (!span_has(r->span, x->time_ms)) restore_cut_pass_horizon(&x->cut);
 }
 
 static bool find_cut(struct extract *x)
@@ -114,8 +115,8 @@ static bool find_cut(struct extract *x)
     x->n_records = g->catalog.n_records;
     for (uint64_t at = 0; (s = catalog_next(&g->catalog.streams, &at)) != NULL;)
         for (struct cursor in = cursor_of(buf_bytes(&s->sources)); get_u32(&in, &source);)
-            cut_note_source(&x->cut, source, s->shard);
-    cut_finish(&x->cut);
+            restore_cut_add_successor(&x->cut, source, s->shard);
+    restore_cut_finish(&x->cut);
     return true;
 }
 
@@ -182,7 +183,7 @@ bool extract_plan(struct extract *x, struct mem *mem, const char *path, int64_t 
                           .shards = buf_new(mem)};
     const bool is_open = archive_dir_open(&dir, mem, path) && open_generation(x, mem, &dir);
     archive_dir_close(&dir);
-    x->cut = cut_new(mem, x->time_ms);
+    x->cut = restore_cut_new(mem, x->time_ms);
     if (!is_open || !find_cut(x)) return false;
     add_feed_keyspaces(x, wanted, manifest);
     return add_base(x, wanted, manifest);
@@ -235,7 +236,7 @@ static bool apply_entries(struct extract *x, struct replay *replay)
         if (!good || r.effects.len == 0) continue;
         const struct catalog_stream *s = catalog_stream(&g->catalog, r.entry.shard);
         const uint32_t i = store_of(x, s->keyspace);
-        if (i < x->first_of_base && (!is_change(&r) || cut_includes(&x->cut, &r.entry)))
+        if (i < x->first_of_base && (!is_change(&r) || restore_cut_includes(&x->cut, &r.entry)))
             good = apply_entry(replay, i, s, &r);
         progress_add(&progress, 0, r.effects.len);
     }
@@ -286,7 +287,7 @@ void extract_free(struct extract *x)
 {
     if (x->has_work) export_dir_remove(&x->work);
     generation_close(&x->generation);
-    cut_free(&x->cut);
+    restore_cut_free(&x->cut);
     buf_free(&x->since);
     buf_free(&x->shards);
 }

@@ -21,7 +21,7 @@ struct extract {
     /* The remaining fields are private. */
     struct generation generation;
     uint64_t n_records; /* Up to and including the horizon. */
-    struct cut cut;
+    struct restore_cut cut;
     /* For each keyspace with a feed: catalog_keyspace.since, and the shard that stands for
      * the whole keyspace. */
     struct buf since, shards;

@@ -125,7 +125,7 @@ static bool fill(struct generation *g, size_t len)
 {
     if (len > g->file_size - g->at.size) return corrupt(g, "incomplete record");
     if (g->bytes.len - g->bytes_at >= len) return true;
-    buf_cut_front(&g->bytes, g->bytes_at);
+    buf_remove_prefix(&g->bytes, g->bytes_at);
     g->bytes_at = 0;
     buf_reserve(&g->bytes, len + IO_BYTES);
     while (g->bytes.len < len) {

@@ -108,5 +108,5 @@ enum archive_decoding archive_record_decode(struct bytes body, struct archive_re
     if (format != FORMAT) return ARCHIVE_NEWER;
     *out = (struct archive_record){.kind = (enum archive_kind)kind};
     code_fields(&c, out);
-    return c.failed || cursor_left(&c.in) > 0 ? ARCHIVE_MALFORMED : ARCHIVE_DECODED;
+    return c.failed || cursor_remaining(&c.in) > 0 ? ARCHIVE_MALFORMED : ARCHIVE_DECODED;
 }

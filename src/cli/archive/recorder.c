@@ -69,8 +69,8 @@ static void track_stream(struct recorder *r, const struct catalog_stream *s)
 {
     const bool has_snapshot = (s->position.flags & ARCHIVE_SNAPSHOT) == 0;
 
-    horizon_add(&r->horizon, s->shard, has_snapshot, has_snapshot ? s->position.index : 0);
-    if (s->position.flags & ARCHIVE_FINISHED) horizon_finish(&r->horizon, s->shard);
+    horizon_add_stream(&r->horizon, s->shard, has_snapshot, has_snapshot ? s->position.index : 0);
+    if (s->position.flags & ARCHIVE_FINISHED) horizon_finish_stream(&r->horizon, s->shard);
 }
 
 void recorder_start_stream(struct recorder *r, const struct catalog_stream *s)
@@ -149,8 +149,8 @@ static void take_entry(struct recorder *r, uint32_t shard, const struct feed_ent
         p->flags |= ARCHIVE_FINISHED;
     }
     if (!recorder_append(r, &record) || p->term == 0) return;
-    horizon_note_entry(&r->horizon, shard, p->index, record.entry.time_ms);
-    if (e->next.len > 0) horizon_finish(&r->horizon, shard);
+    horizon_on_entry(&r->horizon, shard, p->index, record.entry.time_ms);
+    if (e->next.len > 0) horizon_finish_stream(&r->horizon, shard);
 }
 
 /* The first reply of a stream also gives the hash slots that the stream's flushes delete. */
@@ -170,12 +170,12 @@ static void take_info(struct recorder *r, uint32_t shard, const struct value *ma
     if (record.slot_first != s->slot_first || record.slot_last != s->slot_last)
         (void)recorder_append(r, &record);
     const struct horizon_info info = {
-        .time_ms = number_of(map, "time"),
+        .watermark_ms = number_of(map, "time"),
         .last_index = last.index,
         .prepared_index = (uint64_t)number_of(map, "prepared-index"),
         .is_empty = bytes_equal(value_text(value_of(map, "first-id")),
                                 value_text(value_of(map, "last-generated-id")))};
-    horizon_note_info(&r->horizon, shard, &info);
+    horizon_on_stream_info(&r->horizon, shard, &info);
 }
 
 static void take_failure(struct recorder *r, const struct feed_event *e)
@@ -197,7 +197,7 @@ static void take_failure(struct recorder *r, const struct feed_event *e)
  * reply to the next reply to XREAD, so that repeated requests cannot starve the reading. */
 static void ask_for_info(const struct recorder *r, struct feed_stream *s)
 {
-    s->wants_info |= s->context == NULL && horizon_wants_info(&r->horizon, s->shard);
+    s->wants_info |= s->context == NULL && horizon_needs_stream_info(&r->horizon, s->shard);
 }
 
 static void take_event(struct recorder *r, const struct feed_event *e)
@@ -208,7 +208,7 @@ static void take_event(struct recorder *r, const struct feed_event *e)
     case FEED_ENTRIES:
         for (uint32_t i = 0; i < e->n_entries && r->state == RECORDER_RUNS; i++)
             take_entry(r, e->stream->shard, &e->entries[i]);
-        if (e->n_entries == 0) horizon_note_idle(&r->horizon, e->stream->shard);
+        if (e->n_entries == 0) horizon_on_empty_read(&r->horizon, e->stream->shard);
         e->stream->context = NULL;
         ask_for_info(r, e->stream);
         break;

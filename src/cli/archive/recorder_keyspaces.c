@@ -17,7 +17,7 @@ void recorder_drop_keyspace(struct recorder *r, const struct catalog_keyspace *k
         if (s->keyspace != k) continue;
         struct feed_stream *stream = feed_reader_find(&r->reader, buf_bytes(&s->name));
         if (stream != NULL) feed_reader_remove(&r->reader, stream);
-        horizon_remove(&r->horizon, s->shard);
+        horizon_remove_stream(&r->horizon, s->shard);
     }
     printf("keyspace %s: no longer backed up\n", k->name);
     r->names_hash = 0;

@@ -70,14 +70,14 @@ static bool checkpoint_all(struct replay *r)
     const struct store_base base = {.index = {r->index}, .term = any_term};
 
     for (uint32_t i = 0; i < r->n_stores; i++) {
-        struct kv_job *job = store_checkpoint(r->stores[i], &base);
+        struct kv_job *job = store_checkpoint_job(r->stores[i], &base);
         const int error = kv_rocksdb_run(r->engine, job);
         store_job_done(r->stores[i], job, error);
         if (error != 0) return fail(r, strerror(error));
     }
     for (uint32_t i = 0; i < r->n_stores; i++) {
-        store_renew(r->stores[i]);
-        while (store_trim(r->stores[i])) {
+        store_renew_reader(r->stores[i]);
+        while (store_trim_memory(r->stores[i])) {
         }
     }
     return true;
@@ -89,7 +89,7 @@ static bool limit_memory(struct replay *r)
 
     if (r->unchecked_bytes < CHECK_BYTES) return true;
     for (uint32_t i = 0; i < r->n_stores; i++)
-        store_release(r->stores[i]);
+        store_release_records(r->stores[i]);
     r->unchecked_bytes = 0;
     for (uint32_t i = 0; i < r->n_stores; i++)
         bytes += store_memtable_bytes(r->stores[i]);
@@ -111,36 +111,38 @@ static bool commit(struct replay *r, struct store *s)
     for (;;) {
         store_commit(s, (struct log_index){r->index++});
         if (!limit_memory(r)) return false;
-        if (!store_dead(s, &key)) return true;
+        if (!store_find_deleted_tree(s, &key)) return true;
         key.at = memcpy(copy, key.at, key.len);
-        stage(r, s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+        stage(r, s,
+              &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
     }
 }
 
 /* Appends an effect that deletes each of the next keys from *from up to the hash slot
  * `slot_last`, and advances *from. */
-static void list_deletes(struct store *s, struct key_place *from, uint64_t slot_last,
+static void list_deletes(struct store *s, struct key_position *from, uint64_t slot_last,
                          struct buf *out)
 {
-    struct key_place at;
+    struct key_position at;
     struct bytes key;
     struct item item;
 
     for (uint32_t n = 0, skip = 0; n < FLUSH_KEYS; n++) {
-        if (!store_walk(s, *from, skip, &at, &key, &item) || at.v >> PLACE_SLOT_SHIFT > slot_last)
+        if (!store_next_key(s, *from, skip, &at, &key, &item) ||
+            at.v >> PLACE_SLOT_SHIFT > slot_last)
             return;
         skip = at.v == from->v ? skip + 1 : 1;
         *from = at;
-        effect_encode(out,
-                      &(struct effect){.kind = EFFECT_CLEAR,
-                                       .flags = item_has_fields(item.type) ? EFFECT_ELEMENTS : 0,
-                                       .key = key});
+        effect_encode(
+            out, &(struct effect){.kind = EFFECT_DELETE,
+                                  .flags = item_is_tree_type(item.type) ? EFFECT_WAS_COLLECTION : 0,
+                                  .key = key});
     }
 }
 
 static bool flush_slots(struct replay *r, struct store *s, uint64_t slot_first, uint64_t slot_last)
 {
-    struct key_place from = {slot_first << PLACE_SLOT_SHIFT};
+    struct key_position from = {slot_first << PLACE_SLOT_SHIFT};
     struct buf deletes = buf_new(r->mem);
     struct effect e;
     bool good = commit(r, s);
@@ -177,14 +179,14 @@ static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct entry *entry = ctx;
 
-    return store_page(entry->store, id, number);
+    return store_get_page(entry->store, id, number);
 }
 
 static void view_emit(void *ctx, const struct effect *e)
 {
     struct entry *entry = ctx;
 
-    if (e->kind != EFFECT_WIPE)
+    if (e->kind != EFFECT_FLUSH)
         stage(entry->replay, entry->store, e);
     else
         entry->has_failed = !flush_slots(entry->replay, entry->store, entry->slot_first,
@@ -205,12 +207,11 @@ enum replay_result replay_apply(struct replay *r, uint32_t i, struct bytes effec
 {
     struct entry entry = {r, r->stores[i], slot_first, slot_last, false};
     const struct view view = {
-        .ctx = &entry, .find = view_find, .emit = view_emit, .page = view_page};
+        .ctx = &entry, .find = view_find, .emit = view_emit, .get_page = view_page};
     struct buf no_reply = buf_new(r->mem); /* A call allocates from its reply's memory. */
     const struct command_call call = {
         .prng = &r->prng, .view = &view, .reply = &(struct reply){.out = &no_reply}};
-    struct mirror_effects m = {
-        .call = &call, .key_refusal = key_refusal, .resolves_conflicts = true};
+    struct mirror_effects m = {.call = &call, .check_key = key_refusal, .resolves_conflicts = true};
     const enum error_code refusal = mirror_effects_emit(&m, effects);
 
     r->n_conflicts += m.n_conflicts;
@@ -227,7 +228,7 @@ static void count_records(struct backup_reader *reader, struct bytes bytes)
     struct backup_record record;
     size_t used;
 
-    while (backup_read(reader, bytes, &record, &used) == BACKUP_READ)
+    while (backup_read_record(reader, bytes, &record, &used) == BACKUP_OK)
         bytes = (struct bytes){bytes.at + used, bytes.len - used};
 }
 
@@ -251,13 +252,13 @@ static bool export_shard(struct replay *r, struct manifest_shard *shard)
     }
     shard->term = any_term;
     shard->index.v = r->index;
-    shard->keys = reader.keys;
+    shard->keys = reader.n_keys;
     shard->bytes = reader.bytes;
-    shard->checksum = reader.chain;
+    shard->checksum = reader.prev_checksum;
     buf_free(&out);
     store_export_close(x);
     close(fd);
-    return good && (reader.ended || fail(r, strerror(EIO)));
+    return good && (reader.has_trailer || fail(r, strerror(EIO)));
 }
 
 bool replay_export(struct replay *r, struct manifest_shard *shards)

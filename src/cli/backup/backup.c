@@ -343,23 +343,23 @@ struct download {
 static bool check_piece(struct run *r, struct download *t, struct bytes piece)
 {
     size_t at = 0, used;
-    uint64_t keys = t->reader.keys;
+    uint64_t keys = t->reader.n_keys;
 
     buf_put(&t->in, piece.at, piece.len);
     for (;;) {
         struct backup_record record;
         const struct bytes rest = {t->in.at + at, t->in.len - at};
-        const enum backup_result result = backup_read(&t->reader, rest, &record, &used);
-        if (result == BACKUP_MORE || (result == BACKUP_DONE && rest.len == 0)) break;
-        if (result != BACKUP_READ) return false;
+        const enum backup_result result = backup_read_record(&t->reader, rest, &record, &used);
+        if (result == BACKUP_INCOMPLETE || (result == BACKUP_DONE && rest.len == 0)) break;
+        if (result != BACKUP_OK) return false;
         if (record.kind == BACKUP_HEAD &&
-            (record.of.group.v != t->shard->shard || record.of.term.v != t->shard->term.v ||
-             record.of.index.v != t->shard->index.v))
+            (record.origin.group.v != t->shard->shard || record.origin.term.v != t->shard->term.v ||
+             record.origin.index.v != t->shard->index.v))
             return false;
         at += used;
     }
-    buf_cut_front(&t->in, at);
-    progress_add(&r->progress, t->reader.keys - keys, piece.len);
+    buf_remove_prefix(&t->in, at);
+    progress_add(&r->progress, t->reader.n_keys - keys, piece.len);
     t->shard->size += piece.len;
     return true;
 }
@@ -396,11 +396,11 @@ static enum step take_pieces(struct run *r, struct download *t)
      * end of the shard. Read and discard their error replies. */
     for (int i = 1; i < AHEAD; i++)
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
-    if (!t->reader.ended)
+    if (!t->reader.has_trailer)
         return failed(r, "the server sent incomplete backup data; please report this bug");
-    t->shard->keys = t->reader.keys;
+    t->shard->keys = t->reader.n_keys;
     t->shard->bytes = t->reader.bytes;
-    t->shard->checksum = t->reader.chain;
+    t->shard->checksum = t->reader.prev_checksum;
     return STEP_DONE;
 }
 
@@ -723,8 +723,8 @@ static bool read_duration(const char *option, const char *text, uint64_t *ms)
     uint64_t ns;
 
     if (text == NULL) return true;
-    if (parse_duration(bytes_of_str(text), &ns) && ns >= 1000 * MS_NS) {
-        *ms = ns / MS_NS;
+    if (parse_duration(bytes_of_str(text), &ns) && ns >= 1000 * NS_PER_MS) {
+        *ms = ns / NS_PER_MS;
         return true;
     }
     usage_error("backup: invalid %s '%s': expected at least 1s, such as 30m or 24h", option, text);

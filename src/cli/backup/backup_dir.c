@@ -275,7 +275,7 @@ bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position 
 
 static bool fill(struct shard_reader *s)
 {
-    buf_cut_front(&s->in, s->in_at);
+    buf_remove_prefix(&s->in, s->in_at);
     s->in_at = 0;
     buf_reserve(&s->in, READ_BYTES);
     ssize_t n;
@@ -294,11 +294,11 @@ static bool matches_manifest(struct shard_reader *s, const struct backup_record 
 {
     const struct manifest_shard *m = s->shard;
 
-    if (r->kind == BACKUP_HEAD &&
-        (r->of.group.v != m->shard || r->of.term.v != m->term.v || r->of.index.v != m->index.v))
+    if (r->kind == BACKUP_HEAD && (r->origin.group.v != m->shard || r->origin.term.v != m->term.v ||
+                                   r->origin.index.v != m->index.v))
         return corrupt(s, "its shard or log position does not match the manifest");
     if (r->kind == BACKUP_TRAILER &&
-        (r->keys != m->keys || r->bytes != m->bytes || s->at.reader.chain != m->checksum))
+        (r->n_keys != m->keys || r->bytes != m->bytes || s->at.reader.prev_checksum != m->checksum))
         return corrupt(s, "its key count, byte count or checksum does not match the manifest");
     return true;
 }
@@ -331,25 +331,25 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
         const struct bytes in = {s->in_at > 0 ? s->in.at + s->in_at : s->in.at,
                                  s->in.len - s->in_at};
         size_t used;
-        switch (backup_read(&s->at.reader, in, out, &used)) {
-        case BACKUP_READ:
+        switch (backup_read_record(&s->at.reader, in, out, &used)) {
+        case BACKUP_OK:
             s->in_at += used;
             s->at.offset += used;
             if (out->kind == BACKUP_KEY && s->dir->new_prefix != NULL)
                 return rename_key(s, &out->key);
             return matches_manifest(s, out);
-        case BACKUP_MORE:
+        case BACKUP_INCOMPLETE:
             if (s->at_end) return corrupt_at(s);
             if (!fill(s)) return false;
             break;
         case BACKUP_DONE: *end = true; return s->at.offset == s->shard->size || corrupt_at(s);
-        case BACKUP_NEWER:
+        case BACKUP_NEWER_FORMAT:
             snprintf(s->dir->error, sizeof s->dir->error,
                      "%s/shard-%u.copy has a newer format than this version supports (%d)",
                      s->dir->path, s->shard->shard, BACKUP_FORMAT);
             return false;
-        case BACKUP_FOREIGN:
-        case BACKUP_BROKEN: return corrupt_at(s);
+        case BACKUP_NOT_A_BACKUP:
+        case BACKUP_CORRUPT: return corrupt_at(s);
         }
     }
 }

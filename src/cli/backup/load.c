@@ -35,7 +35,7 @@ static bool read_pieces(void *source, load_take_piece *take, void *context)
     for (uint64_t at = 0; at < p->length; at += piece.value.len) {
         if (!load_next_record(b, BACKUP_PIECE, &piece)) return false;
         if (at == 0 && p->key->type == ITEM_HASH)
-            p->key->has_field_ttls = backup_is_timed(piece.value.at[0]);
+            p->key->has_field_ttls = backup_has_field_ttls(piece.value.at[0]);
         if (take != NULL && !take(context, piece.value)) take = NULL;
     }
     return true;
@@ -68,20 +68,20 @@ static bool load_record(struct backup_load *b, const struct backup_record *r,
                         struct backup_key_part part)
 {
     struct load *l = &b->load;
-    const bool is_first = part.before == 0;
-    const bool skips = is_first ? load_is_expired(l, r->deadline_ms) : l->counted == NULL;
+    const bool is_first = part.n_before == 0;
+    const bool skips = is_first ? load_is_expired(l, r->expires_at_ms) : l->counted == NULL;
     struct load_key key = {.name = r->key,
                            .type = r->type,
-                           .expiry_ms = r->deadline_ms,
-                           .elements = part.all > 0 ? part.all : r->length,
+                           .expiry_ms = r->expires_at_ms,
+                           .elements = part.n_total > 0 ? part.n_total : r->length,
                            .has_field_ttls = r->type == ITEM_HASH && r->value.len > 0 &&
-                                             backup_is_timed(r->value.at[0]),
+                                             backup_has_field_ttls(r->value.at[0]),
                            .strict = b->strict};
 
     if (is_first) l->counted = NULL;
     l->tally->expired += is_first && skips;
-    if (r->length > BACKUP_PIECE_BYTES || part.all > 0)
-        return load_large(b, &key, r, part.before, skips);
+    if (r->length > BACKUP_PIECE_BYTES || part.n_total > 0)
+        return load_large(b, &key, r, part.n_before, skips);
     return skips || load_small(l, &key, r->value);
 }
 
@@ -97,11 +97,11 @@ bool load_shard(struct backup_load *b, const struct manifest_shard *shard)
     while (good) {
         good = shard_reader_next(&b->source, &record, &end) || load_fail(l, b->dir->error);
         if (!good || end) break;
-        const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_BESIDE;
+        const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_SIBLINGS;
         if (record.kind == BACKUP_PART) part = record.part;
-        if (record.kind == BACKUP_BESIDE) good = load_siblings(b, record.values);
+        if (record.kind == BACKUP_SIBLINGS) good = load_siblings(b, record.n_siblings);
         if (record.kind == BACKUP_KEY) good = load_record(b, &record, part);
-        progress_add(l->progress, is_key && part.before == 0, b->source.at.offset - reported);
+        progress_add(l->progress, is_key && part.n_before == 0, b->source.at.offset - reported);
         if (is_key) part = (struct backup_key_part){0};
         reported = b->source.at.offset;
     }

@@ -54,7 +54,7 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
 
     struct mem mem = memory_new(0);
     struct buf token = buf_new(&mem);
-    const bool found = hex_get(value_text(reply), &token) &&
+    const bool found = hex_decode(value_text(reply), &token) &&
                        decode_token(buf_bytes(&token), shard, index);
     buf_free(&token);
     if (!found)

@@ -33,7 +33,7 @@ static uint32_t grown(uint32_t cap)
 
 static char *text_of(struct manifest *m, struct bytes text)
 {
-    char *copy = mem_zero(m->mem, text.len + 1);
+    char *copy = mem_alloc_zeroed(m->mem, text.len + 1);
 
     if (text.len > 0) memcpy(copy, text.at, text.len);
     return copy;
@@ -138,7 +138,7 @@ static void print_payload(const char *name, const struct buf *payload, struct bu
 {
     if (payload->len == 0) return;
     buf_putf(out, "%s ", name);
-    hex_put(out, buf_bytes(payload));
+    hex_encode(out, buf_bytes(payload));
     buf_put_u8(out, '\n');
 }
 
@@ -317,9 +317,9 @@ static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
     /* The lines "functions" and "users" come last, in that order. The "end" line is not
      * parsed here. */
     if (m->users.len > 0) return false;
-    if (is_word(l, 0, "users")) return l->n == 2 && hex_get(l->words[1], &m->users);
+    if (is_word(l, 0, "users")) return l->n == 2 && hex_decode(l->words[1], &m->users);
     if (m->functions.len > 0) return false;
-    if (is_word(l, 0, "functions")) return l->n == 2 && hex_get(l->words[1], &m->functions);
+    if (is_word(l, 0, "functions")) return l->n == 2 && hex_decode(l->words[1], &m->functions);
     if (is_word(l, 0, "keyspace")) return keyspace_line(l, m);
     return shard_line(l, m);
 }

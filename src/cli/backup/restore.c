@@ -380,7 +380,7 @@ static void plain_text(struct mem *mem, char *digits)
 {
     struct buf text = buf_new(mem);
 
-    if (hex_get(bytes_of_str(digits), &text)) {
+    if (hex_decode(bytes_of_str(digits), &text)) {
         memcpy(digits, text.at, text.len);
         digits[text.len] = 0;
     }
@@ -748,7 +748,7 @@ static int restore(struct run *r)
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS) ||
         !link_layout(&r->link, &r->mem, &r->before))
         return problem("%s", r->link.error);
-    r->tallies = mem_zero(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
+    r->tallies = mem_alloc_zeroed(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
     if (!may_begin(r)) return 1;
     if (!can_be_finished(r) || !may_load_users(r)) return problem("nothing was restored");
     if (!is_confirmed(r)) return 1;

@@ -32,7 +32,7 @@ static bool siblings_read(struct siblings *b)
         if (!load_next_record(b->backup, BACKUP_KEY, &record)) return false;
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
-        b->deadline_ms = record.deadline_ms;
+        b->deadline_ms = record.expires_at_ms;
         buf_put(&b->text, record.value.at, record.value.len);
         for (uint64_t left = record.length - record.value.len; left > 0;) {
             if (!load_next_record(b->backup, BACKUP_PIECE, &piece)) return false;

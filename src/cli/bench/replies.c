@@ -8,7 +8,7 @@
  * line and returns false. */
 static bool take_line(struct replies *r, struct cursor *in, struct bytes *line)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
     const uint8_t *end = left > 0 ? memchr(in->at, '\n', left) : NULL;
     const struct bytes found = {in->at, end != NULL ? (size_t)(end - in->at) : left};
 
@@ -62,7 +62,7 @@ static enum reply keep_error(struct replies *r, struct bytes text)
 
 static enum reply skip_bulk(struct replies *r, struct cursor *in)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
     const size_t taken = left < r->skip ? left : (size_t)r->skip;
 
     in->at += taken;
@@ -94,7 +94,7 @@ static enum reply next_value(struct replies *r, struct cursor *in)
 
 enum reply replies_next(struct replies *r, struct cursor *in)
 {
-    if (cursor_left(in) == 0) return REPLY_MORE;
+    if (cursor_remaining(in) == 0) return REPLY_MORE;
     if (r->due == 0) {
         r->due = r->each > 0 ? r->each : 1;
         r->worst = REPLY_GOOD;

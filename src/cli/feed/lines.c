@@ -28,12 +28,12 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
     const struct bytes txn = value_text(value_of(entry->fields, "txn"));
 
     json_open(out, NULL, '{');
-    json_pair_uint(out, "shard", shard);
-    json_pair_text(out, "id", entry->id);
+    json_add_uint(out, "shard", shard);
+    json_add_text(out, "id", entry->id);
     put_json(out, "changes", "", entry->data, "");
-    if (entry->snapshot.len > 0) json_pair_text(out, "snapshot", entry->snapshot);
-    if (value_of(entry->fields, "current") != NULL) json_pair_bool(out, "current", true);
-    if (txn.len > 0) json_pair_text(out, "txn", txn);
+    if (entry->snapshot.len > 0) json_add_text(out, "snapshot", entry->snapshot);
+    if (value_of(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
+    if (txn.len > 0) json_add_text(out, "txn", txn);
     for (size_t i = 0; i < sizeof json_fields / sizeof *json_fields; i++) {
         const struct bytes text = value_text(value_of(entry->fields, json_fields[i].name));
         if (text.len > 0)

@@ -40,7 +40,7 @@ struct load_batch {
 
 struct load_batch *load_batch_new(struct mem *mem)
 {
-    struct load_batch *b = mem_zero(mem, sizeof *b);
+    struct load_batch *b = mem_alloc_zeroed(mem, sizeof *b);
 
     b->text = buf_new(mem);
     return b;
@@ -146,7 +146,7 @@ static enum try_result take_comparison(struct load *l, struct batch_item *item,
 static void take_dump(struct load *l, struct batch_item *item, const struct value *reply)
 {
     /* The margin leaves out the hash fields that expire during the comparison. */
-    const struct wall soon = {l->clock_offset_ms + (int64_t)clock_ms() + 1000};
+    const struct wall_time soon = {l->clock_offset_ms + (int64_t)clock_ms() + 1000};
 
     if (reply->kind == VALUE_NULL)
         take_missing(l, item);

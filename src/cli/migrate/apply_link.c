@@ -36,7 +36,7 @@ static void set_error(struct apply *a, const struct value *reply)
 
 static bool is_error(const struct value *reply, enum error_code code)
 {
-    const struct bytes text = bytes_of_str(error_row(code)->text);
+    const struct bytes text = bytes_of_str(error_by_code(code)->text);
 
     return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
 }

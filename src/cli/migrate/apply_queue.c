@@ -99,8 +99,8 @@ static void drop_committed(struct apply *a, uint32_t n)
     position_set(a, next);
     for (uint32_t i = 0; i < n; i++)
         bytes += queue_at(a, i)->bytes;
-    buf_cut_front(&a->commands, bytes);
-    buf_cut_front(&a->queue, n * sizeof(struct queued));
+    buf_remove_prefix(&a->commands, bytes);
+    buf_remove_prefix(&a->queue, n * sizeof(struct queued));
     if (a->commands.len == 0 && a->commands.cap > BUFFER_KEPT_BYTES) buf_free(&a->commands);
     a->batch_max = a->batch_max < BATCH_COMMANDS / 2 ? 2 * a->batch_max : BATCH_COMMANDS;
 }

@@ -33,7 +33,7 @@ static uint64_t number_of(const struct value *info, const char *name)
 struct capacity capacity_new(struct import_target *target)
 {
     const uint32_t n = target->n_keyspaces;
-    const struct capacity c = {target, mem_zero(target->mem, n * sizeof *c.keyspaces), n};
+    const struct capacity c = {target, mem_alloc_zeroed(target->mem, n * sizeof *c.keyspaces), n};
 
     for (uint32_t i = 0; i < n; i++) {
         const struct target_keyspace *k = &target->keyspaces[i];
@@ -65,10 +65,10 @@ uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *
     const uint64_t per_element = r->type == ITEM_STREAM ? 0
                                  : r->type == ITEM_ZSET ? ELEMENT_OVERHEAD_BYTES + sizeof(double)
                                                         : ELEMENT_OVERHEAD_BYTES;
-    const uint64_t elements = r->length + r->elements * per_element;
+    const uint64_t elements = r->decoded_bytes + r->n_elements * per_element;
     const bool is_stored_twice = r->type == ITEM_ZSET && elements > ZSET_ONCE_BYTES;
 
-    if (r->type == ITEM_STRING) return base + r->length;
+    if (r->type == ITEM_STRING) return base + r->decoded_bytes;
     return base + COLLECTION_OVERHEAD_BYTES + (is_stored_twice ? 2 * elements : elements);
 }
 

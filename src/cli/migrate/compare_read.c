@@ -86,7 +86,7 @@ static void range_ask(struct probe *p);
 /* Servers may encode the same HyperLogLog differently, and cache its count. */
 static bool mix_hyperloglog(struct probe *p, struct bytes text)
 {
-    if (p->done > 0 || text.len > HLL_BYTES_MAX || !hll_is_sketch(text)) return false;
+    if (p->done > 0 || text.len > HLL_BYTES_MAX || !hll_has_valid_header(text)) return false;
     struct hll sketch = {0};
 
     if (!hll_merge(&sketch, text)) return false;
@@ -213,7 +213,7 @@ static void pending_step(struct probe *p, const struct value *reply)
         set_cursor(p, "(", value_at(entry, 0));
     }
     if (reply->n < PAGE && get_blob(&names, &group)) {
-        buf_cut_front(&p->names, p->names.len - cursor_left(&names));
+        buf_remove_prefix(&p->names, p->names.len - cursor_remaining(&names));
         strcpy(p->cursor, "-");
     }
     pending_ask(p);

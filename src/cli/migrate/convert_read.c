@@ -153,7 +153,7 @@ static void read_line(struct conversion *c, const struct place *at, struct bytes
     const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&command), &parsed);
     if (result == RESP_COMMAND)
         take_words(c, at, parsed.args, parsed.n_args);
-    else if (result != RESP_NOTHING)
+    else if (result != RESP_EMPTY)
         convert_fail(c, &here, "unbalanced quotes; a space must follow a closing quote");
     resp_parser_free(&parser);
     buf_free(&command);

@@ -82,7 +82,7 @@ static void copy(struct conversion *c, const struct redis_line *line)
     } else if (d->unit == DIRECTIVE_BYTES && strchr(text, '%') == NULL) {
         set_closest(c, line, d->setting, size_in(c, line, line->args[0]));
     } else if (kind == SETTING_IS_TIME) {
-        copy_number(c, line, d->unit == DIRECTIVE_SECONDS ? SEC_NS : MS_NS);
+        copy_number(c, line, d->unit == DIRECTIVE_SECONDS ? NS_PER_SEC : NS_PER_MS);
     } else if (kind == SETTING_IS_COUNT || (kind == SETTING_IS_MICROS && text[0] != '-')) {
         copy_number(c, line, kind == SETTING_IS_COUNT ? 1 : 1000);
     } else {

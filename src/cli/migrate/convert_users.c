@@ -32,7 +32,7 @@ static bool is_valid_rule(struct mem *mem, struct bytes rule)
 {
     struct acl_user *scratch = acl_user_new(mem, BYTES_OF("scratch"));
     struct buf why = buf_new(mem);
-    const bool valid = acl_user_apply(scratch, &rule, 1, &why);
+    const bool valid = acl_user_apply_rules(scratch, &rule, 1, &why);
 
     acl_user_free(scratch);
     buf_free(&why);
@@ -104,7 +104,7 @@ static struct acl_user *build_user(struct users *u, const struct redis_line *lin
         if (u->all_channels && (i == 0 || bytes_equal_nocase(rule, "reset")))
             rules[n++] = BYTES_OF("allchannels");
     }
-    if (!acl_user_apply(user, rules, n, &why)) {
+    if (!acl_user_apply_rules(user, rules, n, &why)) {
         convert_warn(c, line, "%s is disabled, because a rule cannot be translated: %.*s",
                      line_text(line, 0), (int)why.len, (const char *)why.at);
         acl_user_free(user);

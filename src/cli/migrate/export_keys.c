@@ -32,7 +32,7 @@ struct writer {
     struct export_input in;
     bool refused; /* An error has been printed. */
     /* One origin for each database of the backup, followed by one for each --db. */
-    struct origin origins[DATABASES + CLI_ARGS_MAX], *selected;
+    struct origin origins[N_DATABASES + CLI_ARGS_MAX], *selected;
     /* The origins of the current shard's keys, without and with the keyspace's prefix. */
     struct origin *plain, *prefixed;
 
@@ -56,7 +56,7 @@ static unsigned database_of(const struct manifest *m, uint32_t keyspace)
     if (manifest_has_prefix(&m->keyspaces[keyspace]) && fallback < m->n_keyspaces)
         keyspace = fallback;
     return parse_i64(manifest_option(m->keyspaces[keyspace].policy, "DATABASE"), &n)
-               ? (unsigned)n % DATABASES
+               ? (unsigned)n % N_DATABASES
                : 0;
 }
 
@@ -64,17 +64,17 @@ static bool resolve_rules(struct writer *w)
 {
     const struct manifest *m = w->job->manifest;
 
-    for (unsigned i = 0; i < DATABASES; i++)
+    for (unsigned i = 0; i < N_DATABASES; i++)
         w->origins[i].database = i;
     for (int i = 0; i < w->job->options->n_rules; i++) {
         const struct database_rule *rule = &w->job->options->rules[i];
         const uint32_t at = manifest_keyspace(m, bytes_of_str(rule->destination));
         int64_t n;
         if (at < m->n_keyspaces && manifest_has_prefix(&m->keyspaces[at])) {
-            w->origins[DATABASES + i] = (struct origin){rule->source, rule->destination, false};
+            w->origins[N_DATABASES + i] = (struct origin){rule->source, rule->destination, false};
         } else if (at < m->n_keyspaces) {
             w->origins[database_of(m, at)].database = rule->source;
-        } else if (parse_i64(bytes_of_str(rule->destination), &n) && n >= 0 && n < DATABASES) {
+        } else if (parse_i64(bytes_of_str(rule->destination), &n) && n >= 0 && n < N_DATABASES) {
             w->origins[n].database = rule->source;
         } else {
             problem("--db %llu=%s: there is no such keyspace or database; `sennit keyspace "
@@ -91,7 +91,7 @@ static bool resolve_rules(struct writer *w)
 static void select_database(struct writer *w, struct origin *origin)
 {
     if (origin == w->selected) return;
-    for (size_t i = 0; !origin->is_used && i < DATABASES + CLI_ARGS_MAX; i++) {
+    for (size_t i = 0; !origin->is_used && i < N_DATABASES + CLI_ARGS_MAX; i++) {
         if (!w->origins[i].is_used || w->origins[i].database != origin->database) continue;
         progress_hide(w->job->progress);
         problem("--db would mix the keys of two keyspaces in database %llu, where their "
@@ -134,9 +134,10 @@ static bool has_expired(const struct writer *w, int64_t expiry_ms)
 /* Returns the RDB type in which a value of the DUMP kind `kind` is written. */
 static uint8_t output_kind(enum export_format format, uint8_t kind)
 {
-    if (kind == KIND_HASH_TIMED && format != EXPORT_REDIS_7_4)
+    if (kind == KIND_HASH_TTL && format != EXPORT_REDIS_7_4)
         return format == EXPORT_VALKEY_9 ? VALKEY_HASH_TIMED : KIND_HASH;
-    return kind == KIND_STREAM_ACTIVE && format == EXPORT_REDIS_7_0 ? KIND_STREAM_COUNTED : kind;
+    return kind == KIND_STREAM_ACTIVE_TIME && format == EXPORT_REDIS_7_0 ? KIND_STREAM_COUNTERS
+                                                                         : kind;
 }
 
 static void add_timed_fields(struct writer *w, bool is_first)
@@ -198,21 +199,21 @@ static void begin_key(struct writer *w, int64_t expiry_ms)
     const struct bytes name = place_key(w, buf_bytes(&w->key));
     w->offset = export_file_size(out);
     w->lost_ttl = false;
-    rdb_put_key(&out->buffer, kind, name, expiry_ms);
+    rdb_put_key_header(&out->buffer, kind, name, expiry_ms);
     switch (w->kind) {
     case KIND_STRING:
     case KIND_LIST:
     case KIND_SET:
     case KIND_HASH:
     case KIND_ZSET: w->state = COPIED; break;
-    case KIND_HASH_TIMED: w->state = TIMED_HASH; break;
-    case KIND_STREAM_COUNTED:
-    case KIND_STREAM_ACTIVE:
+    case KIND_HASH_TTL: w->state = TIMED_HASH; break;
+    case KIND_STREAM_COUNTERS:
+    case KIND_STREAM_ACTIVE_TIME:
         w->state = STREAM;
         w->stream = (struct export_stream){.out = out,
                                            .consumer_file = w->job->spare,
-                                           .reads_active = w->kind == KIND_STREAM_ACTIVE,
-                                           .writes_active = kind == KIND_STREAM_ACTIVE};
+                                           .reads_active = w->kind == KIND_STREAM_ACTIVE_TIME,
+                                           .writes_active = kind == KIND_STREAM_ACTIVE_TIME};
         export_stream_begin(&w->stream);
         break;
     default: export_input_reject(&w->in);
@@ -237,7 +238,7 @@ static void add_value(struct writer *w, const struct backup_record *r, struct ba
 {
     struct export_input *in = &w->in;
     struct export_file *out = w->job->out;
-    const bool is_first = part.before == 0, is_string = r->type == ITEM_STRING;
+    const bool is_first = part.n_before == 0, is_string = r->type == ITEM_STRING;
     uint8_t kind = KIND_STRING;
 
     if (is_first) end_key(w);
@@ -246,7 +247,7 @@ static void add_value(struct writer *w, const struct backup_record *r, struct ba
     buf_put(&w->key, r->key.at, r->key.len);
     if (!is_string) export_input_read(in, &kind, 1);
     if (is_first) w->kind = kind;
-    if (is_first) begin_key(w, r->deadline_ms);
+    if (is_first) begin_key(w, r->expires_at_ms);
     if (kind != w->kind) export_input_reject(in);
 
     if (w->state == TIMED_HASH) {
@@ -255,10 +256,11 @@ static void add_value(struct writer *w, const struct backup_record *r, struct ba
         export_stream_part(&w->stream, in);
     } else if (w->state == COPIED) {
         const uint64_t n = is_string ? r->length : export_input_length(in);
-        if (is_first) dump_put_length(&out->buffer, part.all > 0 ? part.all : n);
-        export_input_copy(in, is_string ? n : in->left - DUMP_TAIL, out);
+        if (is_first) dump_put_length(&out->buffer, part.n_total > 0 ? part.n_total : n);
+        export_input_copy(in, is_string ? n : in->left - DUMP_FOOTER_BYTES, out);
     }
-    if (w->state != SKIPPED && in->left != (is_string ? 0 : DUMP_TAIL)) export_input_reject(in);
+    if (w->state != SKIPPED && in->left != (is_string ? 0 : DUMP_FOOTER_BYTES))
+        export_input_reject(in);
     if (w->state == STREAM) check_stream_version(w);
     export_input_copy(in, in->left, NULL);
 }
@@ -273,7 +275,7 @@ static void skip_siblings(struct writer *w, uint64_t n)
         buf_put(&w->key, r.key.at, r.key.len);
         export_input_copy(&w->in, r.length, NULL);
     }
-    if (w->in.failed || has_expired(w, r.deadline_ms)) return;
+    if (w->in.failed || has_expired(w, r.expires_at_ms)) return;
     w->job->counts.without_siblings++;
     if (!w->job->options->latest_sibling)
         refuse_key(w, "has concurrent values (siblings), but Redis stores one value; "
@@ -291,13 +293,13 @@ static void add_shard(struct writer *w, const struct manifest_shard *shard)
 
     w->plain = &w->origins[database_of(m, shard->keyspace)];
     w->prefixed = NULL;
-    for (size_t i = DATABASES; i < DATABASES + CLI_ARGS_MAX; i++)
+    for (size_t i = N_DATABASES; i < N_DATABASES + CLI_ARGS_MAX; i++)
         if (w->origins[i].prefix != NULL &&
             strcmp(w->origins[i].prefix, m->keyspaces[shard->keyspace].name) == 0)
             w->prefixed = &w->origins[i];
     w->in.failed = !shard_reader_open(&w->in.reader, w->job->dir, shard);
     while (!w->refused && w->job->out->error == 0 && export_input_record(&w->in, &r)) {
-        if (r.kind == BACKUP_BESIDE) skip_siblings(w, r.values);
+        if (r.kind == BACKUP_SIBLINGS) skip_siblings(w, r.n_siblings);
         if (r.kind == BACKUP_KEY) add_value(w, &r, part);
         part = r.kind == BACKUP_PART ? r.part : (struct backup_key_part){0};
     }
@@ -319,7 +321,8 @@ static void put_head(const struct export_job *job)
                 (struct bytes){(const uint8_t *)seconds,
                                format_i64(seconds, job->manifest->time_ms / 1000)});
     /* The payload of FUNCTION DUMP consists of RDB records. */
-    if (functions->len > DUMP_TAIL) buf_put(out, functions->at, functions->len - DUMP_TAIL);
+    if (functions->len > DUMP_FOOTER_BYTES)
+        buf_put(out, functions->at, functions->len - DUMP_FOOTER_BYTES);
 }
 
 bool export_keys(struct export_job *job)

@@ -85,7 +85,7 @@ static void add_consumer(struct export_stream *s, struct export_input *in)
         s->in_consumer = true;
     }
     for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--, s->owned.n++)
-        export_input_copy(in, STREAM_RAW_ID, out);
+        export_input_copy(in, STREAM_RAW_ID_BYTES, out);
 }
 
 static void add_group(struct export_stream *s, struct export_input *in)
@@ -105,7 +105,7 @@ static void add_group(struct export_stream *s, struct export_input *in)
         s->in_group = true;
     }
     for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--, s->pending.n++) {
-        export_input_copy(in, STREAM_RAW_ID + TIME_BYTES, s->out);
+        export_input_copy(in, STREAM_RAW_ID_BYTES + TIME_BYTES, s->out);
         copy_lengths(in, 1, &s->out->buffer);
     }
     for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--)

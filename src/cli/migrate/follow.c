@@ -85,7 +85,7 @@ static uint32_t selected_database(struct follow *f, int fd, size_t size)
 
     check(map != MAP_FAILED);
     rdb_file_open(&file, (struct bytes){map, size}, &f->mem);
-    file.validated = true;
+    file.is_validated = true;
     while (rdb_file_next(&file, &record) && record.kind == RDB_AUX)
         if (bytes_equal(record.key, BYTES_OF("repl-stream-db")) &&
             parse_i64(record.value, &database))
@@ -181,7 +181,7 @@ static enum outcome apply_commands(struct follow *f)
         const struct bytes in = {f->unparsed.at + used, f->unparsed.len - used};
         struct resp_parsed parsed;
         const enum resp_result found = stream_parse_command(&f->parser, in, &parsed);
-        if (found == RESP_MORE) break;
+        if (found == RESP_INCOMPLETE) break;
         if (found != RESP_COMMAND) {
             follow_log("invalid replication stream at offset %llu: %s",
                        (unsigned long long)f->offset, parsed.error);
@@ -193,7 +193,7 @@ static enum outcome apply_commands(struct follow *f)
         f->must_flush = true;
         result = apply_add(f->apply, parsed.args, parsed.n_args, f->offset);
     }
-    if (used > 0) buf_cut_front(&f->unparsed, used);
+    if (used > 0) buf_remove_prefix(&f->unparsed, used);
     return outcome_of(f->apply, result);
 }
 

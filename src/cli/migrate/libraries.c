@@ -44,13 +44,13 @@ bool import_libraries_check(struct import_libraries *f, struct link *link, bool 
 
     if (!good) buf_putf(&why, "%s", link->error);
     if (good && dump.len > 0)
-        good = library_check_beside(f->check, buf_bytes(&dump), overwrite, &why);
+        good = library_check_against_existing(f->check, buf_bytes(&dump), overwrite, &why);
     make_printable(&why);
     if (!good)
         problem("cannot import the function libraries: %.*s%s", (int)why.len, (const char *)why.at,
                 dump.len > 0 && !overwrite ? "; --overwrite replaces libraries with the same name"
                                            : "");
-    dump_put_tail(&f->dump, KIND_STRING, crc64(0, buf_bytes(&f->dump)));
+    dump_put_footer(&f->dump, KIND_STRING, crc64(0, buf_bytes(&f->dump)));
     buf_free(&dump);
     buf_free(&why);
     return good;

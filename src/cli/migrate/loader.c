@@ -36,7 +36,7 @@ static bool read_string(void *run, load_take_piece *take, void *context)
 {
     struct run *r = run;
 
-    rdb_key_string(&r->scan.file, r->record, take, context);
+    rdb_key_read_string(&r->scan.file, r->record, take, context);
     return true;
 }
 
@@ -52,16 +52,17 @@ static bool take_part(void *run, struct bytes payload, uint64_t before)
 static bool load_value(struct run *r)
 {
     const struct rdb_record *record = r->record;
-    const struct load_value string = {.length = record->length, .read = read_string, .source = r};
+    const struct load_value string = {
+        .length = record->decoded_bytes, .read = read_string, .source = r};
 
     r->value.len = 0;
     if (record->type == ITEM_STRING) {
-        if (record->length > RDB_PART_BYTES) return load_string(&r->load, &r->key, &string);
+        if (record->decoded_bytes > RDB_PART_BYTES) return load_string(&r->load, &r->key, &string);
         read_string(r, append_piece, &r->value);
     } else if (rdb_key_is_small(record)) {
-        rdb_key_payload(record, &r->value);
+        rdb_key_append_payload(record, &r->value);
     } else {
-        rdb_key_parts(&r->scan.file, record, take_part, r);
+        rdb_key_split_into_parts(&r->scan.file, record, take_part, r);
         return !r->has_failed;
     }
     return load_small(&r->load, &r->key, buf_bytes(&r->value));
@@ -88,7 +89,7 @@ static bool load_record(void *run, const struct rdb_record *record)
     r->key = (struct load_key){.name = key.name,
                                .type = record->type,
                                .expiry_ms = record->expiry_ms,
-                               .elements = record->elements,
+                               .elements = record->n_elements,
                                .has_field_ttls = record->has_field_ttls,
                                .strict = key.keyspace->strict};
     if (r->load.compares_only) {

@@ -172,7 +172,7 @@ static enum step decode_input(struct receiver *r)
     } while (step == STEP_OK && event != STREAM_MORE);
     pthread_mutex_unlock(&r->lock);
     pthread_cond_signal(&r->changed);
-    r->in_len = cursor_left(&in);
+    r->in_len = cursor_remaining(&in);
     memmove(r->in, in.at, r->in_len);
     return step;
 }

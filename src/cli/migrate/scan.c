@@ -159,7 +159,7 @@ bool scan_run(struct scan *s, const char *verb, scan_visit *visit, void *context
     rdb_file_open(&s->file, s->all, s->mem);
     s->file.progress = advance;
     s->file.ctx = s;
-    s->file.validated = s->is_validated;
+    s->file.is_validated = s->is_validated;
     s->is_validated = visit_all(s, visit, context);
     rdb_file_close(&s->file);
     progress_hide(&s->progress);

@@ -86,9 +86,9 @@ static struct bytes take(struct cursor *in, size_t len)
 static enum stream_event decode_line(struct stream_decoder *d, struct cursor *in,
                                      struct bytes *data)
 {
-    while (cursor_left(in) > 0 && *in->at == '\n')
+    while (cursor_remaining(in) > 0 && *in->at == '\n')
         in->at++;
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
     if (left == 0) return STREAM_MORE;
 
     const uint8_t *end = memchr(in->at, '\n', left < STREAM_LINE_MAX ? left : STREAM_LINE_MAX);
@@ -104,7 +104,7 @@ static enum stream_event decode_line(struct stream_decoder *d, struct cursor *in
 static enum stream_event decode_sized(struct stream_decoder *d, struct cursor *in,
                                       struct bytes *data)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
 
     if (d->snapshot_left == 0) {
         d->state = STREAM_IN_COMMANDS;
@@ -119,7 +119,7 @@ static enum stream_event decode_sized(struct stream_decoder *d, struct cursor *i
 static enum stream_event decode_marked(struct stream_decoder *d, struct cursor *in,
                                        struct bytes *data)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
     if (left < STREAM_MARKER_BYTES) return STREAM_MORE;
 
     const uint8_t *end = memmem(in->at, left, d->marker, STREAM_MARKER_BYTES);
@@ -138,8 +138,8 @@ enum stream_event stream_decode(struct stream_decoder *d, struct cursor *in, str
     if (d->state == STREAM_IN_SIZED_SNAPSHOT) return decode_sized(d, in, data);
     if (d->state == STREAM_IN_MARKED_SNAPSHOT) return decode_marked(d, in, data);
     if (d->state != STREAM_IN_COMMANDS) return decode_line(d, in, data);
-    if (cursor_left(in) == 0) return STREAM_MORE;
-    *data = take(in, cursor_left(in));
+    if (cursor_remaining(in) == 0) return STREAM_MORE;
+    *data = take(in, cursor_remaining(in));
     return STREAM_COMMAND_DATA;
 }
 
@@ -153,8 +153,8 @@ enum resp_result stream_parse_command(struct resp_parser *p, struct bytes in,
 
     if (in.len == 0 || in.at[0] == '*') {
         const enum resp_result result = resp_parse(p, &limits, in, out);
-        if (result != RESP_NOTHING) return result;
+        if (result != RESP_EMPTY) return result;
     }
     out->error = "a command is not an array of strings";
-    return RESP_BROKEN;
+    return RESP_PROTOCOL_ERROR;
 }

@@ -52,6 +52,6 @@ MUST_USE enum stream_event stream_decode(struct stream_decoder *d, struct cursor
                                          struct bytes *data);
 
 /* Works like resp_parse(), but accepts only non-empty arrays, because a master sends
- * nothing else. Never returns RESP_NOTHING. */
+ * nothing else. Never returns RESP_EMPTY. */
 MUST_USE enum resp_result stream_parse_command(struct resp_parser *p, struct bytes in,
                                                struct resp_parsed *out);

@@ -73,7 +73,7 @@ static bool keyspaces_build(struct import_target *t)
         problem("the cluster has no keyspace 'default' yet; see `sennit status`");
         return false;
     }
-    t->keyspaces = mem_zero(t->mem, keyspaces_size(t));
+    t->keyspaces = mem_alloc_zeroed(t->mem, keyspaces_size(t));
     t->n_keyspaces = m->n_keyspaces;
     memset(t->of_database, 0xff, sizeof t->of_database);
     for (uint32_t i = 0; i < m->n_keyspaces; i++)

@@ -52,7 +52,7 @@ static uint64_t paxos_size(const struct rdb_record *r, struct bytes name)
 {
     const uint64_t per_element = 1 + (r->type == ITEM_ZSET || r->has_field_ttls ? 8 : 0);
 
-    return r->length + r->elements * (name.len + per_element);
+    return r->decoded_bytes + r->n_elements * (name.len + per_element);
 }
 
 /* Returns what the keyspace's mode does not support about this key, or NULL. */
@@ -63,20 +63,22 @@ static const char *mode_refusal(const struct rdb_record *r, const struct placed_
     if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY) return NULL;
     if (r->type == ITEM_STREAM) return "streams are not supported";
     if (mode == TARGET_PAXOS)
-        return r->elements > PAXOS_ELEMENTS_MAX ||
+        return r->n_elements > PAXOS_ELEMENTS_MAX ||
                        paxos_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
                    ? "a collection can have at most 10000 elements and 8 MB"
                    : NULL;
     if (r->has_field_ttls) return "TTLs on hash fields are not supported";
-    return r->longest > CRDT_COLLECTION_ELEMENT_MAX ? "an element can have at most 8 MB" : NULL;
+    return r->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX
+               ? "an element can have at most 8 MB"
+               : NULL;
 }
 
 /* Returns an upper limit on the longest argument that loading the key takes. */
 static uint64_t argument_size(const struct rdb_record *r)
 {
-    if (r->type == ITEM_STRING) return r->length;
-    if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_EXTRA;
-    return r->longest + (uint64_t)RDB_PART_BYTES * 2;
+    if (r->type == ITEM_STRING) return r->decoded_bytes;
+    if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_OVERHEAD_BYTES;
+    return r->longest_element_bytes + (uint64_t)RDB_PART_BYTES * 2;
 }
 
 static void check_limits(struct checker *c, const struct rdb_record *r,
@@ -222,7 +224,7 @@ bool validate_file(struct validation *v)
 {
     struct import_target *t = v->target;
     struct checker c = {.v = v,
-                        .usages = mem_zero(t->mem, t->n_keyspaces * sizeof *c.usages),
+                        .usages = mem_alloc_zeroed(t->mem, t->n_keyspaces * sizeof *c.usages),
                         .name = buf_new(t->mem),
                         .cause = buf_new(t->mem),
                         .value_max = read_value_max(&t->link),

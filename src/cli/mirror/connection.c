@@ -79,7 +79,7 @@ bool mirror_is_temporary(const struct value *reply)
 bool mirror_is_error(const struct value *reply, enum error_code code)
 {
     return reply->kind == VALUE_ERROR &&
-           bytes_equal(reply->text, bytes_of_str(error_row(code)->text));
+           bytes_equal(reply->text, bytes_of_str(error_by_code(code)->text));
 }
 
 bool mirror_has_target_changed(const struct value *reply)

@@ -145,8 +145,8 @@ enum mirror_result mirror_follow(struct mirror *m)
     const uint32_t n = m->shards.reply->n;
     const struct value *row = m->shards.reply + 1;
     struct follower f = {.m = m,
-                         .writers = mem_zero(&m->mem, n * sizeof *f.writers),
-                         .fds = mem_zero(&m->mem, n * sizeof *f.fds)};
+                         .writers = mem_alloc_zeroed(&m->mem, n * sizeof *f.writers),
+                         .fds = mem_alloc_zeroed(&m->mem, n * sizeof *f.fds)};
     enum mirror_result result = MIRROR_OK;
 
     for (; f.n < n && result == MIRROR_OK; f.n++, row += row->span)

@@ -81,7 +81,7 @@ static void acknowledge_first(struct writer *w)
 static void add_batch(struct writer *w, const struct feed_entry *entries, uint32_t n, size_t bytes)
 {
     const char *old = w->first != NULL ? w->last->cursor : w->stored;
-    struct batch *b = mem_zero(&w->m->mem, sizeof *b);
+    struct batch *b = mem_alloc_zeroed(&w->m->mem, sizeof *b);
     struct reply out = {&b->command, 2};
     const struct feed_entry *newest = n > 0 ? &entries[n - 1] : NULL;
     const struct bytes time = newest != NULL ? row_text(newest->fields, "time") : BYTES_OF("");

@@ -178,7 +178,7 @@ static void run_iteration(struct proxy *p)
 {
     const uint64_t now_ns = clock_monotonic_ns();
     struct pollfd *sockets = p->polled + p->up->n;
-    uint64_t wake_ns = now_ns + 999 * MS_NS;
+    uint64_t wake_ns = now_ns + 999 * NS_PER_MS;
 
     for (uint32_t i = 0; i < p->n_connections;) {
         struct connection *c = &p->connections[i];

@@ -185,7 +185,7 @@ bool up_all_exited_cleanly(const struct up *up)
 
 int up_stop_all(struct up *up)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_STOP_MS * MS_NS;
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_STOP_MS * NS_PER_MS;
     bool clean = true;
 
     /* Clear the exit status of servers that exited before this shutdown. Those exits were

@@ -45,7 +45,7 @@ static bool open_server(const struct up *up, const struct up_server *s, struct c
 {
     struct endpoint to = {"127.0.0.1", s->port};
 
-    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / MS_NS), up->credentials)) {
+    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / NS_PER_MS), up->credentials)) {
         /* Fail at the timeout instead of waiting longer. The callers retry, and a long
          * wait would delay the handling of Ctrl-C. */
         c->strict_timeout = true;
@@ -100,7 +100,7 @@ static bool has_lost_data(const struct up *up, struct up_server *s)
         s->lost_ns = 0;
     else if (s->lost_ns == 0)
         s->lost_ns = now_ns;
-    return s->lost_ns != 0 && now_ns >= s->lost_ns + UP_LOST_MS * MS_NS;
+    return s->lost_ns != 0 && now_ns >= s->lost_ns + UP_LOST_MS * NS_PER_MS;
 }
 
 /* Returns whether startup can continue after some servers have exited. This requires a
@@ -132,7 +132,7 @@ static bool refuses_access(const struct up *up, const struct up_server *s)
 
 int up_wait_ready(struct up *up)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * NS_PER_MS;
     uint32_t ready = 0;
 
     while (ready < up->n) {
@@ -157,7 +157,7 @@ int up_wait_ready(struct up *up)
 
 int up_wait_open(struct up *up, const struct up_server *s)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * NS_PER_MS;
     struct client c;
 
     while (!open_server(up, s, &c)) {
@@ -297,7 +297,7 @@ static bool is_replicated(const struct up *up)
 
 int up_wait_replicated(struct up *up, bool *whole)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * MS_NS;
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * NS_PER_MS;
     uint32_t looks = 0;
 
     while (looks < 2) {

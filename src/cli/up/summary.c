@@ -156,7 +156,7 @@ static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPAC
     if (up->rtt_ns == 0) return;
     printf("  Regions are %g ms apart (round trip). Time a write in each mode, from %s "
            "and from %s:\n",
-           (double)up->rtt_ns / (double)MS_NS, up->regions[0], up->regions[1]);
+           (double)up->rtt_ns / (double)NS_PER_MS, up->regions[0], up->regions[1]);
     for (uint32_t region = 0; region < 2; region++) {
         const char *separator = "";
         printf("    %s bench --clients 1 --keys 1 --requests 10 --keyspace ",

@@ -201,7 +201,7 @@ static int read_rtt(struct up *up, const char *text)
     const unsigned port_max = 65535 - CONFIG_PEER_OFFSET - 2 * UP_NODES_MAX;
 
     if (text == NULL) return 0;
-    if (!parse_duration(bytes_of_str(text), &up->rtt_ns) || up->rtt_ns > UP_RTT_MAX_MS * MS_NS)
+    if (!parse_duration(bytes_of_str(text), &up->rtt_ns) || up->rtt_ns > UP_RTT_MAX_MS * NS_PER_MS)
         return usage_error("up: --rtt must be a time with a unit, such as 80ms, and at "
                            "most %dms",
                            UP_RTT_MAX_MS);

@@ -173,16 +173,16 @@ void reshard_cleanups_on_iteration(struct server *s)
 
     if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return;
     if (c == NULL) {
-        c = s->controller->reshard_cleanups = mem_zero(s->mem, sizeof *c);
+        c = s->controller->reshard_cleanups = mem_alloc_zeroed(s->mem, sizeof *c);
         c->groups = buf_new(s->mem);
     }
     if (s->now.ns >= c->former_look_at.ns) {
-        c->former_look_at.ns = s->now.ns + FORMER_LOOK_MS * MS_NS;
+        c->former_look_at.ns = s->now.ns + FORMER_LOOK_MS * NS_PER_MS;
         visit_former_shards(s);
     }
     if (c->meta_version != s->meta.version || s->now.ns >= c->look_at.ns) {
         c->meta_version = s->meta.version;
-        c->look_at.ns = s->now.ns + LOOK_MS * MS_NS;
+        c->look_at.ns = s->now.ns + LOOK_MS * NS_PER_MS;
         c->groups.len = 0;
         list_led_shards(s, KEYSPACE_DEFAULT, &c->groups);
         if (is_cleaning(&s->meta, RESHARD_SHARDS))

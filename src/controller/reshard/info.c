@@ -76,15 +76,15 @@ static uint32_t put_fields(struct server *s, struct bytes name, struct reply *re
     if (k == NULL || (k->id != r->keyspace && k->id != r->source) ||
         (r->phase == RESHARD_IDLE && !r->cancelled))
         return 0;
-    reply_pair_str(reply, "reshard_keyspace", s->meta.planned.name.at);
+    reply_map_field_str(reply, "reshard_keyspace", s->meta.planned.name.at);
     if (!r->cancelled) {
-        reply_pair_str(reply, "reshard_phase", reshard_phase_name(r->phase));
-        reply_pair_uint(reply, "reshard_shards", r->destinations.n);
-        reply_pair_uint(reply, "reshard_progress", progress.percent);
-        reply_pair_uint(reply, "reshard_lag_bytes", progress.lag_bytes);
-        reply_pair_uint(reply, "reshard_attempt", r->attempt);
+        reply_map_field_str(reply, "reshard_phase", reshard_phase_name(r->phase));
+        reply_map_field_uint(reply, "reshard_shards", r->destinations.n);
+        reply_map_field_uint(reply, "reshard_progress", progress.percent);
+        reply_map_field_uint(reply, "reshard_lag_bytes", progress.lag_bytes);
+        reply_map_field_uint(reply, "reshard_attempt", r->attempt);
     }
-    reply_pair_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
+    reply_map_field_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
     return r->cancelled ? 2 : 7;
 }
 
@@ -100,10 +100,10 @@ void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pair
     meta_command(&s->meta, NULL, args, 3, NULL, &inner);
     more_pairs += put_fields(s, name, &inner);
     struct cursor in = cursor_of(buf_bytes(&elements));
-    if (reply_read_head(&in, '*', &n))
+    if (reply_read_header(&in, '*', &n))
         reply_map(reply, (uint64_t)n / 2 + more_pairs);
     else
         in = cursor_of(buf_bytes(&elements));
-    buf_put(reply->out, in.at, cursor_left(&in));
+    buf_put(reply->out, in.at, cursor_remaining(&in));
     buf_free(&elements);
 }

@@ -80,11 +80,11 @@ static struct reshard_leader *leader_of(struct server *s)
     if (r->phase == RESHARD_IDLE || l == NULL || l->staging != r->staging) {
         reshard_leader_free(s);
         if (r->phase == RESHARD_IDLE) return NULL;
-        l = s->controller->reshard_leader = mem_zero(s->mem, sizeof *l);
+        l = s->controller->reshard_leader = mem_alloc_zeroed(s->mem, sizeof *l);
         l->staging = r->staging;
         l->began_at = l->advanced_at = l->destinations_usable_at = s->now;
         l->n_sources = r->sources.n;
-        l->sources = mem_zero(s->mem, l->n_sources * sizeof *l->sources);
+        l->sources = mem_alloc_zeroed(s->mem, l->n_sources * sizeof *l->sources);
         l->least_lag_bytes = UINT64_MAX;
     }
     if (l->phase != r->phase || l->round != r->round) {
@@ -212,7 +212,7 @@ static bool step_failure(struct server *s, struct reshard_leader *l, struct meta
 {
     const struct meta_judge judge = reconcile_judge(s);
     const struct reshard_report *restart = restart_report(l);
-    const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * MS_NS;
+    const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * NS_PER_MS;
 
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
     if (l->is_full)
@@ -224,7 +224,7 @@ static bool step_failure(struct server *s, struct reshard_leader *l, struct meta
         meta_reshard_restart(&s->meta, &judge, restart->failure, change);
     else if (has_passed(s, l->destinations_usable_at, server_timeout_ns(s, LOST_MS, 32)))
         meta_reshard_restart(&s->meta, &judge, RESHARD_FAILURE_SERVER_LOST, change);
-    else if (has_passed(s, l->advanced_at, (uint64_t)NO_PROGRESS_MS * MS_NS))
+    else if (has_passed(s, l->advanced_at, (uint64_t)NO_PROGRESS_MS * NS_PER_MS))
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_PROGRESS, change);
     else
         return false;
@@ -243,7 +243,7 @@ static void step_copying(struct server *s, const struct reshard_leader *l,
     const struct meta_shard *d;
 
     if (l->n_abandoned > 0 &&
-        !has_passed(s, l->phase_at, (BACKOFF_MS * MS_NS) << (backoff_steps(l) - 1)))
+        !has_passed(s, l->phase_at, (BACKOFF_MS * NS_PER_MS) << (backoff_steps(l) - 1)))
         return;
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];
@@ -299,7 +299,7 @@ static void step_sealing(struct server *s, struct reshard_leader *l, struct meta
                    "resharding of keyspace '%s': the cutover is postponed, because shard %u "
                    "did not finish round %llu within %llu ms",
                    s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
-                   (unsigned long long)l->round, (unsigned long long)(limit_ns / MS_NS));
+                   (unsigned long long)l->round, (unsigned long long)(limit_ns / NS_PER_MS));
         l->n_abandoned++;
         meta_reshard_abandon(&s->meta, change);
     }

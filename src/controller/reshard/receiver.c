@@ -68,7 +68,7 @@ static bool has_space(const struct server *s, const struct group_state *gs,
 {
     const uint8_t holds = PRESSURE_FULL | PRESSURE_HOLDS_GROWTH;
 
-    return wal_room(s->wal) &&
+    return wal_has_space(s->wal) &&
            ((batch->record.flags & STREAM_IS_END) != 0 || (request_pressure(s, gs) & holds) == 0);
 }
 

@@ -99,7 +99,7 @@ static struct reshard_reporter *reporter_of(struct server *s)
     struct reshard_reporter *reporter = s->controller->reshard_reporter;
 
     if (reporter == NULL) {
-        reporter = s->controller->reshard_reporter = mem_zero(s->mem, sizeof *reporter);
+        reporter = s->controller->reshard_reporter = mem_alloc_zeroed(s->mem, sizeof *reporter);
         reporter->reports = hmap_new(s->mem);
     }
     if (reporter->staging != s->meta.reshard.staging) {
@@ -117,7 +117,7 @@ void reshard_report_send(struct server *s, const struct reshard_report *report)
     struct reshard_report *stored = hmap_find(&reporter->reports, report->group.v);
 
     if (stored == NULL) {
-        stored = mem_zero(s->mem, sizeof *stored);
+        stored = mem_alloc_zeroed(s->mem, sizeof *stored);
         hmap_put(&reporter->reports, report->group.v, stored);
     }
     reporter->is_urgent |= stored->state != report->state || stored->round != report->round;
@@ -231,7 +231,7 @@ void reshard_reports_on_iteration(struct server *s)
     struct reshard_reporter *reporter = reporter_of(s);
     const uint64_t pause_ms = reporter->reports.count > 0 ? REPEAT_MS : ASK_PROGRESS_MS;
     const bool is_due = reporter->n_in_flight == 0 &&
-                        s->now.ns >= reporter->sent_at.ns + pause_ms * MS_NS;
+                        s->now.ns >= reporter->sent_at.ns + pause_ms * NS_PER_MS;
     if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))
         send_reports(s, reporter);
 }

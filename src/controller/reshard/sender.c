@@ -40,7 +40,7 @@ static bool on_message(struct server *s, const struct heard *heard)
 
 void reshard_senders_begin(struct server *s)
 {
-    struct reshard_senders *senders = mem_zero(s->mem, sizeof *senders);
+    struct reshard_senders *senders = mem_alloc_zeroed(s->mem, sizeof *senders);
 
     senders->confirmations = buf_new(s->mem);
     s->controller->reshard_senders = senders;
@@ -77,7 +77,7 @@ void reshard_senders_on_reply(struct server *s, struct group_id destination,
     wake_by(s, s->now);
 }
 
-void reshard_senders_on_load(struct server *s, const struct wal_read_done *done)
+void reshard_senders_on_load(struct server *s, const struct wal_read_result *done)
 {
     const struct group_state *gs = server_group_state_find(s,
                                                            (struct group_id){(uint32_t)done->tag});
@@ -130,7 +130,8 @@ static void send_batch(struct server *s, struct reshard_stream *x, struct block 
     reshard_message_begin_batch(body, x->pass);
     if (bytes.len >= BATCH_LARGE_BYTES) {
         peer_said_around(s, x->to, start,
-                         &(struct far){.block = batch, .len = bytes.len, .at = body->len});
+                         &(struct external_section){
+                             .block = batch, .len = bytes.len, .insert_offset = body->len});
         return;
     }
     buf_put(body, bytes.at, bytes.len);
@@ -199,7 +200,7 @@ static void report(struct server *s, const struct group_state *gs,
  * different ones. */
 static uint64_t copy_window_bytes(const struct server *s, struct group_id source, uint32_t n_led)
 {
-    const uint64_t rtt_ms = peers_rtt_max_ns(s) / MS_NS;
+    const uint64_t rtt_ms = peers_rtt_max_ns(s) / NS_PER_MS;
     const uint64_t n_replicas = (uint64_t)s->meta.reshard.sources.n *
                                 meta_shard(&s->meta, source)->n_voters;
     const uint64_t n_parts = (uint64_t)n_led * s->meta.n_servers;
@@ -243,7 +244,7 @@ static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
 
 static uint64_t tail_window_bytes(const struct server *s, uint32_t n_sources)
 {
-    const uint64_t times = 1 + peers_rtt_max_ns(s) / (WINDOW_RTT_MS * MS_NS);
+    const uint64_t times = 1 + peers_rtt_max_ns(s) / (WINDOW_RTT_MS * NS_PER_MS);
     const uint64_t all = WINDOW_BYTES * (times < WINDOW_TIMES_MAX ? times : WINDOW_TIMES_MAX);
     const uint64_t part = all / (n_sources > 0 ? n_sources : 1);
 

@@ -30,7 +30,7 @@ void reshard_senders_on_iteration(struct server *s);
 /* Returns when reshard_senders_on_iteration() must run again, or 0. */
 struct instant reshard_senders_wake(const struct server *s);
 /* Handles the result of a wal_read() whose tag has RESHARD_READ_TAG. */
-void reshard_senders_on_load(struct server *s, const struct wal_read_done *done);
+void reshard_senders_on_load(struct server *s, const struct wal_read_result *done);
 /* Passes a reply of the shard `destination` to the source, if this server leads that. */
 void reshard_senders_on_reply(struct server *s, struct group_id destination,
                               const struct batch_reply *reply);

@@ -66,8 +66,8 @@ static uint64_t paged_elements(const struct item *item)
     struct tree_id id;
     bool has_pages;
 
-    if (!item_has_fields(item->type) || item->value.at == NULL ||
-        !collection_id(item->value, &id, &has_pages) || !has_pages)
+    if (!item_is_tree_type(item->type) || item->value.at == NULL ||
+        !collection_read_id(item->value, &id, &has_pages) || !has_pages)
         return 0;
     collection_open(&c, item->value, NULL, NULL);
     const uint64_t n = c.tree.count;
@@ -75,12 +75,13 @@ static uint64_t paged_elements(const struct item *item)
     return n;
 }
 
-static bool count_item(void *ctx, struct key_place place, struct bytes key, const struct item *item)
+static bool count_item(void *ctx, struct key_position place, struct bytes key,
+                       const struct item *item)
 {
     struct status_space *count = ctx;
     struct bytes prefix;
 
-    if (key_place_kind(place) == PLACE_PAGE) {
+    if (key_position_kind(place) == POSITION_PAGE) {
         count->page_bytes += item->value.len;
         return true;
     }
@@ -98,23 +99,23 @@ static bool count_item(void *ctx, struct key_place place, struct bytes key, cons
  * the replica ends the count. */
 static void count_some(struct server *s, struct status_space *count)
 {
-    const uint64_t first_page = (uint64_t)PLACE_PAGE << KEY_PLACE_BITS;
+    const uint64_t first_page = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
     struct shard *replica = group_state_replica(
         server_group_state_find(s, (struct group_id){(uint32_t)count->group}));
-    struct store_scan scan = {.from = {count->place},
+    struct store_scan scan = {.from = {count->cursor},
                               .steps = COUNT_STEPS,
                               .omits_staged = true,
                               .visit = count_item,
                               .ctx = count};
-    const enum place_kind kind = key_place_kind(scan.from);
+    const enum position_kind kind = key_position_kind(scan.from);
 
-    if (replica == NULL || (kind != PLACE_KEY && kind != PLACE_PAGE))
-        count->place = DATA_SIZE_COMPLETE;
+    if (replica == NULL || (kind != POSITION_KEY && kind != POSITION_PAGE))
+        count->cursor = DATA_SIZE_COMPLETE;
     else if (store_scan(shard_store(replica), &scan))
-        count->place = scan.from.v;
+        count->cursor = scan.from.v;
     else
-        count->place = kind == PLACE_KEY && count->moving_elements > 0 ? first_page
-                                                                       : DATA_SIZE_COMPLETE;
+        count->cursor = kind == POSITION_KEY && count->moving_elements > 0 ? first_page
+                                                                           : DATA_SIZE_COMPLETE;
 }
 
 /* Turns a request into its reply. */
@@ -172,7 +173,7 @@ static void ask(struct server *s, struct space_check *c, struct disk *d)
     d->is_known = false;
     if (d->server.v != s->identity.server.v) {
         d->is_asked = reconcile_alive(s, d->server) &&
-                      send_space(s, d->server, REPORT_ASK_SPACE, c->id, &space);
+                      send_space(s, d->server, REPORT_GET_SPACE, c->id, &space);
         return;
     }
     d->is_asked = true;
@@ -188,7 +189,7 @@ void space_check_message(struct server *s, struct server_id from, const struct r
     struct status_record record;
 
     if (!status_record_find(&in, STATUS_RECORD_SPACE, &record)) return;
-    if (r->kind == REPORT_ASK_SPACE) {
+    if (r->kind == REPORT_GET_SPACE) {
         measure(s, &record.as.space);
         (void)send_space(s, from, REPORT_SPACE, r->id, &record.as.space);
         return;
@@ -232,7 +233,7 @@ static bool plan(struct server *s, struct space_check *c)
 
 static struct space_check *check_new(struct server *s, const struct bytes *args, uint32_t n_args)
 {
-    struct space_check *c = mem_zero(s->mem, sizeof *c);
+    struct space_check *c = mem_alloc_zeroed(s->mem, sizeof *c);
 
     c->text = buf_new(s->mem);
     c->n_args = n_args;
@@ -243,7 +244,7 @@ static struct space_check *check_new(struct server *s, const struct bytes *args,
     for (uint32_t i = 0; i < n_args; i++)
         check(get_blob(&in, &c->args[i]));
     c->n_disks = s->meta.n_servers;
-    c->disks = mem_zero(s->mem, c->n_disks * sizeof *c->disks);
+    c->disks = mem_alloc_zeroed(s->mem, c->n_disks * sizeof *c->disks);
     for (uint32_t i = 0; i < c->n_disks; i++)
         c->disks[i].server = s->meta.servers[i]->id;
     c->next = s->controller->space_checks;
@@ -347,7 +348,7 @@ static bool continue_count(struct server *s, struct space_check *c)
         struct disk *d = holder_of(c, shard);
         if (c->count.group != shard->group.v)
             c->count = (struct status_space){.group = shard->group.v, .prefix = c->count.prefix};
-        if (d != NULL && c->count.place != DATA_SIZE_COMPLETE) {
+        if (d != NULL && c->count.cursor != DATA_SIZE_COMPLETE) {
             ask(s, c, d);
             return true;
         }

@@ -29,5 +29,5 @@ enum space_result space_check_step(struct server *s, struct space_check *c, stru
 /* Returns a new request that sends the checked command to the meta leader. */
 struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp);
 void space_check_free(struct server *s, struct space_check *c);
-/* Handles REPORT_ASK_SPACE or REPORT_SPACE from another server. */
+/* Handles REPORT_GET_SPACE or REPORT_SPACE from another server. */
 void space_check_message(struct server *s, struct server_id from, const struct report *r);

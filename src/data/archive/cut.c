@@ -8,16 +8,16 @@ struct cut_shard {
     uint64_t end, limit, last;
 };
 
-struct cut cut_new(struct mem *mem, int64_t time_ms)
+struct restore_cut restore_cut_new(struct mem *mem, int64_t time_ms)
 {
-    return (struct cut){.time_ms = time_ms,
-                        .shards = hmap_new(mem),
-                        .parts = buf_new(mem),
-                        .sources = buf_new(mem),
-                        .excluded = hmap_new(mem)};
+    return (struct restore_cut){.time_ms = time_ms,
+                                .shards = hmap_new(mem),
+                                .parts = buf_new(mem),
+                                .sources = buf_new(mem),
+                                .excluded = hmap_new(mem)};
 }
 
-void cut_free(struct cut *c)
+void restore_cut_free(struct restore_cut *c)
 {
     uint64_t at = 0, number;
     void *shard;
@@ -30,7 +30,7 @@ void cut_free(struct cut *c)
     buf_free(&c->sources);
 }
 
-static struct cut_shard *shard_of(struct cut *c, uint32_t number)
+static struct cut_shard *find_or_add_shard(struct restore_cut *c, uint32_t number)
 {
     struct cut_shard *s = hmap_find(&c->shards, number);
 
@@ -42,108 +42,109 @@ static struct cut_shard *shard_of(struct cut *c, uint32_t number)
 }
 
 /* Moves the shard's end forward to `index`. Returns false if the end is not after it. */
-static bool end_at(struct cut_shard *s, uint64_t index)
+static bool lower_shard_end(struct cut_shard *s, uint64_t index)
 {
     if (s->end <= index) return false;
     s->end = index;
     return true;
 }
 
-void cut_note_entry(struct cut *c, const struct cut_entry *e)
+void restore_cut_add_entry(struct restore_cut *c, const struct cut_entry *e)
 {
-    struct cut_shard *s = shard_of(c, e->shard);
+    struct cut_shard *s = find_or_add_shard(c, e->shard);
 
     s->last = e->index;
-    if (e->time_ms >= c->time_ms) (void)end_at(s, e->index);
+    if (e->time_ms >= c->time_ms) (void)lower_shard_end(s, e->index);
     c->has_late_entry |= e->time_ms >= c->time_ms || e->prepared_ms >= c->time_ms;
     if (e->txn != 0) buf_put(&c->parts, e, sizeof *e);
 }
 
-void cut_note_source(struct cut *c, uint32_t source, uint32_t successor)
+void restore_cut_add_successor(struct restore_cut *c, uint32_t source, uint32_t successor)
 {
     buf_put_u32(&c->sources, source);
     buf_put_u32(&c->sources, successor);
 }
 
-void cut_note_limit(struct cut *c, uint32_t shard, uint64_t limit)
+void restore_cut_set_shard_limit(struct restore_cut *c, uint32_t shard, uint64_t limit)
 {
-    shard_of(c, shard)->limit = limit;
+    find_or_add_shard(c, shard)->limit = limit;
 }
 
 /* Discards the parts up to their shards' limits. With `shard`, discards that shard's parts
  * instead. */
-static void discard_parts(struct cut *c, const uint32_t *shard)
+static void discard_txn_parts(struct restore_cut *c, const uint32_t *shard)
 {
     struct cut_entry *parts = (void *)c->parts.at;
-    size_t kept = 0;
+    size_t n_retained = 0;
 
     for (size_t i = 0; i < c->parts.len / sizeof *parts; i++) {
         const struct cut_entry *p = &parts[i];
-        if (shard != NULL ? p->shard != *shard : p->index > shard_of(c, p->shard)->limit)
-            parts[kept++] = *p;
+        if (shard != NULL ? p->shard != *shard : p->index > find_or_add_shard(c, p->shard)->limit)
+            parts[n_retained++] = *p;
     }
-    c->parts.len = kept * sizeof *parts;
+    c->parts.len = n_retained * sizeof *parts;
 }
 
 /* If nothing so far is too late, any transaction that is excluded later was committed after
  * the limits of this horizon were reported. */
-void cut_note_horizon(struct cut *c)
+void restore_cut_pass_horizon(struct restore_cut *c)
 {
-    if (!c->has_late_entry) discard_parts(c, NULL);
+    if (!c->has_late_entry) discard_txn_parts(c, NULL);
 }
 
-void cut_remove_shard(struct cut *c, uint32_t shard)
+void restore_cut_remove_shard(struct restore_cut *c, uint32_t shard)
 {
-    discard_parts(c, &shard);
-    *shard_of(c, shard) = (struct cut_shard){.end = NO_END};
+    discard_txn_parts(c, &shard);
+    *find_or_add_shard(c, shard) = (struct cut_shard){.end = NO_END};
 }
 
 /* Applies C3 and C4 to each part once. Returns whether anything has changed. */
-static bool exclude_transactions(struct cut *c)
+static bool exclude_transactions(struct restore_cut *c)
 {
     const struct cut_entry *parts = (const void *)c->parts.at;
     bool changed = false;
 
     for (size_t i = 0; i < c->parts.len / sizeof *parts; i++) {
         const struct cut_entry *p = &parts[i];
-        struct cut_shard *s = shard_of(c, p->shard);
-        const int64_t time_ms = c->bugs.uses_resolve_time ? p->time_ms : p->prepared_ms;
+        struct cut_shard *s = find_or_add_shard(c, p->shard);
+        const int64_t time_ms = c->mutants.uses_resolve_time ? p->time_ms : p->prepared_ms;
         /* By H1, a part after the limit was not prepared before T. By H2, other parts of its
          * transaction may be missing. */
         if (time_ms >= c->time_ms || p->prepared_index >= s->end || p->index > s->limit)
             changed |= hmap_put(&c->excluded, p->txn, c) == NULL;
-        if (hmap_find(&c->excluded, p->txn) != NULL && !c->bugs.keeps_dependents)
-            changed |= end_at(s, p->index);
+        if (hmap_find(&c->excluded, p->txn) != NULL && !c->mutants.keeps_dependents)
+            changed |= lower_shard_end(s, p->index);
     }
     return changed;
 }
 
 /* Applies C5. Returns whether anything has changed. */
-static bool exclude_successors(struct cut *c)
+static bool exclude_successors(struct restore_cut *c)
 {
     struct cursor in = cursor_of(buf_bytes(&c->sources));
     uint32_t source, successor;
     bool changed = false;
 
     while (get_u32(&in, &source) && get_u32(&in, &successor))
-        if (shard_of(c, source)->end != NO_END) changed |= end_at(shard_of(c, successor), 0);
+        if (find_or_add_shard(c, source)->end != NO_END)
+            changed |= lower_shard_end(find_or_add_shard(c, successor), 0);
     return changed;
 }
 
-void cut_finish(struct cut *c)
+void restore_cut_finish(struct restore_cut *c)
 {
     uint64_t at = 0, number;
     void *shard;
 
     while (hmap_next(&c->shards, &at, &number, &shard)) {
         struct cut_shard *s = shard;
-        if (s->last > s->limit) (void)end_at(s, s->limit + 1);
+        if (s->last > s->limit) (void)lower_shard_end(s, s->limit + 1);
     }
     while (exclude_transactions(c) || exclude_successors(c)) {
     }
 }
 
-bool cut_includes(const struct cut *c, const struct cut_entry *e)
+bool restore_cut_includes(const struct restore_cut *c, const struct cut_entry *e)
 {
     const struct cut_shard *s = hmap_find(&c->shards, e->shard);
 

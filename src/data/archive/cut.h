@@ -19,8 +19,8 @@
  * C4 and C5 matter only if the clocks differ. They make the result consistent with any clocks.
  *
  * Report the entries and horizons in the order in which they were read, up to the first
- * horizon whose span has T. Then call cut_finish(), and cut_includes() for each entry.
- * Snapshots are always included, and are not reported. Memory is needed only for the
+ * horizon whose span has T. Then call restore_cut_finish(), and restore_cut_includes() for each
+ * entry. Snapshots are always included, and are not reported. Memory is needed only for the
  * transactions near T. */
 #pragma once
 
@@ -37,11 +37,11 @@ struct cut_entry {
     int64_t prepared_ms;
 };
 
-struct cut {
+struct restore_cut {
     int64_t time_ms;
-    struct cut_bugs { /* Deliberate bugs for the simulator. */
+    struct cut_mutants { /* Deliberate bugs for the simulator. */
         bool uses_resolve_time, keeps_dependents;
-    } bugs;
+    } mutants;
 
     /* The remaining fields are private. */
     struct hmap shards;   /* Maps a shard to its struct cut_shard. */
@@ -52,22 +52,22 @@ struct cut {
 };
 
 /* Returns an empty cut for the time T, in Unix milliseconds. */
-struct cut cut_new(struct mem *mem, int64_t time_ms);
+struct restore_cut restore_cut_new(struct mem *mem, int64_t time_ms);
 /* Frees the cut's memory. */
-void cut_free(struct cut *c);
+void restore_cut_free(struct restore_cut *c);
 
 /* Records an entry. */
-void cut_note_entry(struct cut *c, const struct cut_entry *e);
+void restore_cut_add_entry(struct restore_cut *c, const struct cut_entry *e);
 /* Records that `successor` has received keys of `source` in a resharding. */
-void cut_note_source(struct cut *c, uint32_t source, uint32_t successor);
+void restore_cut_add_successor(struct restore_cut *c, uint32_t source, uint32_t successor);
 /* Records a shard's limit in the next horizon. A shard keeps its limit until it gets another. */
-void cut_note_limit(struct cut *c, uint32_t shard, uint64_t limit);
+void restore_cut_set_shard_limit(struct restore_cut *c, uint32_t shard, uint64_t limit);
 /* Records a horizon that does not have T, after its limits. */
-void cut_note_horizon(struct cut *c);
+void restore_cut_pass_horizon(struct restore_cut *c);
 /* Discards all entries of a shard whose keyspace was dropped. */
-void cut_remove_shard(struct cut *c, uint32_t shard);
+void restore_cut_remove_shard(struct restore_cut *c, uint32_t shard);
 
 /* Applies the rules. Nothing more may be recorded. */
-void cut_finish(struct cut *c);
+void restore_cut_finish(struct restore_cut *c);
 /* Returns whether the restore includes an entry that was recorded. */
-bool cut_includes(const struct cut *c, const struct cut_entry *e);
+bool restore_cut_includes(const struct restore_cut *c, const struct cut_entry *e);

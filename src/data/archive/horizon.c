@@ -15,7 +15,7 @@ static struct horizon_stream *next_stream(const struct horizon *h, uint64_t *at)
     return hmap_next(&h->streams, at, &shard, &stream) ? stream : NULL;
 }
 
-static struct horizon_stream *stream_of(const struct horizon *h, uint32_t shard)
+static struct horizon_stream *get_shard_stream(const struct horizon *h, uint32_t shard)
 {
     struct horizon_stream *s = hmap_find(&h->streams, shard);
 
@@ -32,7 +32,7 @@ void horizon_free(struct horizon *h)
     hmap_free(&h->streams);
 }
 
-static void end_span(struct horizon *h)
+static void end_restorable_span(struct horizon *h)
 {
     struct horizon_stream *s;
 
@@ -43,13 +43,13 @@ static void end_span(struct horizon *h)
         s->step = HORIZON_DONE;
 }
 
-void horizon_add(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read)
+void horizon_add_stream(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read_index)
 {
     struct horizon_stream *s = mem_alloc(h->streams.mem, sizeof *s);
 
-    if (!has_snapshot) end_span(h);
+    if (!has_snapshot) end_restorable_span(h);
     *s = (struct horizon_stream){
-        .shard = shard, .step = h->step, .has_snapshot = has_snapshot, .read = read};
+        .shard = shard, .step = h->step, .has_snapshot = has_snapshot, .read_index = read_index};
     const void *old = hmap_put(&h->streams, shard, s);
     check(old == NULL);
 }
@@ -61,33 +61,33 @@ static void free_stream(struct horizon *h, uint32_t shard)
     if (s != NULL) mem_free(h->streams.mem, s, sizeof *s);
 }
 
-void horizon_remove(struct horizon *h, uint32_t shard)
+void horizon_remove_stream(struct horizon *h, uint32_t shard)
 {
     free_stream(h, shard);
-    end_span(h);
+    end_restorable_span(h);
 }
 
-void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms)
+void horizon_on_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms)
 {
-    struct horizon_stream *s = stream_of(h, shard);
+    struct horizon_stream *s = get_shard_stream(h, shard);
 
     s->has_snapshot = true;
-    s->read = index;
+    s->read_index = index;
     if (time_ms > h->newest_ms) h->newest_ms = time_ms;
 }
 
 /* A successor's start id has the index 0, and stands for the end of the copied data. Until the
  * successor's first write, no entry reports the index of that end. */
-void horizon_note_idle(struct horizon *h, uint32_t shard)
+void horizon_on_empty_read(struct horizon *h, uint32_t shard)
 {
-    struct horizon_stream *s = stream_of(h, shard);
+    struct horizon_stream *s = get_shard_stream(h, shard);
 
-    if (s->has_snapshot && s->read == 0) s->read = s->empty_index;
+    if (s->has_snapshot && s->read_index == 0) s->read_index = s->empty_index;
 }
 
-void horizon_finish(struct horizon *h, uint32_t shard)
+void horizon_finish_stream(struct horizon *h, uint32_t shard)
 {
-    stream_of(h, shard)->is_finished = true;
+    get_shard_stream(h, shard)->is_finished = true;
 }
 
 void horizon_begin_round(struct horizon *h)
@@ -97,55 +97,57 @@ void horizon_begin_round(struct horizon *h)
     if (h->step != HORIZON_DONE || h->streams.count == 0) return;
     for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
         if (!s->has_snapshot) return;
-    h->step = HORIZON_ASKS_LIMIT;
+    h->step = HORIZON_QUERY_LIMIT;
     h->round_ms = INT64_MAX;
     for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
-        s->step = HORIZON_ASKS_LIMIT;
+        s->step = HORIZON_QUERY_LIMIT;
 }
 
-bool horizon_wants_info(const struct horizon *h, uint32_t shard)
+bool horizon_needs_stream_info(const struct horizon *h, uint32_t shard)
 {
-    const struct horizon_stream *s = stream_of(h, shard);
+    const struct horizon_stream *s = get_shard_stream(h, shard);
 
-    return !s->is_finished && (s->step == HORIZON_ASKS_LIMIT || s->step == HORIZON_ASKS_PREPARED ||
-                               s->step == HORIZON_ASKS_RESOLVED);
+    return !s->is_finished &&
+           (s->step == HORIZON_QUERY_LIMIT || s->step == HORIZON_QUERY_PREPARED ||
+            s->step == HORIZON_QUERY_RESOLVED);
 }
 
-void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_info *info)
+void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct horizon_info *info)
 {
-    struct horizon_stream *s = stream_of(h, shard);
+    struct horizon_stream *s = get_shard_stream(h, shard);
 
     if (info->is_empty) s->empty_index = info->last_index;
     /* A shard without a watermark may have successors that the round does not know yet. */
-    if (info->time_ms == 0) return;
-    if (info->time_ms > h->newest_ms) h->newest_ms = info->time_ms;
-    if (s->step == HORIZON_ASKS_LIMIT) {
+    if (info->watermark_ms == 0) return;
+    if (info->watermark_ms > h->newest_ms) h->newest_ms = info->watermark_ms;
+    if (s->step == HORIZON_QUERY_LIMIT) {
         const bool is_skipped = h->bug_skips_prepared && info->prepared_index != 0;
-        if (!is_skipped && info->time_ms < h->round_ms) h->round_ms = info->time_ms;
+        if (!is_skipped && info->watermark_ms < h->round_ms) h->round_ms = info->watermark_ms;
         s->limit = info->last_index;
         s->step = HORIZON_HAS_LIMIT;
     }
-    if (s->step == HORIZON_ASKS_PREPARED) {
-        s->awaited = info->last_index;
-        s->step = HORIZON_ASKS_RESOLVED;
+    if (s->step == HORIZON_QUERY_PREPARED) {
+        s->awaited_index = info->last_index;
+        s->step = HORIZON_QUERY_RESOLVED;
     }
-    if (s->step == HORIZON_ASKS_RESOLVED &&
-        (info->prepared_index == 0 || info->prepared_index > s->awaited || h->bug_skips_prepared)) {
-        s->awaited = info->last_index;
-        s->step = HORIZON_READS;
+    if (s->step == HORIZON_QUERY_RESOLVED &&
+        (info->prepared_index == 0 || info->prepared_index > s->awaited_index ||
+         h->bug_skips_prepared)) {
+        s->awaited_index = info->last_index;
+        s->step = HORIZON_READING;
     }
 }
 
 /* Takes the steps that need no reply, and returns whether all streams are at `step`. */
-static bool all_reach(struct horizon *h, enum horizon_step step)
+static bool advance_streams_to_step(struct horizon *h, enum horizon_step step)
 {
     struct horizon_stream *s;
     bool all = true;
 
     for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;) {
-        if (s->is_finished && s->step == HORIZON_ASKS_LIMIT) s->limit = s->read;
+        if (s->is_finished && s->step == HORIZON_QUERY_LIMIT) s->limit = s->read_index;
         if (s->is_finished) s->step = step;
-        if (s->step == HORIZON_READS && s->read >= s->awaited) s->step = HORIZON_DONE;
+        if (s->step == HORIZON_READING && s->read_index >= s->awaited_index) s->step = HORIZON_DONE;
         all = all && s->step == step;
     }
     return all;
@@ -155,12 +157,13 @@ bool horizon_advance(struct horizon *h)
 {
     struct horizon_stream *s;
 
-    if (h->step == HORIZON_ASKS_LIMIT && all_reach(h, HORIZON_HAS_LIMIT)) {
-        h->step = HORIZON_ASKS_PREPARED;
+    if (h->step == HORIZON_QUERY_LIMIT && advance_streams_to_step(h, HORIZON_HAS_LIMIT)) {
+        h->step = HORIZON_QUERY_PREPARED;
         for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
-            s->step = HORIZON_ASKS_PREPARED;
+            s->step = HORIZON_QUERY_PREPARED;
     }
-    if (h->step != HORIZON_ASKS_PREPARED || !all_reach(h, HORIZON_DONE)) return false;
+    if (h->step != HORIZON_QUERY_PREPARED || !advance_streams_to_step(h, HORIZON_DONE))
+        return false;
     h->step = HORIZON_DONE;
     if (h->round_ms > h->newest_ms) return false; /* No shard has reported a time. */
     if (h->from_ms == 0) h->from_ms = h->newest_ms + 1;

@@ -26,18 +26,18 @@
 
 /* The reply to XINFO STREAM. */
 struct horizon_info {
-    int64_t time_ms; /* The watermark, or 0 if the shard cannot report one. */
+    int64_t watermark_ms; /* The watermark, or 0 if the shard cannot report one. */
     uint64_t last_index;
     uint64_t prepared_index; /* Of the oldest unresolved transaction, or 0. */
     bool is_empty;           /* The stream has no entries: its first id is its last. */
 };
 
 enum horizon_step {
-    HORIZON_ASKS_LIMIT = 1,
+    HORIZON_QUERY_LIMIT = 1,
     HORIZON_HAS_LIMIT,
-    HORIZON_ASKS_PREPARED,
-    HORIZON_ASKS_RESOLVED,
-    HORIZON_READS,
+    HORIZON_QUERY_PREPARED,
+    HORIZON_QUERY_RESOLVED,
+    HORIZON_READING,
     HORIZON_DONE,
 };
 
@@ -48,7 +48,7 @@ struct horizon_stream {
     /* The remaining fields are private. */
     enum horizon_step step;
     bool has_snapshot, is_finished;
-    uint64_t read, awaited;
+    uint64_t read_index, awaited_index;
     uint64_t empty_index; /* The last index of the last reply with `is_empty`. */
 };
 
@@ -67,23 +67,23 @@ struct horizon horizon_new(struct mem *mem);
 /* Frees all streams. */
 void horizon_free(struct horizon *h);
 
-/* Adds a stream that has been read up to the index `read`. A stream that starts with a
+/* Adds a stream that has been read up to the index `read_index`. A stream that starts with a
  * snapshot ends the current span. */
-void horizon_add(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read);
+void horizon_add_stream(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read_index);
 /* Removes a stream whose keyspace was dropped, which ends the current span. */
-void horizon_remove(struct horizon *h, uint32_t shard);
+void horizon_remove_stream(struct horizon *h, uint32_t shard);
 /* Records an entry after the snapshot, or the snapshot's last entry. */
-void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms);
+void horizon_on_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms);
 /* Records that XREAD has returned no entries. */
-void horizon_note_idle(struct horizon *h, uint32_t shard);
+void horizon_on_empty_read(struct horizon *h, uint32_t shard);
 /* Records that a resharding has ended the stream. Add the successors first. */
-void horizon_finish(struct horizon *h, uint32_t shard);
+void horizon_finish_stream(struct horizon *h, uint32_t shard);
 
 /* Starts a round. Does nothing during a round or while a snapshot is incomplete. */
 void horizon_begin_round(struct horizon *h);
 /* Returns whether the round needs a reply to XINFO STREAM from this shard. */
-bool horizon_wants_info(const struct horizon *h, uint32_t shard);
-/* Handles the reply to a request that was sent while horizon_wants_info() was true. */
-void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_info *info);
+bool horizon_needs_stream_info(const struct horizon *h, uint32_t shard);
+/* Handles the reply to a request that was sent while horizon_needs_stream_info() was true. */
+void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct horizon_info *info);
 /* Continues the round. Returns true if the round has ended and has extended the span. */
 MUST_USE bool horizon_advance(struct horizon *h);

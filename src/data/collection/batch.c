@@ -4,7 +4,7 @@
 
 #include "data/collection/hash_order.h"
 
-bool batch_next(const struct effect *batch, struct cursor *in, struct effect *out)
+bool batch_next_put(const struct effect *batch, struct cursor *in, struct effect *out)
 {
     out->kind = EFFECT_PUT;
     out->type = batch->type;
@@ -15,48 +15,51 @@ bool batch_next(const struct effect *batch, struct cursor *in, struct effect *ou
 void batch_walk_begin(struct batch_walk *w, const struct effect *e)
 {
     *w = (struct batch_walk){.effect = *e};
-    if (e->field.len == 0 || !batch_is(e)) {
-        w->is_single = true;
+    if (e->field.len == 0 || !effect_is_batch(e)) {
+        w->is_effect_next = true;
     } else if (e->field.at[0] == PART_RANGE) {
-        w->is_single = true;
+        w->is_effect_next = true;
         w->effect.field = (struct bytes){e->field.at + 1, e->field.len - 1};
-    } else if (e->field.at[0] != PART_MARKS) {
+    } else if (e->field.at[0] != PART_BITMAP) {
         w->elements = cursor_of(e->value);
     }
 }
 
 bool batch_walk_next(struct batch_walk *w, struct effect *out)
 {
-    if (w->is_single) {
-        w->is_single = false;
+    if (w->is_effect_next) {
+        w->is_effect_next = false;
         *out = w->effect;
         return true;
     }
     if (w->elements.at == w->elements.end) return false;
     *out = (struct effect){.kind = EFFECT_REMOVE, .key = w->effect.key};
-    if (w->effect.kind == EFFECT_CUT) return get_blob(&w->elements, &out->field);
-    if (batch_next(&w->effect, &w->elements, out) && out->field.at[0] != PART_SCORES) return true;
+    if (w->effect.kind == EFFECT_REMOVE_RANGE) return get_blob(&w->elements, &out->field);
+    if (batch_next_put(&w->effect, &w->elements, out) && out->field.at[0] != PART_SCORES)
+        return true;
     w->elements.at = w->elements.end;
     return false;
 }
 
-static bool takes_element(const struct effect *e)
+static bool is_valid_batch_element(const struct effect *e)
 {
     if (e->field.len == 0 || e->field.len > KEY_MAX) return false;
-    if (e->field.at[0] != PART_SCORES) return collection_takes_element(e);
+    if (e->field.at[0] != PART_SCORES) return collection_element_effect_is_valid(e);
     return e->type == ITEM_ZSET && e->field.len > SCORE_BYTES && e->value.len == 0;
 }
 
-static bool takes_elements(const struct effect *e)
+static bool is_valid_batch_put(const struct effect *e)
 {
     struct cursor in = cursor_of(e->value);
-    struct effect one = {0};
+    struct effect element_put = {0};
 
-    if (e->type == ITEM_CHUNKS || (e->flags & EFFECT_ORDERED) != 0) return false;
-    if (!batch_next(e, &in, &one) || !takes_element(&one)) return false;
-    for (const uint8_t part = one.field.at[0]; cursor_left(&in) > 0;) {
-        if (!batch_next(e, &in, &one) || !takes_element(&one)) return false;
-        if (one.field.at[0] != part && e->type != ITEM_STREAM) return false;
+    if (e->type == ITEM_CHUNKED_STRING || (e->flags & EFFECT_ORDERED) != 0) return false;
+    if (!batch_next_put(e, &in, &element_put) || !is_valid_batch_element(&element_put))
+        return false;
+    for (const uint8_t part = element_put.field.at[0]; cursor_remaining(&in) > 0;) {
+        if (!batch_next_put(e, &in, &element_put) || !is_valid_batch_element(&element_put))
+            return false;
+        if (element_put.field.at[0] != part && e->type != ITEM_STREAM) return false;
     }
     return true;
 }
@@ -66,7 +69,7 @@ static bool is_score_key(struct bytes key)
     return key.len > SCORE_BYTES && key.at[0] == PART_SCORES;
 }
 
-static bool takes_names(struct bytes names)
+static bool is_valid_tree_key_list(struct bytes names)
 {
     struct cursor in = cursor_of(names);
     struct bytes key;
@@ -74,21 +77,21 @@ static bool takes_names(struct bytes names)
     do {
         if (!get_blob(&in, &key) || key.len == 0 || key.len > KEY_MAX) return false;
         if (!is_score_key(key) && key.at[0] != PART_LIST &&
-            (key.at[0] != PART_FIELDS || key.len < PART_NAME_AT))
+            (key.at[0] != PART_FIELDS || key.len < PART_NAME_OFFSET))
             return false;
-    } while (cursor_left(&in) > 0);
+    } while (cursor_remaining(&in) > 0);
     return true;
 }
 
-bool batch_takes(const struct effect *e)
+bool batch_effect_is_valid(const struct effect *e)
 {
     const struct bytes rest = {e->field.at + 1, e->field.len - 1};
 
-    if (e->kind != (e->field.at[0] == PART_BATCH ? EFFECT_PUT : EFFECT_CUT)) return false;
+    if (e->kind != (e->field.at[0] == PART_BATCH ? EFFECT_PUT : EFFECT_REMOVE_RANGE)) return false;
     switch (e->field.at[0]) {
-    case PART_BATCH: return rest.len == 0 && takes_elements(e);
-    case PART_MARKS: return e->field.len == BATCH_MARKS_FIELD_BYTES;
-    case PART_NAMED: return rest.len == 0 && takes_names(e->value);
+    case PART_BATCH: return rest.len == 0 && is_valid_batch_put(e);
+    case PART_BITMAP: return e->field.len == BATCH_MARKS_FIELD_BYTES;
+    case PART_KEY_LIST: return rest.len == 0 && is_valid_tree_key_list(e->value);
     case PART_RANGE: return is_score_key(rest) && bytes_compare(rest, e->value) < 0;
     default: return false;
     }
@@ -100,34 +103,34 @@ static bool has_side_effects(const struct collection *c, const struct effect *e)
 {
     return e->type == ITEM_STREAM ||
            (e->type == ITEM_HASH &&
-            (e->field.at[0] != PART_FIELDS || c->timed.count > 0 || hash_is_ordered(c)));
+            (e->field.at[0] != PART_FIELDS || c->ttls.count > 0 || hash_is_ordered(c)));
 }
 
-static void put_elements(struct collection *c, const struct effect *e)
+static void apply_batch_put(struct collection *c, const struct effect *e)
 {
     struct cursor in = cursor_of(e->value);
-    struct effect one = {0};
+    struct effect element_put = {0};
 
-    check(batch_next(e, &in, &one));
-    if (!has_side_effects(c, &one)) {
+    check(batch_next_put(e, &in, &element_put));
+    if (!has_side_effects(c, &element_put)) {
         tree_put_all(&c->tree, e->value);
-        c->both = e->type == ITEM_ZSET;
+        c->has_name_index = e->type == ITEM_ZSET;
         return;
     }
     do {
-        collection_apply_element(c, e->type, &one);
-    } while (batch_next(e, &in, &one));
+        collection_apply_element(c, e->type, &element_put);
+    } while (batch_next_put(e, &in, &element_put));
 }
 
 /* Removes *key and the following keys of `in` that are near it in the tree, and writes each
  * page once. Returns true if keys remain, and then sets *key to the next key. */
-static bool remove_near(struct tree *t, struct cursor *in, struct bytes *key)
+static bool remove_nearby_keys(struct tree *t, struct cursor *in, struct bytes *key)
 {
     enum { SPAN = 4096, STEPS_PER_SEEK = 32 };
     const uint64_t first = tree_rank(t, *key);
     uint8_t marks[SPAN / 8] = {0};
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
     bool more = true;
     uint32_t at = 0;
 
@@ -143,29 +146,30 @@ static bool remove_near(struct tree *t, struct cursor *in, struct bytes *key)
         marked = at;
         more = get_blob(in, key);
     }
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     tree_remove_marked(t, first, (struct bytes){marks, (at + 7) / 8});
     return more;
 }
 
-static void remove_elements(struct tree *t, const struct effect *e)
+static void apply_batch_cut(struct tree *t, const struct effect *e)
 {
     const struct bytes rest = {e->field.at + 1, e->field.len - 1};
     struct cursor in = cursor_of(e->value);
     struct bytes key;
 
-    if (e->field.at[0] == PART_MARKS)
+    if (e->field.at[0] == PART_BITMAP)
         tree_remove_marked(t, load_u64be(rest.at), e->value);
     else if (e->field.at[0] == PART_RANGE)
-        tree_cut(t, rest, e->value, UINT64_MAX);
+        tree_remove_range(t, rest, e->value, UINT64_MAX);
     else
         for (bool more = get_blob(&in, &key); more;)
-            more = remove_near(t, &in, &key);
+            more = remove_nearby_keys(t, &in, &key);
 }
 
-void batch_apply(struct collection *c, enum item_type type, const struct effect *e)
+void batch_effect_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
-    if (e->kind == EFFECT_PUT && e->type == type) put_elements(c, e);
-    if (e->kind == EFFECT_CUT && (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
-        remove_elements(&c->tree, e);
+    if (e->kind == EFFECT_PUT && e->type == type) apply_batch_put(c, e);
+    if (e->kind == EFFECT_REMOVE_RANGE &&
+        (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
+        apply_batch_cut(&c->tree, e);
 }

@@ -5,9 +5,9 @@
  *
  *    kind  field                  value
  *    PUT   PART_BATCH             for each element: blob tree key, blob value
- *    CUT   PART_NAMED             for each element, in ascending order: blob tree key
+ *    CUT   PART_KEY_LIST             for each element, in ascending order: blob tree key
  *    CUT   PART_RANGE, tree key   a tree key, the exclusive end of a range in SCORES
- *    CUT   PART_MARKS, u64be rank a bitmap; bit i % 8 of byte i / 8 removes the element
+ *    CUT   PART_BITMAP, u64be rank a bitmap; bit i % 8 of byte i / 8 removes the element
  *                                 at rank + i, counted before the effect
  *
  * Except in a stream, the elements of one effect belong to one part of the tree. For a
@@ -15,7 +15,7 @@
  * only after all effects of the command. CUT applies only to lists, sets and sorted sets.
  *
  * A reader of the change feed has no tree, so the log must name what a command removes.
- * PART_MARKS therefore only removes members from FIELDS that earlier effects have removed
+ * PART_BITMAP therefore only removes members from FIELDS that earlier effects have removed
  * from SCORES. If a mirror's sorted set has no FIELDS, those ranks are past the last
  * element and are ignored.
  *
@@ -28,7 +28,7 @@
 enum { BATCH_MARKS_FIELD_BYTES = 1 + sizeof(uint64_t) };
 
 /* Returns whether an effect with a non-empty field is a batch effect. */
-static inline bool batch_is(const struct effect *e)
+static inline bool effect_is_batch(const struct effect *e)
 {
     return e->field.at[0] >= PART_BATCH;
 }
@@ -36,14 +36,14 @@ static inline bool batch_is(const struct effect *e)
 /* Reads the next element from `in`, a cursor over the value of the batch PUT `batch`.
  * Sets *out to a PUT of that element alone. Returns false if there is no further
  * element. */
-bool batch_next(const struct effect *batch, struct cursor *in, struct effect *out);
+bool batch_next_put(const struct effect *batch, struct cursor *in, struct effect *out);
 
 /* Iterates over an effect as if each element had its own effect, for output to users. The
  * walk omits changes that only update the second index of a sorted set. A REMOVE from a
  * sorted set may have a tree key in SCORES. A zeroed walk is at its end. */
 struct batch_walk {
     struct effect effect;
-    bool is_single;         /* `effect` itself comes next. */
+    bool is_effect_next;    /* `effect` itself comes next. */
     struct cursor elements; /* The remaining elements of a batch effect. */
 };
 /* Starts a walk over a valid effect, which need not be a batch effect. */
@@ -52,6 +52,6 @@ void batch_walk_begin(struct batch_walk *w, const struct effect *e);
 bool batch_walk_next(struct batch_walk *w, struct effect *out);
 
 /* Returns whether a batch effect is well-formed. */
-MUST_USE bool batch_takes(const struct effect *e);
+MUST_USE bool batch_effect_is_valid(const struct effect *e);
 /* Applies a batch effect to a collection of the type `type`. */
-void batch_apply(struct collection *c, enum item_type type, const struct effect *e);
+void batch_effect_apply(struct collection *c, enum item_type type, const struct effect *e);

@@ -10,18 +10,18 @@
 
 /* ---- Arguments ---- */
 
-static bool is_counted(const struct command *c)
+static bool is_multi_pop(const struct command *c)
 {
     return c->id == COMMAND_BLMPOP || c->id == COMMAND_BZMPOP;
 }
 
 /* Parses a timeout in seconds. Rounds up to whole ms, because a very short timeout must
  * not become 0, which means no timeout. */
-static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t *out)
+static enum error_code parse_timeout_seconds(struct bytes text, struct wall_time now, uint64_t *out)
 {
     long double seconds;
 
-    if (!number_parse(text, &seconds)) return ERROR_SECONDS;
+    if (!number_parse_long_double(text, &seconds)) return ERROR_SECONDS;
     const long double ms = seconds * 1000;
     if (ms <= -1) return ERROR_TIMEOUT_BELOW;
     if (ms > (long double)INT64_MAX - (long double)now.ms) return ERROR_TIMEOUT_RANGE;
@@ -31,35 +31,36 @@ static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t
 }
 
 /* Parses the arguments of a blocking command on lists or sorted sets into `b`. */
-static enum error_code pop_read(struct blocking *b, struct wall now)
+static enum error_code parse_blocking_pop(struct blocking_call *b, struct wall_time now)
 {
     const enum command_id id = b->command->id;
     const bool sorted = id == COMMAND_BZPOPMIN || id == COMMAND_BZPOPMAX || id == COMMAND_BZMPOP;
     bool left;
 
     b->type = sorted ? ITEM_ZSET : ITEM_LIST;
-    b->pops = id != COMMAND_BLMOVE && id != COMMAND_BRPOPLPUSH;
-    if (is_counted(b->command)) {
-        struct mpop m;
-        const enum error_code o = eval_mpop_read(b->args + 1, b->n_args - 1, b->type, &m);
-        if (o != ERROR_NONE) return o;
-        b->first = 3;
+    b->is_pop = id != COMMAND_BLMOVE && id != COMMAND_BRPOPLPUSH;
+    if (is_multi_pop(b->command)) {
+        struct mpop_args m;
+        const enum error_code error = eval_parse_mpop_args(b->args + 1, b->n_args - 1, b->type, &m);
+        if (error != ERROR_NONE) return error;
+        b->first_key = 3;
         b->n_keys = m.n_keys;
-        b->low = m.low;
-        return timeout_read(b->args[1], now, &b->ms);
+        b->is_low_end = m.from_low_end;
+        return parse_timeout_seconds(b->args[1], now, &b->timeout_ms);
     }
-    if (id == COMMAND_BLMOVE && (!list_side(b->args[3], &left) || !list_side(b->args[4], &left)))
+    if (id == COMMAND_BLMOVE &&
+        (!list_parse_side(b->args[3], &left) || !list_parse_side(b->args[4], &left)))
         return ERROR_SYNTAX;
-    b->first = 1;
-    b->n_keys = b->pops ? b->n_args - 2 : 1;
-    b->low = id == COMMAND_BLPOP || id == COMMAND_BZPOPMIN;
-    return timeout_read(b->args[b->n_args - 1], now, &b->ms);
+    b->first_key = 1;
+    b->n_keys = b->is_pop ? b->n_args - 2 : 1;
+    b->is_low_end = id == COMMAND_BLPOP || id == COMMAND_BZPOPMIN;
+    return parse_timeout_seconds(b->args[b->n_args - 1], now, &b->timeout_ms);
 }
 
-bool blocking_read(struct blocking *b, struct wall now, struct mem *mem)
+bool blocking_parse(struct blocking_call *b, struct wall_time now, struct mem *mem)
 {
     if (!(b->command->flags & CF_BLOCKING)) return false;
-    if (b->command->eval != eval_xread) return pop_read(b, now) == ERROR_NONE;
+    if (b->command->eval != eval_xread) return parse_blocking_pop(b, now) == ERROR_NONE;
 
     struct buf error = buf_new(mem);
     const struct command_call call = {.command = b->command,
@@ -67,71 +68,73 @@ bool blocking_read(struct blocking *b, struct wall now, struct mem *mem)
                                       .n_args = b->n_args,
                                       .now = now,
                                       .reply = &(struct reply){&error, 2}};
-    const bool blocks = stream_blocks(&call, b);
+    const bool blocks = stream_parse_blocking(&call, b);
     buf_free(&error);
     return blocks;
 }
 
-uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
-                         struct bytes out[BLOCKING_NARROW_ARGS])
+uint32_t blocking_single_key_args(const struct blocking_call *b, uint32_t nth_key,
+                                  struct bytes out[BLOCKING_SINGLE_KEY_ARGS_MAX])
 {
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < b->first; i++)
+    for (uint32_t i = 0; i < b->first_key; i++)
         out[n++] = b->args[i];
-    if (is_counted(b->command)) out[2] = BYTES_OF("1");
-    out[n++] = b->args[b->first + nth_key];
-    for (uint32_t i = b->first + b->n_keys; i < b->n_args; i++)
+    if (is_multi_pop(b->command)) out[2] = BYTES_OF("1");
+    out[n++] = b->args[b->first_key + nth_key];
+    for (uint32_t i = b->first_key + b->n_keys; i < b->n_args; i++)
         out[n++] = b->args[i];
     return n;
 }
 
 /* ---- Checking whether a waiting call can be served ---- */
 
-struct demand blocking_demand(const struct blocking *b, uint32_t nth_key)
+struct wait_condition blocking_wait_condition(const struct blocking_call *b, uint32_t nth_key)
 {
-    const bool takes = (b->command->flags & CF_WRITE) != 0;
-    const struct bytes *key = &b->args[b->first + nth_key];
+    const bool consumes = (b->command->flags & CF_WRITE) != 0;
+    const struct bytes *key = &b->args[b->first_key + nth_key];
 
-    return (struct demand){b->type, takes, *key, takes ? b->group : key[b->n_keys]};
+    return (struct wait_condition){b->type, consumes, *key, consumes ? b->group : key[b->n_keys]};
 }
 
 /* Returns a dummy read-only call, because opening a key requires a struct
  * command_call. */
-static struct command_call call_of(const struct blocking_look *look, struct reply *reply)
+static struct command_call dummy_read_call(const struct blocking_context *context,
+                                           struct reply *reply)
 {
-    return (struct command_call){.command = command_row(COMMAND_EXISTS),
-                                 .now = look->now,
-                                 .view = look->view,
+    return (struct command_call){.command = command_by_id(COMMAND_EXISTS),
+                                 .now = context->now,
+                                 .view = context->view,
                                  .reply = reply};
 }
 
-struct stream_count {
+struct servable_count_args {
     const struct command_call *call;
-    const struct demand *demand;
-    bool waited;
+    const struct wait_condition *condition;
+    bool has_waited;
     uint64_t *n;
 };
 
-static void count_stream(const void *arg)
+static void count_stream_servable(const void *arg)
 {
-    const struct stream_count *c = arg;
+    const struct servable_count_args *c = arg;
 
-    *c->n = stream_supply(c->call, c->demand, c->waited);
+    *c->n = stream_count_servable(c->call, c->condition, c->has_waited);
 }
 
-uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d)
+uint64_t blocking_count_servable(const struct blocking_context *context,
+                                 const struct wait_condition *d)
 {
-    struct buf error = buf_new(look->mem);
-    const struct command_call call = call_of(look, &(struct reply){&error, 2});
-    uint64_t n = look->waited ? 0 : SUPPLY_ALL;
+    struct buf error = buf_new(context->mem);
+    const struct command_call call = dummy_read_call(context, &(struct reply){&error, 2});
+    uint64_t n = context->has_waited ? 0 : BLOCKING_SERVE_ALL;
     struct elements e;
 
     if (d->type == ITEM_STREAM) {
         /* If a page is corrupt, the command runs and reports the error. */
-        n = SUPPLY_ALL;
-        (void)view_run(look->view, count_stream,
-                       &(struct stream_count){&call, d, look->waited, &n});
+        n = BLOCKING_SERVE_ALL;
+        (void)view_run_guarded(context->view, count_stream_servable,
+                               &(struct servable_count_args){&call, d, context->has_waited, &n});
     } else if (elements_open(&e, &call, d->key, d->type)) {
         n = elements_count(&e);
         elements_close(&e);
@@ -140,16 +143,16 @@ uint64_t blocking_supply(const struct blocking_look *look, const struct demand *
     return n;
 }
 
-void blocking_pin(const struct blocking_look *look, const struct blocking *b, struct bytes *args,
-                  struct buf *ids)
+void blocking_resolve_last_ids(const struct blocking_context *context,
+                               const struct blocking_call *b, struct bytes *args, struct buf *ids)
 {
-    const struct command_call call = call_of(look, &(struct reply){ids, 2});
-    struct bytes *seen = args + b->first + b->n_keys, id;
+    const struct command_call call = dummy_read_call(context, &(struct reply){ids, 2});
+    struct bytes *seen = args + b->first_key + b->n_keys, id;
 
     for (uint32_t i = 0; i < b->n_keys; i++) {
         struct stream s;
-        if (!stream_open(&s, &call, args[b->first + i])) return;
-        stream_reply_id(call.reply, s.head.last);
+        if (!stream_open(&s, &call, args[b->first_key + i])) return;
+        stream_reply_id(call.reply, s.head.last_id);
         stream_close(&s);
     }
     for (struct cursor in = cursor_of(buf_bytes(ids)); reply_read_bulk(&in, &id); seen++)
@@ -160,50 +163,50 @@ void blocking_pin(const struct blocking_look *look, const struct blocking *b, st
 
 /* Evaluates the non-blocking command `id` with `n_args` of this call's arguments,
  * starting at index `from`. */
-static void run_as(const struct command_call *call, enum command_id id, uint32_t from,
-                   uint32_t n_args)
+static void eval_as_nonblocking(const struct command_call *call, enum command_id id, uint32_t from,
+                                uint32_t n_args)
 {
     struct command_call plain = *call;
 
-    plain.command = command_row(id);
+    plain.command = command_by_id(id);
     plain.args += from;
     plain.n_args = n_args;
     plain.command->eval(&plain);
 }
 
-static void pop_member(struct elements *e, bool low)
+static void pop_zset_member(struct elements *e, bool low)
 {
     const uint64_t rank = low ? 0 : elements_count(e) - 1;
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     tree_seek_rank(&w, &e->c.tree, rank);
     check(tree_next(&w, &element));
-    zset_give(e, e->call->reply, &element);
-    tree_walk_end(&w);
-    elements_cut(e, rank, rank + 1);
+    zset_reply_member_and_score(e, e->call->reply, &element);
+    tree_iter_close(&w);
+    elements_remove_range(e, rank, rank + 1);
 }
 
-static void pop_element(struct elements *e, bool left)
+static void pop_list_element(struct elements *e, bool left)
 {
-    struct buf value = scratch_new(e->call);
+    struct buf value = eval_scratch_buf(e->call);
 
-    list_take(e, left, &value);
+    list_pop_one(e, left, &value);
     reply_bulk(e->call->reply, buf_bytes(&value));
     buf_free(&value);
 }
 
 /* Implements BLPOP, BRPOP, BZPOPMIN and BZPOPMAX: pops from the first non-empty key. */
-static void pop_first(const struct command_call *call, const struct blocking *b)
+static void pop_first_nonempty(const struct command_call *call, const struct blocking_call *b)
 {
-    for (uint32_t i = b->first; i < b->first + b->n_keys; i++) {
+    for (uint32_t i = b->first_key; i < b->first_key + b->n_keys; i++) {
         struct elements e;
         if (!elements_open(&e, call, call->args[i], b->type)) return;
         const bool any = elements_count(&e) > 0;
         if (any) {
             reply_array(call->reply, b->type == ITEM_ZSET ? 3 : 2);
             reply_bulk(call->reply, call->args[i]);
-            (b->type == ITEM_ZSET ? pop_member : pop_element)(&e, b->low);
+            (b->type == ITEM_ZSET ? pop_zset_member : pop_list_element)(&e, b->is_low_end);
         }
         elements_close(&e);
         if (any) return;
@@ -213,33 +216,35 @@ static void pop_first(const struct command_call *call, const struct blocking *b)
 
 void eval_blocking(const struct command_call *call)
 {
-    struct blocking b = {.command = call->command, .args = call->args, .n_args = call->n_args};
-    const enum error_code o = pop_read(&b, call->now);
+    struct blocking_call b = {.command = call->command, .args = call->args, .n_args = call->n_args};
+    const enum error_code error = parse_blocking_pop(&b, call->now);
 
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     switch ((int)call->command->id) {
-    case COMMAND_BLMOVE: run_as(call, COMMAND_LMOVE, 0, call->n_args - 1); return;
-    case COMMAND_BRPOPLPUSH: run_as(call, COMMAND_RPOPLPUSH, 0, call->n_args - 1); return;
-    case COMMAND_BLMPOP: run_as(call, COMMAND_LMPOP, 1, call->n_args - 1); return;
-    case COMMAND_BZMPOP: run_as(call, COMMAND_ZMPOP, 1, call->n_args - 1); return;
+    case COMMAND_BLMOVE: eval_as_nonblocking(call, COMMAND_LMOVE, 0, call->n_args - 1); return;
+    case COMMAND_BRPOPLPUSH:
+        eval_as_nonblocking(call, COMMAND_RPOPLPUSH, 0, call->n_args - 1);
+        return;
+    case COMMAND_BLMPOP: eval_as_nonblocking(call, COMMAND_LMPOP, 1, call->n_args - 1); return;
+    case COMMAND_BZMPOP: eval_as_nonblocking(call, COMMAND_ZMPOP, 1, call->n_args - 1); return;
     }
-    pop_first(call, &b);
+    pop_first_nonempty(call, &b);
 }
 
 /* ---- Undoing a pop ---- */
 
 /* Reads the next bulk string or score of a reply, skipping any array headers. */
-static bool next_word(struct cursor *in, struct bytes *word)
+static bool next_reply_value(struct cursor *in, struct bytes *word)
 {
     int64_t n;
 
-    while (reply_read_head(in, '*', &n))
+    while (reply_read_header(in, '*', &n))
         ;
-    if (cursor_left(in) == 0 || in->at[0] != ',') return reply_read_bulk(in, word);
-    if (!reply_read_whole(in, word) || word->len < 3) return false;
+    if (cursor_remaining(in) == 0 || in->at[0] != ',') return reply_read_bulk(in, word);
+    if (!reply_read_any(in, word) || word->len < 3) return false;
     *word = (struct bytes){word->at + 1, word->len - 3};
     return true;
 }
@@ -248,29 +253,29 @@ static bool next_word(struct cursor *in, struct bytes *word)
  * ZADD in reverse order. The element that was popped last is then put back first, and
  * each score precedes its member, as ZADD requires. ZADD gets NX, so that a member that
  * was added again in the meantime keeps its newer score. */
-void blocking_undo(struct popped from, struct bytes reply, struct mem *mem, blocking_undo_fn *give,
-                   void *ctx)
+void blocking_undo_pop(struct pop_source from, struct bytes reply, struct mem *mem,
+                       blocking_undo_fn *emit, void *ctx)
 {
     /* Maximum number of values in one generated LPUSH, RPUSH or ZADD. Must be even, so
      * that a score stays with its member. */
-    enum { WORDS_MAX = 1024 };
-    struct bytes args[3 + WORDS_MAX], word;
+    enum { VALUES_MAX = 1024 };
+    struct bytes args[3 + VALUES_MAX], word;
     struct cursor in = cursor_of(reply);
     struct buf words = buf_new(mem);
     const uint32_t head = from.type == ITEM_ZSET ? 3 : 2;
 
-    if (!next_word(&in, &args[1])) return;
-    args[0] = bytes_of_str(from.type == ITEM_ZSET ? "ZADD" : from.low ? "LPUSH" : "RPUSH");
+    if (!next_reply_value(&in, &args[1])) return;
+    args[0] = bytes_of_str(from.type == ITEM_ZSET ? "ZADD" : from.is_low_end ? "LPUSH" : "RPUSH");
     args[2] = BYTES_OF("NX");
-    while (next_word(&in, &word))
+    while (next_reply_value(&in, &word))
         buf_put(&words, &word, sizeof word);
     while (words.len > 0) {
         uint32_t n = head;
-        for (; n < head + WORDS_MAX && words.len > 0; n++) {
+        for (; n < head + VALUES_MAX && words.len > 0; n++) {
             words.len -= sizeof word;
             memcpy(&args[n], words.at + words.len, sizeof word);
         }
-        give(ctx, args, n);
+        emit(ctx, args, n);
     }
     buf_free(&words);
 }

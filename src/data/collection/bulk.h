@@ -18,48 +18,48 @@
  * one message, whose limit is only slightly higher (peer/receive.c). */
 #define BULK_ENTRY_MAX (UINT64_C(1) << 30)
 
-/* The size of a write, for bulk_refusal(). */
+/* The size of a write, for bulk_check_limits(). */
 struct bulk_size {
-    uint64_t effects;
-    uint64_t bytes; /* Total size of the effects' fields and values. */
-    bool frees;     /* The write only removes elements, and so may exceed --memory. */
+    uint64_t n_effects;
+    uint64_t bytes;    /* Total size of the effects' fields and values. */
+    bool only_removes; /* The write only removes elements, and so may exceed --memory. */
 };
 /* Returns the reason why a write of this size to `key` is not possible, or ERROR_NONE. */
-MUST_USE enum error_code bulk_refusal(const struct command_call *call, struct bytes key,
-                                      struct bulk_size size);
+MUST_USE enum error_code bulk_check_limits(const struct command_call *call, struct bytes key,
+                                           struct bulk_size size);
 
 /* ---- Storing ---- */
 
 /* The elements of a command's result. */
-struct gathered {
+struct result_set {
     const struct command_call *call;
     /* For each element: blob tree key, blob value. A member of a sorted set has its tree
      * key in FIELDS. */
-    struct buf all;
+    struct buf encoded;
     uint64_t n;
     /* Set once the elements exceed a limit. Further elements are then ignored. */
-    enum error_code refusal;
+    enum error_code error;
 };
 
-/* Returns an empty result. The caller must free its buffer `all`. */
-static inline struct gathered gathered_new(const struct command_call *call)
+/* Returns an empty result. The caller must free its buffer `encoded`. */
+static inline struct result_set result_set_new(const struct command_call *call)
 {
-    return (struct gathered){.call = call, .all = scratch_new(call)};
+    return (struct result_set){.call = call, .encoded = eval_scratch_buf(call)};
 }
 /* Appends an element's tree key and the length of its value. The caller must then append
- * the value to g->all. Returns false, and appends nothing, if g->refusal is set. */
-bool gathered_begin(struct gathered *g, struct bytes key, uint64_t value_len);
-/* Appends an element. Returns false if g->refusal is set. */
-bool gathered_put(struct gathered *g, struct bytes key, struct bytes value);
+ * the value to g->encoded. Returns false, and appends nothing, if g->error is set. */
+bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t value_len);
+/* Appends an element. Returns false if g->error is set. */
+bool result_set_add(struct result_set *g, struct bytes key, struct bytes value);
 /* Appends an element unless its tree key is already present. `index` is a hash table
  * that only this function fills. Returns the value of an element that was already
  * present, which the caller may overwrite, or else NULL. */
-uint8_t *gathered_unite(struct gathered *g, struct hmap *index, struct bytes key,
-                        struct bytes value);
+uint8_t *result_set_add_unique(struct result_set *g, struct hmap *index, struct bytes key,
+                               struct bytes value);
 
-/* Decodes the element of struct gathered that starts at `at`. Returns its tree key, and
+/* Decodes the element of struct result_set that starts at `at`. Returns its tree key, and
  * sets *value unless `value` is NULL. */
-static inline struct bytes gathered_at(const void *at, struct bytes *value)
+static inline struct bytes result_set_decode_element(const void *at, struct bytes *value)
 {
     const uint8_t *next = at;
     const size_t key_len = (size_t)load_varint(&next);
@@ -71,52 +71,52 @@ static inline struct bytes gathered_at(const void *at, struct bytes *value)
     return key;
 }
 /* Compares the tree keys of two elements, given as struct sort_item. */
-int gathered_compare(const void *a, const void *b);
+int result_set_compare_keys(const void *a, const void *b);
 /* Returns an array with one item per element, in the order of the tree keys. With
  * `by_score`, the elements must be members of a sorted set, and are ordered by score and
  * name. The caller frees the array. */
-struct sort_item *gathered_sort(const struct gathered *g, bool by_score);
+struct sort_item *result_set_sort(const struct result_set *g, bool by_score);
 
 /* Replaces `key` with a collection of the gathered elements, or deletes `key` if there
  * are none. Only the elements of a hash, set or sorted set may be in any order. Returns
  * an error, with nothing changed, if the collection exceeds a limit. */
-MUST_USE enum error_code bulk_store(const struct gathered *g, struct bytes key,
+MUST_USE enum error_code bulk_store(const struct result_set *g, struct bytes key,
                                     enum item_type type);
 /* Calls bulk_store(), and replies with the number of elements or with the error. */
-void bulk_store_and_reply(const struct gathered *g, struct bytes key, enum item_type type);
+void bulk_store_and_reply(const struct result_set *g, struct bytes key, enum item_type type);
 /* Replaces `to` with a copy of the collection `from`, without a TTL. Returns false after
  * replying with an error. */
-bool bulk_copy(const struct command_call *call, struct bytes from, struct bytes to,
-               enum item_type type);
+bool bulk_copy_collection(const struct command_call *call, struct bytes from, struct bytes to,
+                          enum item_type type);
 
 /* ---- Removing ---- */
 
 /* A set of ranks. */
-struct marks {
-    uint64_t first; /* The rank of the first bit. */
+struct rank_bitmap {
+    uint64_t first_rank; /* The rank of the first bit. */
     struct buf bits;
     uint64_t n; /* Number of marked ranks. */
 };
-/* Marks the rank m->first + `offset`. Returns false if that rank was already marked. */
-bool marks_add(struct marks *m, uint64_t offset);
+/* Marks the rank m->first_rank + `offset`. Returns false if that rank was already marked. */
+bool rank_bitmap_add(struct rank_bitmap *m, uint64_t offset);
 /* Advances *offset to the next marked offset, unless *offset itself is marked. Returns
  * false if there is none. */
-bool marks_next(const struct marks *m, uint64_t *offset);
+bool rank_bitmap_next(const struct rank_bitmap *m, uint64_t *offset);
 
 /* Returns the reason why `n` scattered elements of `e` cannot be removed, or ERROR_NONE.
  * `bytes` is the total length of their names, if known. */
-MUST_USE enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint64_t bytes);
+MUST_USE enum error_code bulk_check_removal(const struct elements *e, uint64_t n, uint64_t bytes);
 /* Removes the marked elements of a list or set. At least one element must remain. */
-void bulk_remove(struct elements *e, const struct marks *m);
+void bulk_remove_marked(struct elements *e, const struct rank_bitmap *m);
 
 /* Returns whether bulk_remove_members() is possible for `n` members of the sorted set
  * `e`, and is faster than removing them one by one. */
-bool bulk_scans_members(const struct elements *e, uint64_t n);
+bool bulk_should_scan_members(const struct elements *e, uint64_t n);
 typedef bool bulk_member_test(const void *ctx, struct bytes member, const uint8_t *score);
 /* Removes members from a sorted set by scanning its whole index by name (FIELDS). `m`
  * marks their ranks. `is_removed` must return true for exactly these members. */
-void bulk_remove_members(struct elements *e, const struct marks *m, bulk_member_test *is_removed,
-                         const void *ctx);
+void bulk_remove_members(struct elements *e, const struct rank_bitmap *m,
+                         bulk_member_test *is_removed, const void *ctx);
 /* Removes the elements with ranks in [from, to), which must not be all elements of a list
  * or sorted set. */
-void bulk_cut(struct elements *e, uint64_t from, uint64_t to);
+void bulk_remove_range(struct elements *e, uint64_t from, uint64_t to);

@@ -8,15 +8,15 @@
 #include "data/collection/bulk.h"
 
 enum {
-    STEP_ELEMENTS = 4096,  /* Number of elements that one effect covers. */
-    STEP_BYTES = 32 << 10, /* Size of the tree keys that one effect names. */
-    BATCHED_MIN = 16,      /* Fewer elements are removed one by one. */
+    EFFECT_ELEMENTS_BASE = 4096,      /* Number of elements that one effect covers. */
+    EFFECT_KEY_BYTES_BASE = 32 << 10, /* Size of the tree keys that one effect names. */
+    BATCH_ELEMENTS_MIN = 16,          /* Fewer elements are removed one by one. */
     /* Removing one member of a sorted set by searching costs as much as scanning this
      * many members. */
     SCANNED_PER_SEARCH = 16,
 };
 
-bool marks_add(struct marks *m, uint64_t offset)
+bool rank_bitmap_add(struct rank_bitmap *m, uint64_t offset)
 {
     const size_t at = (size_t)(offset / 8);
     const uint8_t bit = (uint8_t)(1U << offset % 8);
@@ -31,180 +31,184 @@ bool marks_add(struct marks *m, uint64_t offset)
     return true;
 }
 
-bool marks_next(const struct marks *m, uint64_t *offset)
+bool rank_bitmap_next(const struct rank_bitmap *m, uint64_t *offset)
 {
-    return tree_next_mark(buf_bytes(&m->bits), offset);
+    return bitmap_next_set_bit(buf_bytes(&m->bits), offset);
 }
 
 /* An effect for a long key covers more elements, so that the repeated key does not make
  * the log entry large. */
-static uint64_t step_elements(const struct elements *e)
+static uint64_t elements_per_effect(const struct elements *e)
 {
-    return STEP_ELEMENTS + 16 * e->key.len;
+    return EFFECT_ELEMENTS_BASE + 16 * e->key.len;
 }
 
-static uint64_t step_bytes(const struct elements *e)
+static uint64_t bytes_per_effect(const struct elements *e)
 {
-    return STEP_BYTES + 4 * e->key.len;
+    return EFFECT_KEY_BYTES_BASE + 4 * e->key.len;
 }
 
 /* Emits one of several effects of a command. The next effect needs the changed tree. */
-static void emit_step(struct elements *e, const struct effect *effect)
+static void emit_and_reload(struct elements *e, const struct effect *effect)
 {
-    const bool is_last = e->is_last;
+    const bool is_last = e->is_last_change;
 
-    e->is_last = false;
+    e->is_last_change = false;
     elements_emit(e, effect);
-    e->is_last = is_last;
+    e->is_last_change = is_last;
 }
 
-static void note_removed(const struct elements *e, uint64_t n)
+static void count_bulk_removal(const struct elements *e, uint64_t n)
 {
-    if (e->call->removed != NULL && n >= STEP_ELEMENTS) *e->call->removed += n;
+    if (e->call->n_removed != NULL && n >= EFFECT_ELEMENTS_BASE) *e->call->n_removed += n;
 }
 
 /* ---- Scattered elements ---- */
 
-static bool may_batch(const struct elements *e, uint64_t n)
+static bool can_batch_removal(const struct elements *e, uint64_t n)
 {
-    return e->call->view->batches && n >= BATCHED_MIN;
+    return e->call->view->allows_batches && n >= BATCH_ELEMENTS_MIN;
 }
 
-enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint64_t bytes)
+enum error_code bulk_check_removal(const struct elements *e, uint64_t n, uint64_t bytes)
 {
     enum { LENGTH_BYTES = 3 }; /* The length of a tree key, as a varint. */
-    struct bulk_size size = {.effects = n, .bytes = bytes, .frees = true};
+    struct bulk_size size = {.n_effects = n, .bytes = bytes, .only_removes = true};
 
-    if (may_batch(e, n)) {
+    if (can_batch_removal(e, n)) {
         size.bytes += n * LENGTH_BYTES;
-        size.effects = e->c.tree.count / step_elements(e) + size.bytes / step_bytes(e) + 2;
-        if (size.effects > n) size.effects = n;
+        size.n_effects = e->c.tree.count / elements_per_effect(e) +
+                         size.bytes / bytes_per_effect(e) + 2;
+        if (size.n_effects > n) size.n_effects = n;
     }
-    return bulk_refusal(e->call, e->key, size);
+    return bulk_check_limits(e->call, e->key, size);
 }
 
 /* Appends the tree keys of the marked elements for one effect, starting at the marked offset
  * *offset, and advances *offset. Earlier effects have removed `removed` elements. Returns the
  * number of keys. */
-static uint64_t put_names(const struct elements *e, const struct marks *m, uint64_t *offset,
-                          uint64_t removed, struct buf *out)
+static uint64_t append_marked_keys(const struct elements *e, const struct rank_bitmap *m,
+                                   uint64_t *offset, uint64_t removed, struct buf *out)
 {
     enum { STEPS_PER_SEEK = 16 };
-    const uint64_t end = *offset + step_elements(e);
+    const uint64_t end = *offset + elements_per_effect(e);
     uint64_t at = *offset, n = 0;
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
-    tree_seek_rank(&w, &e->c.tree, m->first + at - removed);
-    for (; out->len < step_bytes(e) && marks_next(m, offset) && *offset < end; ++*offset, n++) {
+    tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
+    for (; out->len < bytes_per_effect(e) && rank_bitmap_next(m, offset) && *offset < end;
+         ++*offset, n++) {
         if (*offset - at > STEPS_PER_SEEK) {
-            tree_walk_end(&w);
+            tree_iter_close(&w);
             at = *offset;
-            tree_seek_rank(&w, &e->c.tree, m->first + at - removed);
+            tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
         }
         do {
             check(tree_next(&w, &element));
         } while (at++ < *offset);
         buf_put_blob(out, element.key);
     }
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     return n;
 }
 
-static void emit_names(struct elements *e, const struct marks *m)
+static void emit_cut_by_keys(struct elements *e, const struct rank_bitmap *m)
 {
-    static const uint8_t field[] = {PART_NAMED};
-    struct buf names = scratch_new(e->call);
+    static const uint8_t field[] = {PART_KEY_LIST};
+    struct buf names = eval_scratch_buf(e->call);
 
-    for (uint64_t offset = 0, removed = 0; marks_next(m, &offset); names.len = 0) {
+    for (uint64_t offset = 0, removed = 0; rank_bitmap_next(m, &offset); names.len = 0) {
         /* A script has already paid for finding the elements. */
         e->c.tree.work = NULL;
-        removed += put_names(e, m, &offset, removed, &names);
-        emit_step(e, &(struct effect){.kind = EFFECT_CUT,
-                                      .key = e->key,
-                                      .field = {field, sizeof field},
-                                      .value = buf_bytes(&names)});
+        removed += append_marked_keys(e, m, &offset, removed, &names);
+        emit_and_reload(e, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
+                                            .key = e->key,
+                                            .field = {field, sizeof field},
+                                            .value = buf_bytes(&names)});
     }
     buf_free(&names);
 }
 
-static void emit_marks(struct elements *e, const struct marks *m)
+static void emit_cut_by_bitmap(struct elements *e, const struct rank_bitmap *m)
 {
-    uint8_t field[BATCH_MARKS_FIELD_BYTES] = {PART_MARKS};
+    uint8_t field[BATCH_MARKS_FIELD_BYTES] = {PART_BITMAP};
     uint64_t removed = 0;
 
-    for (uint64_t offset = 0; marks_next(m, &offset);) {
-        const size_t at = (size_t)(offset / 8), most = (size_t)(step_elements(e) / 8);
+    for (uint64_t offset = 0; rank_bitmap_next(m, &offset);) {
+        const size_t at = (size_t)(offset / 8), max_bytes = (size_t)(elements_per_effect(e) / 8);
         const uint64_t before = e->c.tree.count;
         struct bytes bits = {m->bits.at + at, m->bits.len - at};
 
-        if (bits.len > most) bits.len = most;
+        if (bits.len > max_bytes) bits.len = max_bytes;
         offset = 8 * (at + bits.len);
         while (bits.at[bits.len - 1] == 0)
             bits.len--;
-        store_u64be(field + 1, m->first + 8 * at - removed);
-        emit_step(e, &(struct effect){.kind = EFFECT_CUT,
-                                      .key = e->key,
-                                      .field = {field, sizeof field},
-                                      .value = bits});
+        store_u64be(field + 1, m->first_rank + 8 * at - removed);
+        emit_and_reload(e, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
+                                            .key = e->key,
+                                            .field = {field, sizeof field},
+                                            .value = bits});
         removed += before - e->c.tree.count;
     }
 }
 
-void bulk_remove(struct elements *e, const struct marks *m)
+void bulk_remove_marked(struct elements *e, const struct rank_bitmap *m)
 {
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
-    note_removed(e, m->n);
-    if (may_batch(e, m->n)) {
-        emit_names(e, m);
+    count_bulk_removal(e, m->n);
+    if (can_batch_removal(e, m->n)) {
+        emit_cut_by_keys(e, m);
         return;
     }
-    for (uint64_t offset = 0, removed = 0; marks_next(m, &offset); offset++, removed++) {
-        tree_seek_rank(&w, &e->c.tree, m->first + offset - removed);
+    for (uint64_t offset = 0, removed = 0; rank_bitmap_next(m, &offset); offset++, removed++) {
+        tree_seek_rank(&w, &e->c.tree, m->first_rank + offset - removed);
         check(tree_next(&w, &element));
-        emit_step(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = element.key});
-        tree_walk_end(&w);
+        emit_and_reload(
+            e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = element.key});
+        tree_iter_close(&w);
     }
 }
 
 /* ---- Members of a sorted set ---- */
 
-bool bulk_scans_members(const struct elements *e, uint64_t n)
+bool bulk_should_scan_members(const struct elements *e, uint64_t n)
 {
-    return e->type == ITEM_ZSET && may_batch(e, n) && e->c.both && n < elements_count(e) &&
-           n >= elements_count(e) / SCANNED_PER_SEARCH;
+    return e->type == ITEM_ZSET && can_batch_removal(e, n) && e->c.has_name_index &&
+           n < elements_count(e) && n >= elements_count(e) / SCANNED_PER_SEARCH;
 }
 
 /* Marks the `n` members that `is_removed` selects in the index by name (FIELDS). The ranks
  * are those after the members have left the index by score. */
-static struct marks mark_members(struct elements *e, uint64_t n, bulk_member_test *is_removed,
-                                 const void *ctx)
+static struct rank_bitmap mark_members_by_name(struct elements *e, uint64_t n,
+                                               bulk_member_test *is_removed, const void *ctx)
 {
-    const uint64_t count = elements_count(e), end = n - e->call->view->bugs.member_kept;
-    struct marks m = {.first = count - n, .bits = scratch_new(e->call)};
-    struct tree_walk w;
-    struct element element;
+    const uint64_t count = elements_count(e), end = n - e->call->view->mutants.member_not_removed;
+    struct rank_bitmap m = {.first_rank = count - n, .bits = eval_scratch_buf(e->call)};
+    struct tree_iter w;
+    struct tree_element element;
 
     /* A script pays for the removed members, however many members the scan visits. */
     e->c.tree.work = NULL;
     tree_seek_rank(&w, &e->c.tree, count);
     for (uint64_t offset = 0; m.n < end && tree_next(&w, &element); offset++)
-        if (is_removed(ctx, part_member(element.key), element.value.at)) marks_add(&m, offset);
-    tree_walk_end(&w);
+        if (is_removed(ctx, tree_key_member(element.key), element.value.at))
+            rank_bitmap_add(&m, offset);
+    tree_iter_close(&w);
     check(m.n == end);
-    note_removed(e, n);
+    count_bulk_removal(e, n);
     return m;
 }
 
-void bulk_remove_members(struct elements *e, const struct marks *m, bulk_member_test *is_removed,
-                         const void *ctx)
+void bulk_remove_members(struct elements *e, const struct rank_bitmap *m,
+                         bulk_member_test *is_removed, const void *ctx)
 {
-    struct marks by_name = mark_members(e, m->n, is_removed, ctx);
+    struct rank_bitmap by_name = mark_members_by_name(e, m->n, is_removed, ctx);
 
-    emit_names(e, m);
-    emit_marks(e, &by_name);
+    emit_cut_by_keys(e, m);
+    emit_cut_by_bitmap(e, &by_name);
     buf_free(&by_name.bits);
 }
 
@@ -212,72 +216,75 @@ void bulk_remove_members(struct elements *e, const struct marks *m, bulk_member_
 
 /* Appends the tree key of the element at index `rank`. If `rank` is just past the last
  * element, appends a tree key that sorts after all elements. */
-static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
+static void append_key_at_rank(const struct elements *e, uint64_t rank, struct buf *out)
 {
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     tree_seek_rank(&w, &e->c.tree, rank);
     if (!tree_next(&w, &element)) {
-        check(tree_before(&w, &element));
+        check(tree_prev(&w, &element));
         buf_put_u8(out, element.key.at[0] + 1);
     } else if (e->type == ITEM_ZSET && element.key.at[0] != PART_SCORES) {
         buf_put_u8(out, PART_SCORES + 1);
     } else {
         buf_put(out, element.key.at, element.key.len);
     }
-    tree_walk_end(&w);
+    tree_iter_close(&w);
 }
 
-struct range { /* A range of tree keys; `end` is exclusive. */
+struct tree_key_range { /* A range of tree keys; `end` is exclusive. */
     struct buf first, end;
 };
 
-static void range_find(struct range *r, const struct elements *e, uint64_t from, uint64_t to)
+static void find_key_range(struct tree_key_range *r, const struct elements *e, uint64_t from,
+                           uint64_t to)
 {
     r->first.len = r->end.len = 0;
-    put_key_at(e, from, &r->first);
-    put_key_at(e, to, &r->end);
+    append_key_at_rank(e, from, &r->first);
+    append_key_at_rank(e, to, &r->end);
 }
 
 /* Returns whether a member of a sorted set sorts before `key`, a result of
- * put_key_at(). */
-static bool is_before(struct bytes member, const uint8_t *score, const struct buf *key)
+ * append_key_at_rank(). */
+static bool is_member_before_key(struct bytes member, const uint8_t *score, const struct buf *key)
 {
     if (key->at[0] != PART_SCORES) return true;
     const uint64_t own = load_u64be(score), other = load_u64be(key->at + 1);
     if (own != other) return own < other;
-    return bytes_compare(member, part_member(buf_bytes(key))) < 0;
+    return bytes_compare(member, tree_key_member(buf_bytes(key))) < 0;
 }
 
 static bool is_in_range(const void *ctx, struct bytes member, const uint8_t *score)
 {
-    const struct range *r = ctx;
+    const struct tree_key_range *r = ctx;
 
-    return !is_before(member, score, &r->first) && is_before(member, score, &r->end);
+    return !is_member_before_key(member, score, &r->first) &&
+           is_member_before_key(member, score, &r->end);
 }
 
-static void cut_by_scan(struct elements *e, struct range *r, uint64_t from, uint64_t to)
+static void remove_range_by_scan(struct elements *e, struct tree_key_range *r, uint64_t from,
+                                 uint64_t to)
 {
-    range_find(r, e, from, to);
-    struct marks by_name = mark_members(e, to - from, is_in_range, r);
-    struct buf field = scratch_new(e->call), end = scratch_new(e->call);
+    find_key_range(r, e, from, to);
+    struct rank_bitmap by_name = mark_members_by_name(e, to - from, is_in_range, r);
+    struct buf field = eval_scratch_buf(e->call), end = eval_scratch_buf(e->call);
 
     /* The steps run from the end of the range, so each step ends where the last began. */
     buf_put(&end, r->end.at, r->end.len);
     while (from < to) {
-        to -= to - from < step_elements(e) ? to - from : step_elements(e);
+        to -= to - from < elements_per_effect(e) ? to - from : elements_per_effect(e);
         field.len = 0;
         buf_put_u8(&field, PART_RANGE);
-        put_key_at(e, to, &field);
-        emit_step(e, &(struct effect){.kind = EFFECT_CUT,
-                                      .key = e->key,
-                                      .field = buf_bytes(&field),
-                                      .value = buf_bytes(&end)});
+        append_key_at_rank(e, to, &field);
+        emit_and_reload(e, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
+                                            .key = e->key,
+                                            .field = buf_bytes(&field),
+                                            .value = buf_bytes(&end)});
         end.len = 0;
         buf_put(&end, field.at + 1, field.len - 1);
     }
-    emit_marks(e, &by_name);
+    emit_cut_by_bitmap(e, &by_name);
     buf_free(&by_name.bits);
     buf_free(&field);
     buf_free(&end);
@@ -285,30 +292,32 @@ static void cut_by_scan(struct elements *e, struct range *r, uint64_t from, uint
 
 /* MODE multi turns a range into one write per element, and so gains nothing from several
  * effects. */
-static void cut_in_steps(struct elements *e, struct range *r, uint64_t from, uint64_t to)
+static void remove_range_in_steps(struct elements *e, struct tree_key_range *r, uint64_t from,
+                                  uint64_t to)
 {
-    note_removed(e, to - from);
+    count_bulk_removal(e, to - from);
     while (from < to) {
-        const bool is_last = e->call->many_write || to - from <= step_elements(e);
-        const uint64_t n = is_last ? to - from : step_elements(e);
+        const bool is_last = e->call->is_multi_master || to - from <= elements_per_effect(e);
+        const uint64_t n = is_last ? to - from : elements_per_effect(e);
 
-        range_find(r, e, from, from + n);
-        (is_last ? elements_emit : emit_step)(e, &(struct effect){.kind = EFFECT_CUT,
-                                                                  .key = e->key,
-                                                                  .field = buf_bytes(&r->first),
-                                                                  .value = buf_bytes(&r->end)});
+        find_key_range(r, e, from, from + n);
+        (is_last ? elements_emit : emit_and_reload)(e,
+                                                    &(struct effect){.kind = EFFECT_REMOVE_RANGE,
+                                                                     .key = e->key,
+                                                                     .field = buf_bytes(&r->first),
+                                                                     .value = buf_bytes(&r->end)});
         to -= n;
     }
 }
 
-void bulk_cut(struct elements *e, uint64_t from, uint64_t to)
+void bulk_remove_range(struct elements *e, uint64_t from, uint64_t to)
 {
-    struct range r = {scratch_new(e->call), scratch_new(e->call)};
+    struct tree_key_range r = {eval_scratch_buf(e->call), eval_scratch_buf(e->call)};
 
-    if (bulk_scans_members(e, to - from))
-        cut_by_scan(e, &r, from, to);
+    if (bulk_should_scan_members(e, to - from))
+        remove_range_by_scan(e, &r, from, to);
     else
-        cut_in_steps(e, &r, from, to);
+        remove_range_in_steps(e, &r, from, to);
     buf_free(&r.first);
     buf_free(&r.end);
 }

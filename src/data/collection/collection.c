@@ -11,33 +11,33 @@
 #include "data/stream/stream_tree.h"
 #include "data/string/chunks.h"
 
-enum { HAS_BOTH = 1, HAS_HEAD = 2, HAS_TIMED = 3, HAS_HEAD_AND_TIMED = 4 };
+enum { FORM_NAME_INDEX = 1, FORM_HEAD = 2, FORM_TTLS = 3, FORM_HEAD_AND_TTLS = 4 };
 
-static inline bool has_head(uint8_t flags)
+static inline bool form_has_head(uint8_t form)
 {
-    return flags == HAS_HEAD || flags == HAS_HEAD_AND_TIMED;
+    return form == FORM_HEAD || form == FORM_HEAD_AND_TTLS;
 }
 
 /* Decodes the fields that precede the tree in a collection's stored value, and returns
- * where the tree begins. Unlike head_decode(), this function skips validation for speed,
+ * where the tree begins. Unlike decode_record_header(), this function skips validation for speed,
  * because each command opens a collection at least twice. */
-static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
+static inline const uint8_t *decode_header_unchecked(const uint8_t *at, struct collection *c)
 {
     c->id.entry = load_varint(&at);
     c->id.nth = (uint32_t)load_varint(&at);
-    const uint8_t flags = *at++;
-    c->both = flags == HAS_BOTH;
+    const uint8_t form = *at++;
+    c->has_name_index = form == FORM_NAME_INDEX;
     c->head = (struct bytes){NULL, 0};
-    c->timed = (struct timed){0};
-    if (has_head(flags)) {
+    c->ttls = (struct field_ttl_summary){0};
+    if (form_has_head(form)) {
         c->head.len = (size_t)load_varint(&at);
         c->head.at = at;
         at += c->head.len;
     }
-    if (flags >= HAS_TIMED) {
-        c->timed.count = load_varint(&at);
-        c->timed.first_ms = (int64_t)load_varint(&at);
-        c->timed.end_ms = (int64_t)load_varint(&at);
+    if (form >= FORM_TTLS) {
+        c->ttls.count = load_varint(&at);
+        c->ttls.first_expiry_ms = (int64_t)load_varint(&at);
+        c->ttls.last_expiry_ms = (int64_t)load_varint(&at);
     }
     return at;
 }
@@ -48,109 +48,112 @@ void collection_open(struct collection *c, struct bytes value, const struct tree
     static const uint8_t no_head[] = {0, 0, 0};
 
     if (value.len == 0) value = (struct bytes){no_head, sizeof no_head};
-    const uint8_t *at = head_load(value.at, c), *end = value.at + value.len;
+    const uint8_t *at = decode_header_unchecked(value.at, c), *end = value.at + value.len;
     check(at <= end);
-    c->own_head = buf_new(mem);
+    c->head_storage = buf_new(mem);
     tree_open(&c->tree, (struct bytes){at, (size_t)(end - at)}, pages, mem);
 }
 
-static bool get_timed(struct cursor *in, struct timed *t)
+static bool decode_ttl_summary(struct cursor *in, struct field_ttl_summary *t)
 {
     uint64_t count, first, end;
 
     if (!get_varint(in, &count) || !get_varint(in, &first) || !get_varint(in, &end)) return false;
-    *t = (struct timed){count, (int64_t)first, (int64_t)end};
+    *t = (struct field_ttl_summary){count, (int64_t)first, (int64_t)end};
     return count > 0 && first > 0 && first <= FIELD_TTL_MS_MAX && end <= FIELD_TTL_MS_MAX;
 }
 
-static bool head_decode(struct cursor *in, struct collection *c)
+static bool decode_record_header(struct cursor *in, struct collection *c)
 {
     uint64_t nth;
-    uint8_t flags;
+    uint8_t form;
 
-    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags)) return false;
+    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &form)) return false;
     c->id.nth = (uint32_t)nth;
-    if (has_head(flags) && !get_blob(in, &c->head)) return false;
-    if (flags >= HAS_TIMED && !get_timed(in, &c->timed)) return false;
-    return nth <= UINT32_MAX && flags <= HAS_HEAD_AND_TIMED;
+    if (form_has_head(form) && !get_blob(in, &c->head)) return false;
+    if (form >= FORM_TTLS && !decode_ttl_summary(in, &c->ttls)) return false;
+    return nth <= UINT32_MAX && form <= FORM_HEAD_AND_TTLS;
 }
 
-bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages)
+bool collection_read_id(struct bytes value, struct tree_id *id, bool *has_pages)
 {
     struct cursor in = cursor_of(value);
     uint64_t count, last;
     struct collection c;
 
-    if (!head_decode(&in, &c)) return false;
+    if (!decode_record_header(&in, &c)) return false;
     *id = c.id;
     if (!get_varint(&in, &count) || !get_varint(&in, &last)) return false;
     *has_pages = last > 0;
     return true;
 }
 
-bool collection_timed(struct bytes value, struct timed *out)
+bool collection_read_ttl_summary(struct bytes value, struct field_ttl_summary *out)
 {
     struct cursor in = cursor_of(value);
     struct bytes head;
     uint64_t entry, nth;
-    uint8_t flags;
+    uint8_t form;
 
-    return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &flags) &&
-           flags >= HAS_TIMED && (!has_head(flags) || get_blob(&in, &head)) && get_timed(&in, out);
+    return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &form) &&
+           form >= FORM_TTLS && (!form_has_head(form) || get_blob(&in, &head)) &&
+           decode_ttl_summary(&in, out);
 }
 
-bool collection_is_sound(struct bytes value)
+bool collection_is_valid(struct bytes value)
 {
     struct cursor in = cursor_of(value);
     struct collection c;
 
-    return head_decode(&in, &c) && tree_is_sound((struct bytes){in.at, cursor_left(&in)});
+    return decode_record_header(&in, &c) &&
+           tree_is_valid((struct bytes){in.at, cursor_remaining(&in)});
 }
 
 /* Appends the fields that precede the tree. */
-static void head_encode(const struct collection *c, struct buf *out)
+static void encode_record_header(const struct collection *c, struct buf *out)
 {
     enum { NUMBERS_MAX = 8 };
 
     buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len);
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
-    if (c->timed.count > 0)
-        buf_put_u8(out, c->head.len > 0 ? HAS_HEAD_AND_TIMED : HAS_TIMED);
+    if (c->ttls.count > 0)
+        buf_put_u8(out, c->head.len > 0 ? FORM_HEAD_AND_TTLS : FORM_TTLS);
     else
-        buf_put_u8(out, c->head.len > 0 ? HAS_HEAD : c->both);
+        buf_put_u8(out, c->head.len > 0 ? FORM_HEAD : c->has_name_index);
     if (c->head.len > 0) buf_put_blob(out, c->head);
-    if (c->timed.count > 0) {
-        buf_put_varint(out, c->timed.count);
-        buf_put_varint(out, (uint64_t)c->timed.first_ms);
-        buf_put_varint(out, (uint64_t)c->timed.end_ms);
+    if (c->ttls.count > 0) {
+        buf_put_varint(out, c->ttls.count);
+        buf_put_varint(out, (uint64_t)c->ttls.first_expiry_ms);
+        buf_put_varint(out, (uint64_t)c->ttls.last_expiry_ms);
     }
 }
 
 void collection_encode_header(const struct collection *c, struct buf *out)
 {
-    head_encode(c, out);
+    encode_record_header(c, out);
     tree_encode_counts(&c->tree, out);
 }
 
 void collection_encode(const struct collection *c, struct buf *out)
 {
-    head_encode(c, out);
+    encode_record_header(c, out);
     tree_encode(&c->tree, out);
 }
 
 void collection_close(struct collection *c)
 {
     tree_close(&c->tree);
-    buf_free(&c->own_head);
+    buf_free(&c->head_storage);
 }
 
 uint64_t collection_count(const struct collection *c, enum item_type type)
 {
-    return type == ITEM_ZSET && c->both ? c->tree.count / 2 : c->tree.count - 2 * c->timed.count;
+    return type == ITEM_ZSET && c->has_name_index ? c->tree.count / 2
+                                                  : c->tree.count - 2 * c->ttls.count;
 }
 
-bool collection_page_is_of_queue(struct bytes page)
+bool collection_is_queue_page(struct bytes page)
 {
     const struct page p = page_open(page);
 
@@ -160,25 +163,25 @@ bool collection_page_is_of_queue(struct bytes page)
 
 /* ---- Tree keys ---- */
 
-struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name)
+struct bytes tree_key_field_prefix(uint8_t *out, size_t len, struct bytes name)
 {
-    if (len > PART_NAME_AT + name.len) len = PART_NAME_AT + name.len;
+    if (len > PART_NAME_OFFSET + name.len) len = PART_NAME_OFFSET + name.len;
     out[0] = PART_FIELDS;
     store_u32be(out + 1, (uint32_t)(hash64(name) >> 32));
-    if (name.len > 0) memcpy(out + PART_NAME_AT, name.at, len - PART_NAME_AT);
+    if (name.len > 0) memcpy(out + PART_NAME_OFFSET, name.at, len - PART_NAME_OFFSET);
     return (struct bytes){out, len};
 }
 
-void part_put_field(struct buf *out, struct bytes name)
+void tree_key_append_field(struct buf *out, struct bytes name)
 {
-    const size_t len = PART_NAME_AT + name.len;
+    const size_t len = PART_NAME_OFFSET + name.len;
 
-    (void)part_field_begin(buf_extend(out, len), len, name);
+    (void)tree_key_field_prefix(buf_extend(out, len), len, name);
 }
 
 /* Maps a double to an integer with the same order. The sign bit is inverted, and for
  * negative numbers all other bits are inverted too. */
-static uint64_t sortable(double score)
+static uint64_t score_to_sortable(double score)
 {
     uint64_t bits;
 
@@ -187,7 +190,7 @@ static uint64_t sortable(double score)
     return (bits >> 63) != 0 ? ~bits : bits | UINT64_C(1) << 63;
 }
 
-static double from_sortable(uint64_t v)
+static double sortable_to_score(uint64_t v)
 {
     const uint64_t bits = (v >> 63) != 0 ? v & ~(UINT64_C(1) << 63) : ~v;
     double score;
@@ -196,26 +199,26 @@ static double from_sortable(uint64_t v)
     return score;
 }
 
-void score_store(uint8_t out[SCORE_BYTES], double score)
+void score_encode(uint8_t out[SCORE_BYTES], double score)
 {
-    store_u64be(out, sortable(score));
+    store_u64be(out, score_to_sortable(score));
 }
 
-double score_load(const uint8_t *at)
+double score_decode(const uint8_t *at)
 {
-    return from_sortable(load_u64be(at));
+    return sortable_to_score(load_u64be(at));
 }
 
-void part_put_score(struct buf *out, double score)
+void tree_key_append_score(struct buf *out, double score)
 {
     uint8_t bytes[SCORE_BYTES];
 
-    score_store(bytes, score);
+    score_encode(bytes, score);
     buf_put_u8(out, PART_SCORES);
     buf_put(out, bytes, sizeof bytes);
 }
 
-void part_put_place(struct buf *out, uint64_t number)
+void tree_key_append_list_position(struct buf *out, uint64_t number)
 {
     uint8_t bytes[sizeof number];
 
@@ -224,45 +227,47 @@ void part_put_place(struct buf *out, uint64_t number)
     buf_put(out, bytes, sizeof bytes);
 }
 
-double part_score(struct bytes key)
+double tree_key_score(struct bytes key)
 {
-    return score_load(key.at + 1);
+    return score_decode(key.at + 1);
 }
 
-struct bytes part_member(struct bytes key)
+struct bytes tree_key_member(struct bytes key)
 {
-    const size_t at = key.at[0] == PART_SCORES ? 1 + SCORE_BYTES : PART_NAME_AT;
+    const size_t at = key.at[0] == PART_SCORES ? 1 + SCORE_BYTES : PART_NAME_OFFSET;
 
     check(key.len >= at);
     return (struct bytes){key.at + at, key.len - at};
 }
 
-static bool is_field(struct bytes key)
+static bool is_valid_field_key(struct bytes key)
 {
-    if (key.len < PART_NAME_AT || key.at[0] != PART_FIELDS) return false;
-    const struct bytes name = {key.at + PART_NAME_AT, key.len - PART_NAME_AT};
+    if (key.len < PART_NAME_OFFSET || key.at[0] != PART_FIELDS) return false;
+    const struct bytes name = {key.at + PART_NAME_OFFSET, key.len - PART_NAME_OFFSET};
     return load_u32be(key.at + 1) == (uint32_t)(hash64(name) >> 32);
 }
 
-bool collection_takes(const struct effect *e)
+bool collection_effect_is_valid(const struct effect *e)
 {
-    return UNLIKELY(batch_is(e)) ? batch_takes(e) : collection_takes_element(e);
+    return UNLIKELY(effect_is_batch(e)) ? batch_effect_is_valid(e)
+                                        : collection_element_effect_is_valid(e);
 }
 
-bool collection_takes_element(const struct effect *e)
+bool collection_element_effect_is_valid(const struct effect *e)
 {
     const bool is_typed = e->kind == EFFECT_PUT;
 
-    if (e->type == ITEM_CHUNKS) return chunks_takes(e);
-    if (part_is_of_stream(e->field.at[0]) || e->type == ITEM_STREAM) return stream_takes(e);
+    if (e->type == ITEM_CHUNKED_STRING) return chunks_is_valid_effect(e);
+    if (tree_part_is_stream(e->field.at[0]) || e->type == ITEM_STREAM)
+        return stream_effect_is_valid(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
     if (is_typed && e->type == ITEM_SET && e->value.len != 0) return false;
     switch (e->field.at[0]) {
-    case PART_FIELDS: return (!is_typed || e->type != ITEM_LIST) && is_field(e->field);
+    case PART_FIELDS: return (!is_typed || e->type != ITEM_LIST) && is_valid_field_key(e->field);
     case PART_LIST: return !is_typed || e->type == ITEM_LIST;
-    case PART_TIMES:
-    case PART_DUE: return field_ttl_takes(e);
-    case PART_SCORES: return e->kind == EFFECT_CUT;
+    case PART_TTLS:
+    case PART_EXPIRY: return field_ttl_effect_is_valid(e);
+    case PART_SCORES: return e->kind == EFFECT_REMOVE_RANGE;
     default: return false;
     }
 }
@@ -272,12 +277,12 @@ bool collection_takes_element(const struct effect *e)
 /* Looks up a sorted set member by `field`, its tree key in the index by name (FIELDS).
  * Appends the member's tree key in the index by score (SCORES) to `key`. Returns false if
  * the member is not in the set. */
-static bool find_score(const struct collection *c, struct bytes field, struct buf *key)
+static bool find_score_key(const struct collection *c, struct bytes field, struct buf *key)
 {
-    const struct bytes member = part_member(field);
-    struct element e;
+    const struct bytes member = tree_key_member(field);
+    struct tree_element e;
 
-    if (c->both) {
+    if (c->has_name_index) {
         if (!tree_find(&c->tree, field, &e)) return false;
         check(e.value.len == SCORE_BYTES);
         buf_put_u8(key, PART_SCORES);
@@ -285,97 +290,97 @@ static bool find_score(const struct collection *c, struct bytes field, struct bu
         buf_put(key, member.at, member.len);
         return true;
     }
-    struct tree_walk w;
+    struct tree_iter w;
     bool found = false;
     tree_seek(&w, &c->tree, (struct bytes){NULL, 0});
     while (!found && tree_next(&w, &e))
-        found = bytes_equal(part_member(e.key), member);
+        found = bytes_equal(tree_key_member(e.key), member);
     if (found) buf_put(key, e.key.at, e.key.len);
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     return found;
 }
 
-bool collection_score(const struct collection *c, struct bytes field, double *score)
+bool collection_find_score(const struct collection *c, struct bytes field, double *score)
 {
-    struct buf key = buf_new(c->tree.own.mem);
-    const bool found = find_score(c, field, &key);
+    struct buf key = buf_new(c->tree.root_copy.mem);
+    const bool found = find_score_key(c, field, &key);
 
-    if (found) *score = part_score(buf_bytes(&key));
+    if (found) *score = tree_key_score(buf_bytes(&key));
     buf_free(&key);
     return found;
 }
 
 /* Builds a sorted set's index by name (FIELDS) when the set outgrows a single page. From
  * then on, members are found by hash instead of by linear search. */
-static void put_fields(struct collection *c)
+static void build_name_index(struct collection *c)
 {
-    struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);
-    struct tree_walk w;
-    struct element e;
+    struct buf all = buf_new(c->tree.root_copy.mem), field = buf_new(c->tree.root_copy.mem);
+    struct tree_iter w;
+    struct tree_element e;
     struct bytes key;
 
     tree_seek(&w, &c->tree, (struct bytes){NULL, 0});
     while (tree_next(&w, &e))
         buf_put_blob(&all, e.key);
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &key);) {
         field.len = 0;
-        part_put_field(&field, part_member(key));
+        tree_key_append_field(&field, tree_key_member(key));
         tree_put(&c->tree, buf_bytes(&field), (struct bytes){key.at + 1, SCORE_BYTES});
     }
-    c->both = true;
+    c->has_name_index = true;
     buf_free(&all);
     buf_free(&field);
 }
 
-static void remove_member(struct collection *c, struct bytes field)
+static void remove_zset_member(struct collection *c, struct bytes field)
 {
-    struct buf key = buf_new(c->tree.own.mem);
+    struct buf key = buf_new(c->tree.root_copy.mem);
 
-    if (find_score(c, field, &key)) {
-        if (c->both) tree_remove(&c->tree, field);
+    if (find_score_key(c, field, &key)) {
+        if (c->has_name_index) tree_remove(&c->tree, field);
         tree_remove(&c->tree, buf_bytes(&key));
     }
     buf_free(&key);
 }
 
-static void put_member(struct collection *c, struct bytes field, struct bytes score)
+static void put_zset_member(struct collection *c, struct bytes field, struct bytes score)
 {
-    const struct bytes member = part_member(field);
-    struct buf key = buf_new(c->tree.own.mem);
+    const struct bytes member = tree_key_member(field);
+    struct buf key = buf_new(c->tree.root_copy.mem);
 
-    const bool found = find_score(c, field, &key);
+    const bool found = find_score_key(c, field, &key);
     /* Update the sorted set's index by name (FIELDS) before its index by score.
-     * find_score() has just searched the index by name, so the tree can reuse the cached
+     * find_score_key() has just searched the index by name, so the tree can reuse the cached
      * position of that search. */
-    if (c->both) tree_put(&c->tree, field, score);
+    if (c->has_name_index) tree_put(&c->tree, field, score);
     if (found) tree_remove(&c->tree, buf_bytes(&key));
     key.len = 0;
     buf_put_u8(&key, PART_SCORES);
     buf_put(&key, score.at, score.len);
     buf_put(&key, member.at, member.len);
     tree_put(&c->tree, buf_bytes(&key), (struct bytes){NULL, 0});
-    if (!c->both && !tree_is_whole(&c->tree)) put_fields(c);
+    if (!c->has_name_index && !tree_is_single_page(&c->tree)) build_name_index(c);
     buf_free(&key);
 }
 
 /* Removes a range from a sorted set's index by score (SCORES), and removes the same
  * members from the index by name (FIELDS). */
-static void cut_members(struct collection *c, struct bytes from, struct bytes to)
+static void remove_zset_range(struct collection *c, struct bytes from, struct bytes to)
 {
-    struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);
-    struct tree_walk w;
-    struct element e;
+    struct buf all = buf_new(c->tree.root_copy.mem), field = buf_new(c->tree.root_copy.mem);
+    struct tree_iter w;
+    struct tree_element e;
     struct bytes member;
 
     tree_seek(&w, &c->tree, from);
-    while (c->both && tree_next(&w, &e) && bytes_compare(e.key, to) < 0)
-        buf_put_blob(&all, part_member(e.key));
-    tree_walk_end(&w);
-    tree_cut(&c->tree, from, to, UINT64_MAX);
+    while (c->has_name_index && tree_next(&w, &e) && bytes_compare(e.key, to) < 0)
+        buf_put_blob(&all, tree_key_member(e.key));
+    tree_iter_close(&w);
+    tree_remove_range(&c->tree, from, to, UINT64_MAX);
     for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &member);) {
         field.len = 0;
-        part_put_field(&field, member);
+        tree_key_append_field(&field, member);
         tree_remove(&c->tree, buf_bytes(&field));
     }
     buf_free(&all);
@@ -384,8 +389,8 @@ static void cut_members(struct collection *c, struct bytes from, struct bytes to
 
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
-    if (UNLIKELY(batch_is(e)))
-        batch_apply(c, type, e);
+    if (UNLIKELY(effect_is_batch(e)))
+        batch_effect_apply(c, type, e);
     else
         collection_apply_element(c, type, e);
 }
@@ -398,34 +403,34 @@ void collection_apply_element(struct collection *c, enum item_type type, const s
         stream_apply(c, e);
         return;
     }
-    if (UNLIKELY(c->timed.count > 0 || part_is_timed(e->field.at[0]))) {
+    if (UNLIKELY(c->ttls.count > 0 || tree_part_is_field_ttl(e->field.at[0]))) {
         field_ttl_apply(c, e);
         return;
     }
     switch ((int)e->kind) {
     case EFFECT_PUT:
         if (scored)
-            put_member(c, e->field, e->value);
+            put_zset_member(c, e->field, e->value);
         else if (type == ITEM_HASH)
             hash_order_put(c, e);
-        else if (type == ITEM_CHUNKS)
-            chunks_write(&c->tree, chunks_offset(e->field), e->value);
+        else if (type == ITEM_CHUNKED_STRING)
+            chunks_write(&c->tree, chunks_key_offset(e->field), e->value);
         else
             tree_put(&c->tree, e->field, e->value);
         break;
     case EFFECT_REMOVE:
         if (scored)
-            remove_member(c, e->field);
+            remove_zset_member(c, e->field);
         else if (type == ITEM_HASH)
             hash_order_remove(c, e->field);
         else
             tree_remove(&c->tree, e->field);
         break;
-    case EFFECT_CUT:
+    case EFFECT_REMOVE_RANGE:
         if (scored)
-            cut_members(c, e->field, e->value);
+            remove_zset_range(c, e->field, e->value);
         else
-            tree_cut(&c->tree, e->field, e->value, UINT64_MAX);
+            tree_remove_range(&c->tree, e->field, e->value, UINT64_MAX);
         break;
     default: check(false);
     }

@@ -29,12 +29,13 @@
  *    form 0  no extra data
  *    form 1  no extra data; a sorted set that has both SCORES and FIELDS
  *    form 2  blob head
- *    form 3  the summary of field TTLs (struct timed), as varints
- *    form 4  blob head, then struct timed
+ *    form 3  the summary of field TTLs (struct field_ttl_summary), as varints
+ *    form 4  blob head, then struct field_ttl_summary
  *
  * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree
- * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes many elements. Only collection_apply()
- * turns effects into changes, so all replicas store the same bytes.
+ * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes
+ * many elements. Only collection_apply() turns effects into changes, so all replicas store the same
+ * bytes.
  *
  *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
  *    collection_apply(&c, &effect);
@@ -44,7 +45,7 @@
 #include "data/item.h"
 #include "tree/tree.h"
 
-enum part {
+enum tree_part {
     PART_SCORES = 1,
     PART_FIELDS,
     PART_LIST,
@@ -54,45 +55,45 @@ enum part {
     PART_PENDING,
     PART_OWNED,
     PART_ENTRIES,
-    PART_TIMES = 16,
-    PART_DUE,
+    PART_TTLS = 16,
+    PART_EXPIRY,
     PART_CHUNKS = 32,
     /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
     PART_BATCH = 48,
-    PART_MARKS,
-    PART_NAMED,
+    PART_BITMAP,
+    PART_KEY_LIST,
     PART_RANGE,
 };
-enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
+enum { PART_HASH_BYTES = 4, PART_NAME_OFFSET = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
 /* The position number of the first element added to a list. Starting in the middle of the
  * range leaves numbers for pushes at both ends. */
-#define PART_MIDDLE (UINT64_C(1) << 63)
+#define LIST_POSITION_INITIAL (UINT64_C(1) << 63)
 
 /* Returns whether tree keys that start with the byte `part` belong to a stream. */
-static inline bool part_is_of_stream(uint8_t part)
+static inline bool tree_part_is_stream(uint8_t part)
 {
     return part >= PART_HEAD && part <= PART_ENTRIES;
 }
 
-struct timed { /* A summary of the hash fields that have a TTL. */
+struct field_ttl_summary { /* A summary of the hash fields that have a TTL. */
     uint64_t count;
     /* The earliest expiry time. */
-    int64_t first_ms;
+    int64_t first_expiry_ms;
     /* The latest expiry time of any field, if every field of the hash has a TTL.
      * Otherwise 0. */
-    int64_t end_ms;
+    int64_t last_expiry_ms;
 };
 
 struct collection {
     struct tree_id id;
     struct tree tree;
-    struct timed timed;
+    struct field_ttl_summary ttls;
     /* The sorted set is indexed by name (FIELDS) as well as by score (SCORES). */
-    bool both;
+    bool has_name_index;
     struct bytes head; /* A stream's counters, or the insertion order of a hash. */
     /* Owns the bytes that `head` points to once an effect has changed them. */
-    struct buf own_head;
+    struct buf head_storage;
 };
 
 /* Opens the collection in `value`, which is the stored value of a key and must be
@@ -102,18 +103,18 @@ void collection_open(struct collection *c, struct bytes value, const struct tree
                      struct mem *mem);
 /* Reads from a collection's stored value the ID of its tree, and whether the tree has
  * pages besides its root. Returns false if the value is malformed. */
-MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
+MUST_USE bool collection_read_id(struct bytes value, struct tree_id *id, bool *has_pages);
 /* Reads the summary of field TTLs from a hash's stored value. Returns false if no field
  * has a TTL. */
-bool collection_timed(struct bytes value, struct timed *out);
+bool collection_read_ttl_summary(struct bytes value, struct field_ttl_summary *out);
 /* Applies an effect that sets an element (PUT), removes one (REMOVE) or removes a range
  * (CUT). `type` is the collection's type, which REMOVE and CUT effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Works like collection_apply(), for an effect that is not a batch effect. */
 void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
- * part_put_field(). Returns false if there is no such member. */
-bool collection_score(const struct collection *c, struct bytes field, double *score);
+ * tree_key_append_field(). Returns false if there is no such member. */
+bool collection_find_score(const struct collection *c, struct bytes field, double *score);
 /* Appends to `out` the value to store under the collection's key. */
 void collection_encode(const struct collection *c, struct buf *out);
 /* Appends the part of that value that precedes the root page of the tree. */
@@ -122,7 +123,7 @@ void collection_encode_header(const struct collection *c, struct buf *out);
 void collection_close(struct collection *c);
 /* Returns whether a collection's stored value is well-formed and therefore safe to
  * open. */
-MUST_USE bool collection_is_sound(struct bytes value);
+MUST_USE bool collection_is_valid(struct bytes value);
 /* Returns the number of elements, including hash fields that have expired but are still
  * stored. */
 uint64_t collection_count(const struct collection *c, enum item_type type);
@@ -130,32 +131,32 @@ uint64_t collection_count(const struct collection *c, enum item_type type);
 /* Returns whether a page of a collection's tree holds list elements or stream entries.
  * Such a page is usually written once and read once, much later, so the store evicts it
  * from memory first. */
-bool collection_page_is_of_queue(struct bytes page);
+bool collection_is_queue_page(struct bytes page);
 
 /* Validates an effect on a collection element. Returns whether a command could have
  * produced the effect's `field` (the element's key in the tree) and `value`. */
-MUST_USE bool collection_takes(const struct effect *e);
-/* Works like collection_takes(), but rejects batch effects. */
-MUST_USE bool collection_takes_element(const struct effect *e);
+MUST_USE bool collection_effect_is_valid(const struct effect *e);
+/* Works like collection_effect_is_valid(), but rejects batch effects. */
+MUST_USE bool collection_element_effect_is_valid(const struct effect *e);
 
 /* ---- Tree keys ---- */
 /* Appends the tree key under which a hash field or set member is found by name:
  * PART_FIELDS, the hash of the name, and the name. */
-void part_put_field(struct buf *out, struct bytes name);
-/* Computes the same tree key as part_put_field(), but writes at most its first `len`
- * bytes to `out`. Returns the bytes written. `len` must be at least PART_NAME_AT. */
-struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name);
+void tree_key_append_field(struct buf *out, struct bytes name);
+/* Computes the same tree key as tree_key_append_field(), but writes at most its first `len`
+ * bytes to `out`. Returns the bytes written. `len` must be at least PART_NAME_OFFSET. */
+struct bytes tree_key_field_prefix(uint8_t *out, size_t len, struct bytes name);
 /* Appends PART_SCORES and the encoded score. The caller appends a member's name to
  * complete that member's tree key in the index by score. */
-void part_put_score(struct buf *out, double score);
-/* Appends the tree key for a list position. A new list starts at PART_MIDDLE. */
-void part_put_place(struct buf *out, uint64_t number);
+void tree_key_append_score(struct buf *out, double score);
+/* Appends the tree key for a list position. A new list starts at LIST_POSITION_INITIAL. */
+void tree_key_append_list_position(struct buf *out, uint64_t number);
 /* Returns the score encoded in `key`, a tree key of a sorted set's index by score. */
-double part_score(struct bytes key);
+double tree_key_score(struct bytes key);
 /* Returns the member or field name in `key`, a tree key of the index by score (SCORES) or
  * by name (FIELDS). */
-struct bytes part_member(struct bytes key);
+struct bytes tree_key_member(struct bytes key);
 /* Encodes a score as bytes that sort in numeric order. */
-void score_store(uint8_t out[SCORE_BYTES], double score);
-/* Decodes a score that score_store() encoded. */
-double score_load(const uint8_t *at);
+void score_encode(uint8_t out[SCORE_BYTES], double score);
+/* Decodes a score that score_encode() encoded. */
+double score_decode(const uint8_t *at);

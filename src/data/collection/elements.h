@@ -19,8 +19,8 @@
 #include "data/collection/ordered_walk.h"
 #include "data/eval.h"
 
-enum { NAME_MAX = KEY_MAX - 16 }; /* Maximum length of a field name or member. */
-#define ELEMENT_MAX (VALUE_MAX - (1 << 20))
+enum { ELEMENT_NAME_MAX = KEY_MAX - 16 }; /* Maximum length of a field name or member. */
+#define ELEMENT_VALUE_MAX (VALUE_MAX - (1 << 20))
 
 /* A collection that a command has opened. */
 struct elements {
@@ -33,11 +33,11 @@ struct elements {
     struct collection c;
     /* Number of hash fields that have expired but are still stored. Lookups and counts
      * exclude them. */
-    uint64_t past;
+    uint64_t n_expired;
     /* After each change, the collection is normally loaded again from the shard, so that
      * later reads see the change. A command sets this flag before its last change to skip
      * that reload. */
-    bool is_last;
+    bool is_last_change;
     struct tree_pages pages;
     struct buf field; /* Buffer for the tree key of the current element. */
 };
@@ -55,83 +55,87 @@ uint64_t elements_count(const struct elements *e);
 /* Emits an effect on the open collection. */
 void elements_emit(struct elements *e, const struct effect *effect);
 /* Emits an effect on a collection that is not open. */
-void elements_emit_to(const struct command_call *call, const struct effect *effect);
+void elements_emit_unopened(const struct command_call *call, const struct effect *effect);
 /* Returns the flags (enum effect_flag) for the effect that stores the first element of a
  * new collection. */
 uint8_t elements_creation_flags(const struct command_call *call, enum item_type type);
 
 /* ---- Access by name, for hashes, sets and sorted sets ---- */
 /* Finds a hash field or set member, and returns whether it exists. */
-bool elements_find(struct elements *e, struct bytes name, struct element *out);
+bool elements_find(struct elements *e, struct bytes name, struct tree_element *out);
 /* Finds the score of a sorted set member, and returns whether the member exists. */
-bool elements_score(struct elements *e, struct bytes name, double *score);
+bool elements_find_score(struct elements *e, struct bytes name, double *score);
 /* Sets a field or member, and creates the key if needed. Removes the field's TTL. */
 void elements_put(struct elements *e, struct bytes name, struct bytes value);
 /* Sets a hash field or a score to `sum`, the result of an increment, and keeps the
  * field's TTL. The caller also passes the amount added, because MODE multi replicates
- * that amount: in `delta` for an integer, or in `part` for a floating-point number or
+ * that amount: in `delta` for an integer, or in `float_delta` for a floating-point number or
  * score. */
-void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
-                  double part);
+void elements_put_increment(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
+                            double float_delta);
 /* Removes a field or member, and returns whether it existed. Removing the last element
  * deletes the key. */
 bool elements_remove(struct elements *e, struct bytes name);
 
 /* Returns the expiry time of an existing hash field, or 0 if the field has no TTL. */
-int64_t elements_deadline_ms(struct elements *e, struct bytes name);
+int64_t elements_field_expiry_ms(struct elements *e, struct bytes name);
 /* Sets the expiry time of an existing hash field, or removes its TTL if the time is 0. */
-void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms);
+void elements_set_field_expiry(struct elements *e, struct bytes name, int64_t expires_at_ms);
 /* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".
  * Returns false after replying with an error, which is `too_few` if numfields is not a
  * positive integer. */
-bool elements_check_fields(const struct command_call *call, uint32_t at, enum error_code too_few);
+bool elements_check_fields_args(const struct command_call *call, uint32_t at,
+                                enum error_code too_few);
 /* Returns whether the hash field with this tree key has expired. Code that walks the tree
  * directly must skip such fields. */
-bool elements_is_past(const struct elements *e, struct bytes key);
+bool elements_is_expired(const struct elements *e, struct bytes key);
 
 /* Implements HDEL, SREM and ZREM. */
-void elements_remove_all(const struct command_call *call, enum item_type type);
+void elements_remove_args(const struct command_call *call, enum item_type type);
 /* Implements HLEN, SCARD, ZCARD and LLEN. */
 void elements_reply_count(const struct command_call *call, enum item_type type);
 
 /* ---- Access by tree key or rank ---- */
 /* Sets the element whose key in the collection's tree (not a Redis key) is `key`, and
  * creates the collection if needed. */
-void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
+void elements_put_tree_key(struct elements *e, struct bytes key, struct bytes value);
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */
-void elements_remove_key(struct elements *e, struct bytes key);
+void elements_remove_tree_key(struct elements *e, struct bytes key);
 /* Returns the total size of the tree keys that the log needs to remove the ranks
  * [from, to). Only MODE multi logs each element, and only if other elements remain. */
-uint64_t elements_cut_bytes(const struct elements *e, uint64_t from, uint64_t to);
+uint64_t elements_range_log_bytes(const struct elements *e, uint64_t from, uint64_t to);
 /* Returns whether one command may remove `n` elements that need `bytes` in the log; only
  * MODE multi limits this. If not, replies with an error and closes `e`. */
-bool elements_may_cut(struct elements *e, uint64_t n, uint64_t bytes);
+bool elements_check_removal(struct elements *e, uint64_t n, uint64_t bytes);
 /* Returns whether one command may pop `n` elements from an end of a list or sorted set.
  * If not, replies with an error. Only MODE multi limits this, because it logs one write
  * per element. */
-bool elements_may_pop(const struct elements *e, uint64_t n);
+bool elements_check_pop(const struct elements *e, uint64_t n);
 /* Removes the elements with ranks in [from, to). Removing all elements deletes the key,
  * unless it is a stream. */
-void elements_cut(struct elements *e, uint64_t from, uint64_t to);
+void elements_remove_range(struct elements *e, uint64_t from, uint64_t to);
 
 /* Writes an element's value as a bulk string, loading the value first if needed. */
-void elements_reply(const struct elements *e, struct reply *reply, const struct element *element);
+void elements_reply_value(const struct elements *e, struct reply *reply,
+                          const struct tree_element *element);
 /* Appends an element's value to `out`, loading the value first if needed. */
-void elements_read(const struct elements *e, const struct element *element, struct buf *out);
+void elements_read_value(const struct elements *e, const struct tree_element *element,
+                         struct buf *out);
 
 /* Returns whether the reply may grow by `bytes`. If not, replaces the reply from offset
  * `start` with an error. */
-bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
+bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t bytes);
 
 /* Writes an element to a reply, for example as a name and a value. */
-typedef void elements_give(struct elements *e, struct reply *reply, const struct element *element);
-/* Implements HSCAN, SSCAN and ZSCAN. The callback `give` writes one element to the reply,
- * and `each` is the number of reply values that the callback writes per element. */
-void elements_scan(const struct command_call *call, enum item_type type, elements_give *give,
-                   uint32_t each);
-/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `with` is the name of the option
+typedef void element_reply_fn(struct elements *e, struct reply *reply,
+                              const struct tree_element *element);
+/* Implements HSCAN, SSCAN and ZSCAN. The callback `reply_element` writes one element to the reply,
+ * and `values_per_element` is the number of reply values that the callback writes per element. */
+void elements_scan(const struct command_call *call, enum item_type type,
+                   element_reply_fn *reply_element, uint32_t values_per_element);
+/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `with_option` is the name of the option
  * that asks for values or scores (such as WITHVALUES), or NULL. If the call has that
- * option, `give` writes each element. Otherwise the reply has only names. */
-void elements_random(const struct command_call *call, enum item_type type, const char *with,
-                     elements_give *give);
+ * option, `reply_element` writes each element. Otherwise the reply has only names. */
+void elements_reply_random(const struct command_call *call, enum item_type type,
+                           const char *with_option, element_reply_fn *reply_element);

@@ -8,34 +8,34 @@
 #include "base/text.h"
 #include "data/number.h"
 
-bool geo_point_read(const struct command_call *call, uint32_t at, struct point *out)
+bool geo_parse_point(const struct command_call *call, uint32_t at, struct geo_point *out)
 {
-    if (!zset_score_read(call->args[at], &out->longitude) ||
-        !zset_score_read(call->args[at + 1], &out->latitude))
-        return eval_refused(call, ERROR_NOT_FLOAT);
-    if (geohash_takes(*out)) return true;
-    reply_errorf(call->reply, error_row(ERROR_GEO_POINT)->text, out->longitude, out->latitude);
+    if (!zset_parse_score(call->args[at], &out->longitude) ||
+        !zset_parse_score(call->args[at + 1], &out->latitude))
+        return eval_fail(call, ERROR_NOT_FLOAT);
+    if (geohash_can_encode(*out)) return true;
+    reply_errorf(call->reply, error_by_code(ERROR_GEO_POINT)->text, out->longitude, out->latitude);
     return false;
 }
 
-bool geo_unit_read(const struct command_call *call, uint32_t at, double *metres)
+bool geo_parse_unit(const struct command_call *call, uint32_t at, double *metres)
 {
     enum { UNITS = 4 };
     static const char *const names[UNITS] = {"m", "km", "ft", "mi"};
     static const double lengths[UNITS] = {1, 1000, 0.3048, 1609.34};
-    const uint32_t unit = eval_word(call->args[at], names, UNITS);
+    const uint32_t unit = eval_match_keyword(call->args[at], names, UNITS);
 
-    if (unit >= UNITS) return eval_refused(call, ERROR_GEO_UNIT);
+    if (unit >= UNITS) return eval_fail(call, ERROR_GEO_UNIT);
     *metres = lengths[unit];
     return true;
 }
 
-bool geo_find(struct elements *e, struct bytes member, struct point *out)
+bool geo_find_member(struct elements *e, struct bytes member, struct geo_point *out)
 {
     double score;
 
-    if (!elements_score(e, member, &score)) return false;
-    *out = geohash_point(score);
+    if (!elements_find_score(e, member, &score)) return false;
+    *out = geohash_decode(score);
     return true;
 }
 
@@ -52,7 +52,7 @@ static void reply_degrees(struct reply *reply, double degrees)
         reply_bulk(reply, (struct bytes){(const uint8_t *)text, len});
 }
 
-void geo_reply_point(struct reply *reply, struct point p)
+void geo_reply_point(struct reply *reply, struct geo_point p)
 {
     reply_array(reply, 2);
     reply_degrees(reply, p.longitude);
@@ -69,17 +69,17 @@ void geo_reply_distance(struct reply *reply, double distance)
 
 /* Returns the index of the first argument after the options of GEOADD, or 0 on a syntax
  * error. */
-static uint32_t first_point(const struct command_call *call)
+static uint32_t first_point_arg_index(const struct command_call *call)
 {
     enum { NX, XX, CH, OPTIONS };
     static const char *const names[OPTIONS] = {"nx", "xx", "ch"};
-    bool said[OPTIONS] = {false};
+    bool has_option[OPTIONS] = {false};
 
     for (uint32_t at = 2; at < call->n_args; at++) {
-        const uint32_t option = eval_word(call->args[at], names, OPTIONS);
+        const uint32_t option = eval_match_keyword(call->args[at], names, OPTIONS);
         if (option >= OPTIONS)
-            return (call->n_args - at) % 3 != 0 || (said[NX] && said[XX]) ? 0 : at;
-        said[option] = true;
+            return (call->n_args - at) % 3 != 0 || (has_option[NX] && has_option[XX]) ? 0 : at;
+        has_option[option] = true;
     }
     return 0;
 }
@@ -87,15 +87,15 @@ static uint32_t first_point(const struct command_call *call)
 /* Implements GEOADD as a ZADD in which each position is replaced by its score. */
 void eval_geoadd(const struct command_call *call)
 {
-    const uint32_t first = first_point(call);
+    const uint32_t first = first_point_arg_index(call);
     struct command_call zadd = *call;
-    struct point p;
+    struct geo_point p;
 
     if (first == 0) {
-        eval_refuse(call, ERROR_SYNTAX);
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    struct buf scores = scratch_new(call);
+    struct buf scores = eval_scratch_buf(call);
     struct bytes *args = mem_alloc(scores.mem, call->n_args * sizeof *args);
     uint32_t at = first;
 
@@ -105,9 +105,9 @@ void eval_geoadd(const struct command_call *call)
     memcpy(args, call->args, first * sizeof *args);
     zadd.args = args;
     zadd.n_args = first;
-    for (; at < call->n_args && geo_point_read(call, at, &p); at += 3) {
+    for (; at < call->n_args && geo_parse_point(call, at, &p); at += 3) {
         uint8_t *text = buf_extend(&scores, I64_TEXT_MAX);
-        args[zadd.n_args++] = (struct bytes){text, format_i64((char *)text, geohash_score(p))};
+        args[zadd.n_args++] = (struct bytes){text, format_i64((char *)text, geohash_encode(p))};
         args[zadd.n_args++] = call->args[at + 2];
     }
     if (at == call->n_args) eval_zadd(&zadd);
@@ -119,17 +119,17 @@ void eval_geoadd(const struct command_call *call)
 void eval_geopos(const struct command_call *call)
 {
     const bool as_text = call->command->id == COMMAND_GEOHASH;
-    uint8_t text[GEOHASH_TEXT];
+    uint8_t text[GEOHASH_TEXT_LEN];
     struct elements e;
-    struct point p;
+    struct geo_point p;
 
     if (!zset_open(&e, call)) return;
     reply_array(call->reply, call->n_args - 2);
     for (uint32_t i = 2; i < call->n_args; i++) {
-        if (!geo_find(&e, call->args[i], &p)) {
+        if (!geo_find_member(&e, call->args[i], &p)) {
             (as_text ? reply_null : reply_null_array)(call->reply);
         } else if (as_text) {
-            geohash_text(p, text);
+            geohash_format(p, text);
             reply_bulk(call->reply, (struct bytes){text, sizeof text});
         } else {
             geo_reply_point(call->reply, p);
@@ -141,16 +141,16 @@ void eval_geopos(const struct command_call *call)
 void eval_geodist(const struct command_call *call)
 {
     struct elements e;
-    struct point a, b;
+    struct geo_point a, b;
     double unit = 1;
 
     if (call->n_args > 5) {
-        eval_refuse(call, ERROR_SYNTAX);
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    if (call->n_args == 5 && !geo_unit_read(call, 4, &unit)) return;
+    if (call->n_args == 5 && !geo_parse_unit(call, 4, &unit)) return;
     if (!zset_open(&e, call)) return;
-    if (geo_find(&e, call->args[2], &a) && geo_find(&e, call->args[3], &b))
+    if (geo_find_member(&e, call->args[2], &a) && geo_find_member(&e, call->args[3], &b))
         geo_reply_distance(call->reply, geohash_distance(a, b) / unit);
     else
         reply_null(call->reply);

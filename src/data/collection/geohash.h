@@ -10,12 +10,12 @@
 
 #include "base/bytes.h"
 
-struct point {
+struct geo_point {
     double longitude, latitude;
 };
 
-struct area {
-    struct point centre;
+struct geo_area {
+    struct geo_point centre;
     bool is_box;
     /* Size of the area in metres. For a circle, both are the diameter. */
     double width, height;
@@ -25,22 +25,23 @@ struct score_range {
     double from, to; /* `to` is exclusive. */
 };
 
-enum { GEOHASH_TEXT = 11, GEOHASH_CELLS_MAX = 16, GEOHASH_RANGES_MAX = GEOHASH_CELLS_MAX + 1 };
+enum { GEOHASH_TEXT_LEN = 11, GEOHASH_CELLS_MAX = 16, GEOHASH_RANGES_MAX = GEOHASH_CELLS_MAX + 1 };
 
 /* Returns whether the position can be encoded. The polar regions cannot. */
-bool geohash_takes(struct point p);
+bool geohash_can_encode(struct geo_point p);
 /* Returns the score for a position. */
-int64_t geohash_score(struct point p);
+int64_t geohash_encode(struct geo_point p);
 /* Returns the position for a score. Any score is accepted. */
-struct point geohash_point(double score);
+struct geo_point geohash_decode(double score);
 /* Writes the standard base-32 geohash string for a position. */
-void geohash_text(struct point p, uint8_t out[GEOHASH_TEXT]);
+void geohash_format(struct geo_point p, uint8_t out[GEOHASH_TEXT_LEN]);
 /* Returns the great-circle distance between two positions in metres. */
-double geohash_distance(struct point a, struct point b);
+double geohash_distance(struct geo_point a, struct geo_point b);
 
 /* Returns whether the position is inside the area. If so, sets *distance to its distance
  * from the centre. */
-bool geohash_is_within(const struct area *a, struct point p, double *distance);
+bool geohash_is_within(const struct geo_area *a, struct geo_point p, double *distance);
 /* Computes sorted, non-overlapping score ranges that together contain all points of the
  * area. Returns the number of ranges. */
-uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANGES_MAX]);
+uint32_t geohash_covering_ranges(const struct geo_area *a,
+                                 struct score_range out[GEOHASH_RANGES_MAX]);

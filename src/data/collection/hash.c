@@ -18,7 +18,7 @@ void eval_hset(const struct command_call *call)
     struct elements e;
 
     if (call->n_args % 2 != 0) {
-        eval_refuse_name(call, ERROR_ARITY);
+        eval_reply_error_with_command(call, ERROR_ARITY);
         return;
     }
     if (!open_hash(&e, call)) return;
@@ -36,9 +36,9 @@ void eval_hset(const struct command_call *call)
 void eval_hsetnx(const struct command_call *call)
 {
     struct elements e;
-    struct element old;
+    struct tree_element old;
 
-    if (!eval_knows_absence(call) || !open_hash(&e, call)) return;
+    if (!eval_check_set_if_absent(call) || !open_hash(&e, call)) return;
     const bool found = elements_find(&e, call->args[2], &old);
     if (!found) elements_put(&e, call->args[2], call->args[3]);
     elements_close(&e);
@@ -47,16 +47,16 @@ void eval_hsetnx(const struct command_call *call)
 
 /* Replies with a field's value, or null. If the reply would be too large, replaces it
  * from offset `start` with an error and returns false. */
-static bool reply_field(struct elements *e, size_t start, struct bytes name)
+static bool reply_field_value(struct elements *e, size_t start, struct bytes name)
 {
-    struct element element;
+    struct tree_element element;
 
     if (!elements_find(e, name, &element)) {
         reply_null(e->call->reply);
         return true;
     }
-    if (!elements_room(e, start, element.value.len)) return false;
-    elements_reply(e, e->call->reply, &element);
+    if (!elements_check_reply_space(e, start, element.value.len)) return false;
+    elements_reply_value(e, e->call->reply, &element);
     return true;
 }
 
@@ -65,7 +65,7 @@ void eval_hget(const struct command_call *call)
     struct elements e;
 
     if (!open_hash(&e, call)) return;
-    (void)reply_field(&e, call->reply->out->len, call->args[2]);
+    (void)reply_field_value(&e, call->reply->out->len, call->args[2]);
     elements_close(&e);
 }
 
@@ -76,7 +76,7 @@ void eval_hmget(const struct command_call *call)
 
     if (!open_hash(&e, call)) return;
     reply_array(call->reply, call->n_args - 2);
-    for (uint32_t i = 2; i < call->n_args && reply_field(&e, start, call->args[i]);)
+    for (uint32_t i = 2; i < call->n_args && reply_field_value(&e, start, call->args[i]);)
         i++;
     elements_close(&e);
 }
@@ -87,7 +87,7 @@ void eval_hgetall(const struct command_call *call)
     const enum command_id id = call->command->id;
     const size_t start = call->reply->out->len;
     struct elements e;
-    struct element element;
+    struct tree_element element;
     struct ordered_walk w;
 
     if (!open_hash(&e, call)) return;
@@ -97,10 +97,10 @@ void eval_hgetall(const struct command_call *call)
         reply_array(call->reply, elements_count(&e));
     ordered_walk_begin(&w, &e.c, ITEM_HASH, 0);
     while (ordered_walk_next(&w, &element) && element.key.at[0] == PART_FIELDS &&
-           elements_room(&e, start, element.key.len + element.value.len)) {
-        if (elements_is_past(&e, element.key)) continue;
-        if (id != COMMAND_HVALS) reply_bulk(call->reply, part_member(element.key));
-        if (id != COMMAND_HKEYS) elements_reply(&e, call->reply, &element);
+           elements_check_reply_space(&e, start, element.key.len + element.value.len)) {
+        if (elements_is_expired(&e, element.key)) continue;
+        if (id != COMMAND_HVALS) reply_bulk(call->reply, tree_key_member(element.key));
+        if (id != COMMAND_HKEYS) elements_reply_value(&e, call->reply, &element);
     }
     ordered_walk_end(&w);
     elements_close(&e);
@@ -115,7 +115,7 @@ void eval_hlen(const struct command_call *call)
 void eval_hexists(const struct command_call *call)
 {
     struct elements e;
-    struct element element;
+    struct tree_element element;
 
     if (!open_hash(&e, call)) return;
     const bool found = elements_find(&e, call->args[2], &element);
@@ -126,14 +126,14 @@ void eval_hexists(const struct command_call *call)
 
 void eval_hdel(const struct command_call *call)
 {
-    elements_remove_all(call, ITEM_HASH);
+    elements_remove_args(call, ITEM_HASH);
 }
 
 /* ---- Counters ---- */
 
 /* Returns a field's value for parsing as a number. For a value too long to be loaded,
  * returns empty bytes, which do not parse as a number. */
-static struct bytes number_text(const struct element *element)
+static struct bytes number_text(const struct tree_element *element)
 {
     return element->value.at != NULL ? element->value : (struct bytes){NULL, 0};
 }
@@ -142,17 +142,18 @@ void eval_hincrby(const struct command_call *call)
 {
     char text[I64_TEXT_MAX];
     struct elements e;
-    struct element old;
+    struct tree_element old;
     int64_t delta, v = 0;
 
-    if (!eval_arg_i64(call, 3, &delta) || !open_hash(&e, call)) return;
+    if (!eval_parse_int_arg(call, 3, &delta) || !open_hash(&e, call)) return;
     if (elements_find(&e, call->args[2], &old) && !parse_i64(number_text(&old), &v)) {
-        eval_refuse(call, ERROR_HASH_INT);
+        eval_reply_error(call, ERROR_HASH_INT);
     } else if (__builtin_add_overflow(v, delta, &v)) {
-        eval_refuse(call, ERROR_OVERFLOW);
+        eval_reply_error(call, ERROR_OVERFLOW);
     } else {
-        elements_add(&e, call->args[2], (struct bytes){(const uint8_t *)text, format_i64(text, v)},
-                     delta, 0);
+        elements_put_increment(&e, call->args[2],
+                               (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
+                               0);
         reply_int(call->reply, v);
     }
     elements_close(&e);
@@ -162,25 +163,26 @@ void eval_hincrbyfloat(const struct command_call *call)
 {
     char text[NUMBER_TEXT_MAX];
     struct elements e;
-    struct element old;
+    struct tree_element old;
     long double delta, v = 0;
 
-    if (!number_parse(call->args[3], &delta)) {
-        eval_refuse(call, ERROR_NOT_FLOAT);
+    if (!number_parse_long_double(call->args[3], &delta)) {
+        eval_reply_error(call, ERROR_NOT_FLOAT);
         return;
     }
     if (!isfinite(delta)) {
-        eval_refuse(call, ERROR_FLOAT_INFINITE);
+        eval_reply_error(call, ERROR_FLOAT_INFINITE);
         return;
     }
     if (!open_hash(&e, call)) return;
-    if (elements_find(&e, call->args[2], &old) && !number_parse(number_text(&old), &v)) {
-        eval_refuse(call, ERROR_HASH_FLOAT);
+    if (elements_find(&e, call->args[2], &old) &&
+        !number_parse_long_double(number_text(&old), &v)) {
+        eval_reply_error(call, ERROR_HASH_FLOAT);
     } else if (!isfinite(v + delta)) {
-        eval_refuse(call, ERROR_NOT_FINITE);
+        eval_reply_error(call, ERROR_NOT_FINITE);
     } else {
         const struct bytes sum = {(const uint8_t *)text, number_format(text, v + delta)};
-        elements_add(&e, call->args[2], sum, 0, (double)delta);
+        elements_put_increment(&e, call->args[2], sum, 0, (double)delta);
         reply_bulk(call->reply, sum);
     }
     elements_close(&e);
@@ -188,18 +190,19 @@ void eval_hincrbyfloat(const struct command_call *call)
 
 /* ---- HRANDFIELD and HSCAN ---- */
 
-static void give_field(struct elements *e, struct reply *reply, const struct element *element)
+static void reply_field_and_value(struct elements *e, struct reply *reply,
+                                  const struct tree_element *element)
 {
-    reply_bulk(reply, part_member(element->key));
-    elements_reply(e, reply, element);
+    reply_bulk(reply, tree_key_member(element->key));
+    elements_reply_value(e, reply, element);
 }
 
 void eval_hrandfield(const struct command_call *call)
 {
-    elements_random(call, ITEM_HASH, "withvalues", give_field);
+    elements_reply_random(call, ITEM_HASH, "withvalues", reply_field_and_value);
 }
 
 void eval_hscan(const struct command_call *call)
 {
-    elements_scan(call, ITEM_HASH, give_field, 2);
+    elements_scan(call, ITEM_HASH, reply_field_and_value, 2);
 }

@@ -8,13 +8,13 @@
 #include "base/text.h"
 #include "data/collection/elements.h"
 
-enum word { EX, PX, EXAT, PXAT, KEEPTTL, PERSIST, FNX, FXX, FIELDS, UNKNOWN };
+enum hash_ex_keyword { EX, PX, EXAT, PXAT, KEEPTTL, PERSIST, FNX, FXX, FIELDS, UNKNOWN };
 
-struct options {
-    bool sets; /* The command is HSETEX. */
+struct hash_ex_options {
+    bool is_hsetex; /* The command is HSETEX. */
     /* The range of arguments that holds the fields, and for HSETEX also their values. */
     uint32_t first, end;
-    enum field_ttl ttl;
+    enum field_ttl_option ttl;
     int64_t expiry_ms; /* The Unix time in ms for FIELD_TTL_SET. */
     bool only_new, only_existing;
     uint32_t at; /* Index of the argument that is being parsed. */
@@ -22,17 +22,18 @@ struct options {
 
 /* ---- Arguments ---- */
 
-static enum word word_of(struct bytes text, bool sets)
+static enum hash_ex_keyword parse_hash_ex_keyword(struct bytes text, bool is_hsetex)
 {
     static const char *const names[UNKNOWN] = {"ex",      "px",  "exat", "pxat",  "keepttl",
                                                "persist", "fnx", "fxx",  "fields"};
-    const enum word word = (enum word)eval_word(text, names, UNKNOWN);
+    const enum hash_ex_keyword word = (enum hash_ex_keyword)eval_match_keyword(text, names,
+                                                                               UNKNOWN);
     const bool only_for_hsetex = word == KEEPTTL || word == FNX || word == FXX;
 
-    return (sets ? word == PERSIST : only_for_hsetex) ? UNKNOWN : word;
+    return (is_hsetex ? word == PERSIST : only_for_hsetex) ? UNKNOWN : word;
 }
 
-static enum error_code parse_fields(const struct command_call *call, struct options *o)
+static enum error_code parse_fields(const struct command_call *call, struct hash_ex_options *o)
 {
     int64_t n;
 
@@ -41,16 +42,17 @@ static enum error_code parse_fields(const struct command_call *call, struct opti
     if (!parse_i64(call->args[o->at + 1], &n) || n < 1 || n > INT32_MAX)
         return ERROR_FIELDS_INVALID;
     o->first = o->at + 2;
-    if (o->sets) n *= 2;
+    if (o->is_hsetex) n *= 2;
     if (n > call->n_args - o->first) return ERROR_FIELDS_MISSING;
     o->end = o->first + (uint32_t)n;
     o->at = o->end - 1;
     return ERROR_NONE;
 }
 
-static enum error_code parse_ttl(const struct command_call *call, enum word word, struct options *o)
+static enum error_code parse_ttl(const struct command_call *call, enum hash_ex_keyword word,
+                                 struct hash_ex_options *o)
 {
-    if (o->ttl != FIELD_TTL_DEFAULT) return o->sets ? ERROR_HSETEX_TTL : ERROR_HGETEX_TTL;
+    if (o->ttl != FIELD_TTL_DEFAULT) return o->is_hsetex ? ERROR_HSETEX_TTL : ERROR_HGETEX_TTL;
     if (word == KEEPTTL || word == PERSIST) {
         o->ttl = word == KEEPTTL ? FIELD_TTL_KEEP : FIELD_TTL_PERSIST;
         return ERROR_NONE;
@@ -61,11 +63,11 @@ static enum error_code parse_ttl(const struct command_call *call, enum word word
                            word == EX || word == PX ? call->now.ms : 0, &o->expiry_ms);
 }
 
-static enum error_code parse_options(const struct command_call *call, struct options *o)
+static enum error_code parse_options(const struct command_call *call, struct hash_ex_options *o)
 {
-    *o = (struct options){.sets = call->command->id == COMMAND_HSETEX};
+    *o = (struct hash_ex_options){.is_hsetex = call->command->id == COMMAND_HSETEX};
     for (o->at = 2; o->at < call->n_args; o->at++) {
-        const enum word word = word_of(call->args[o->at], o->sets);
+        const enum hash_ex_keyword word = parse_hash_ex_keyword(call->args[o->at], o->is_hsetex);
         enum error_code error = ERROR_NONE;
 
         if (word == UNKNOWN) return ERROR_ARGUMENT;
@@ -84,9 +86,9 @@ static enum error_code parse_options(const struct command_call *call, struct opt
     return ERROR_NONE;
 }
 
-enum field_ttl hash_ex_ttl_option(const struct command_call *call)
+enum field_ttl_option hash_ex_ttl_option(const struct command_call *call)
 {
-    struct options o;
+    struct hash_ex_options o;
 
     check(parse_options(call, &o) == ERROR_NONE);
     return o.ttl;
@@ -94,57 +96,57 @@ enum field_ttl hash_ex_ttl_option(const struct command_call *call)
 
 /* Parses the options and checks that the keyspace supports them. Returns false after
  * replying with an error. */
-static bool read_options(const struct command_call *call, struct options *o)
+static bool parse_and_check_options(const struct command_call *call, struct hash_ex_options *o)
 {
     enum { SHOWN_MAX = 128 };
     const enum error_code error = parse_options(call, o);
 
     if (error == ERROR_ARGUMENT) {
         const struct bytes word = call->args[o->at];
-        reply_errorf(call->reply, error_row(error)->text,
+        reply_errorf(call->reply, error_by_code(error)->text,
                      word.len < SHOWN_MAX ? (int)word.len : SHOWN_MAX, word.at);
         return false;
     }
     if (error != ERROR_NONE) {
-        eval_refuse_name(call, error);
+        eval_reply_error_with_command(call, error);
         return false;
     }
-    if (call->many_write && (o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST))
-        return eval_refused(call, ERROR_MANY_FIELD_TTL);
-    return !o->only_new || eval_knows_absence(call);
+    if (call->is_multi_master && (o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST))
+        return eval_fail(call, ERROR_MANY_FIELD_TTL);
+    return !o->only_new || eval_check_set_if_absent(call);
 }
 
 /* ---- Commands ---- */
 
 /* Applies the TTL option to a field that exists. An expiry time that has passed deletes
  * it. */
-static void apply_ttl(struct elements *e, struct bytes name, const struct options *o)
+static void apply_ttl_option(struct elements *e, struct bytes name, const struct hash_ex_options *o)
 {
-    if (o->ttl == FIELD_TTL_SET && o->expiry_ms <= call_expiry_time(e->call).ms)
+    if (o->ttl == FIELD_TTL_SET && o->expiry_ms <= call_now_for_expiry(e->call).ms)
         elements_remove(e, name);
     else if (o->ttl == FIELD_TTL_SET)
-        elements_put_deadline(e, name, o->expiry_ms);
-    else if (o->ttl == FIELD_TTL_PERSIST && elements_deadline_ms(e, name) != 0)
-        elements_put_deadline(e, name, 0);
+        elements_set_field_expiry(e, name, o->expiry_ms);
+    else if (o->ttl == FIELD_TTL_PERSIST && elements_field_expiry_ms(e, name) != 0)
+        elements_set_field_expiry(e, name, 0);
 }
 
 /* Replies with the value of each field, then applies the TTL option to that field. The
  * size of the reply is checked first, because a command that fails must not change
  * anything. */
-static void get_fields(struct elements *e, const struct options *o)
+static void reply_fields_and_apply_ttl(struct elements *e, const struct hash_ex_options *o)
 {
     const struct command_call *call = e->call;
-    struct element element;
+    struct tree_element element;
     uint64_t bytes = 0;
 
     for (uint32_t i = o->first; i < o->end; i++)
         if (elements_find(e, call->args[i], &element)) bytes += element.value.len;
-    if (!elements_room(e, call->reply->out->len, bytes)) return;
+    if (!elements_check_reply_space(e, call->reply->out->len, bytes)) return;
     reply_array(call->reply, o->end - o->first);
     for (uint32_t i = o->first; i < o->end; i++) {
         if (elements_find(e, call->args[i], &element)) {
-            elements_reply(e, call->reply, &element);
-            apply_ttl(e, call->args[i], o);
+            elements_reply_value(e, call->reply, &element);
+            apply_ttl_option(e, call->args[i], o);
         } else {
             reply_null(call->reply);
         }
@@ -154,27 +156,27 @@ static void get_fields(struct elements *e, const struct options *o)
 void eval_hgetex(const struct command_call *call)
 {
     struct elements e;
-    struct options o;
+    struct hash_ex_options o;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    if (read_options(call, &o)) get_fields(&e, &o);
+    if (parse_and_check_options(call, &o)) reply_fields_and_apply_ttl(&e, &o);
     elements_close(&e);
 }
 
 /* HGETDEL acts as HGETEX with an expiry time in the past. */
 void eval_hgetdel(const struct command_call *call)
 {
-    const struct options o = {.first = 4, .end = call->n_args, .ttl = FIELD_TTL_SET};
+    const struct hash_ex_options o = {.first = 4, .end = call->n_args, .ttl = FIELD_TTL_SET};
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    if (elements_check_fields(call, 2, ERROR_FIELDS_NONE)) get_fields(&e, &o);
+    if (elements_check_fields_args(call, 2, ERROR_FIELDS_NONE)) reply_fields_and_apply_ttl(&e, &o);
     elements_close(&e);
 }
 
-static bool meets_condition(struct elements *e, const struct options *o)
+static bool meets_fnx_fxx_condition(struct elements *e, const struct hash_ex_options *o)
 {
-    struct element element;
+    struct tree_element element;
 
     if (!o->only_new && !o->only_existing) return true;
     for (uint32_t i = o->first; i < o->end; i += 2)
@@ -183,31 +185,31 @@ static bool meets_condition(struct elements *e, const struct options *o)
 }
 
 static void set_field(struct elements *e, struct bytes name, struct bytes value,
-                      const struct options *o)
+                      const struct hash_ex_options *o)
 {
-    const int64_t kept_ms = o->ttl == FIELD_TTL_KEEP ? elements_deadline_ms(e, name) : 0;
+    const int64_t old_expiry_ms = o->ttl == FIELD_TTL_KEEP ? elements_field_expiry_ms(e, name) : 0;
 
     elements_put(e, name, value);
     /* With KEEPTTL, restore the field's old expiry time, unless that time has passed. An
      * expired field counts as absent, so its TTL must not apply to the new value. */
-    if (kept_ms != 0 && kept_ms >= call_expiry_time(e->call).ms)
-        elements_put_deadline(e, name, kept_ms);
-    apply_ttl(e, name, o);
+    if (old_expiry_ms != 0 && old_expiry_ms >= call_now_for_expiry(e->call).ms)
+        elements_set_field_expiry(e, name, old_expiry_ms);
+    apply_ttl_option(e, name, o);
 }
 
 void eval_hsetex(const struct command_call *call)
 {
     struct elements e;
-    struct options o;
+    struct hash_ex_options o;
 
-    if (!read_options(call, &o)) return;
+    if (!parse_and_check_options(call, &o)) return;
     for (uint32_t i = o.first; i < o.end; i += 2) {
-        if (call->args[i].len <= NAME_MAX) continue;
-        eval_refuse(call, ERROR_NAME_LONG);
+        if (call->args[i].len <= ELEMENT_NAME_MAX) continue;
+        eval_reply_error(call, ERROR_NAME_LONG);
         return;
     }
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool sets = meets_condition(&e, &o);
+    const bool sets = meets_fnx_fxx_condition(&e, &o);
     for (uint32_t i = o.first; sets && i < o.end; i += 2)
         set_field(&e, call->args[i], call->args[i + 1], &o);
     elements_close(&e);

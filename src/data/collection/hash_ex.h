@@ -5,7 +5,7 @@
 
 #include "data/command.h"
 
-enum field_ttl {
+enum field_ttl_option {
     FIELD_TTL_DEFAULT = 0, /* The call has no TTL option. */
     FIELD_TTL_SET,         /* The option EX, PX, EXAT or PXAT. */
     FIELD_TTL_KEEP,        /* The option KEEPTTL. */
@@ -13,4 +13,4 @@ enum field_ttl {
 };
 
 /* Returns the TTL option of an HGETEX or HSETEX call whose arguments are valid. */
-enum field_ttl hash_ex_ttl_option(const struct command_call *call);
+enum field_ttl_option hash_ex_ttl_option(const struct command_call *call);

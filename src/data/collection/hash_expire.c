@@ -5,64 +5,68 @@
 #include "data/collection/elements.h"
 
 /* The reply codes for a single field. */
-enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
+enum { NO_FIELD = -2, NO_TTL = -1, CONDITION_NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 
 /* Checks "FIELDS numfields field [field ...]" starting at argument `at`, and begins the
  * reply array. Returns false after replying with an error. */
-static bool fields_read(const struct command_call *call, uint32_t at, enum error_code too_few)
+static bool begin_fields_reply(const struct command_call *call, uint32_t at,
+                               enum error_code too_few)
 {
-    if (!elements_check_fields(call, at, too_few)) return false;
+    if (!elements_check_fields_args(call, at, too_few)) return false;
     reply_array(call->reply, call->n_args - at - 2);
     return true;
 }
 
-static bool time_read(const struct command_call *call, int64_t *when_ms)
+static bool parse_field_expiry(const struct command_call *call, int64_t *expires_at_ms)
 {
     const enum command_id id = call->command->id;
     const int64_t unit_ms = id == COMMAND_HEXPIRE || id == COMMAND_HEXPIREAT ? 1000 : 1;
     const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms : 0;
-    const enum error_code o = field_ttl_parse(call->args[2], unit_ms, from_ms, when_ms);
+    const enum error_code error = field_ttl_parse(call->args[2], unit_ms, from_ms, expires_at_ms);
 
-    if (o != ERROR_NONE) eval_refuse_name(call, o);
-    return o == ERROR_NONE;
+    if (error != ERROR_NONE) eval_reply_error_with_command(call, error);
+    return error == ERROR_NONE;
 }
 
-/* Returns a field's expiry time, or NO_FIELD or NO_DEADLINE. */
-static int64_t deadline_of(struct elements *e, struct bytes name)
+/* Returns a field's expiry time, or NO_FIELD or NO_TTL. */
+static int64_t field_expiry_or_code(struct elements *e, struct bytes name)
 {
-    struct element element;
+    struct tree_element element;
 
     if (!elements_find(e, name, &element)) return NO_FIELD;
-    const int64_t ms = elements_deadline_ms(e, name);
-    return ms != 0 ? ms : NO_DEADLINE;
+    const int64_t ms = elements_field_expiry_ms(e, name);
+    return ms != 0 ? ms : NO_TTL;
 }
 
-static int expire_field(struct elements *e, struct bytes name, unsigned condition, int64_t when_ms)
+static int expire_field(struct elements *e, struct bytes name, unsigned condition,
+                        int64_t expires_at_ms)
 {
-    const int64_t was_ms = deadline_of(e, name);
+    const int64_t old_ms = field_expiry_or_code(e, name);
 
-    if (was_ms == NO_FIELD) return NO_FIELD;
-    if (!eval_expire_applies(condition, was_ms > 0 ? was_ms : 0, when_ms)) return NOT_MET;
-    if (when_ms <= call_expiry_time(e->call).ms) {
+    if (old_ms == NO_FIELD) return NO_FIELD;
+    if (!eval_expire_condition_holds(condition, old_ms > 0 ? old_ms : 0, expires_at_ms))
+        return CONDITION_NOT_MET;
+    if (expires_at_ms <= call_now_for_expiry(e->call).ms) {
         elements_remove(e, name);
         return DELETED;
     }
-    elements_put_deadline(e, name, when_ms);
+    elements_set_field_expiry(e, name, expires_at_ms);
     return CHANGED;
 }
 
 /* Implements HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT. */
 void eval_hexpire(const struct command_call *call)
 {
-    const unsigned condition = eval_expire_condition(call->args[3]);
+    const unsigned condition = eval_parse_expire_condition(call->args[3]);
     const uint32_t at = condition != 0 ? 4 : 3;
     struct elements e;
-    int64_t when_ms;
+    int64_t expires_at_ms;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = time_read(call, &when_ms) && fields_read(call, at, ERROR_FIELDS_ZERO);
-    for (uint32_t i = at + 2; good && i < call->n_args; i++)
-        reply_int(call->reply, expire_field(&e, call->args[i], condition, when_ms));
+    const bool ok = parse_field_expiry(call, &expires_at_ms) &&
+                    begin_fields_reply(call, at, ERROR_FIELDS_ZERO);
+    for (uint32_t i = at + 2; ok && i < call->n_args; i++)
+        reply_int(call->reply, expire_field(&e, call->args[i], condition, expires_at_ms));
     elements_close(&e);
 }
 
@@ -76,9 +80,9 @@ void eval_httl(const struct command_call *call)
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = fields_read(call, 2, ERROR_FIELDS_NONE);
-    for (uint32_t i = 4; good && i < call->n_args; i++) {
-        const int64_t ms = deadline_of(&e, call->args[i]);
+    const bool ok = begin_fields_reply(call, 2, ERROR_FIELDS_NONE);
+    for (uint32_t i = 4; ok && i < call->n_args; i++) {
+        const int64_t ms = field_expiry_or_code(&e, call->args[i]);
         reply_int(call->reply, ms < 0 ? ms : (ms - from_ms + unit_ms - 1) / unit_ms);
     }
     elements_close(&e);
@@ -89,10 +93,10 @@ void eval_hpersist(const struct command_call *call)
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = fields_read(call, 2, ERROR_FIELDS_NONE);
-    for (uint32_t i = 4; good && i < call->n_args; i++) {
-        const int64_t ms = deadline_of(&e, call->args[i]);
-        if (ms > 0) elements_put_deadline(&e, call->args[i], 0);
+    const bool ok = begin_fields_reply(call, 2, ERROR_FIELDS_NONE);
+    for (uint32_t i = 4; ok && i < call->n_args; i++) {
+        const int64_t ms = field_expiry_or_code(&e, call->args[i]);
+        if (ms > 0) elements_set_field_expiry(&e, call->args[i], 0);
         reply_int(call->reply, ms > 0 ? CHANGED : ms);
     }
     elements_close(&e);

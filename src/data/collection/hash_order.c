@@ -7,29 +7,29 @@
 
 /* In a hash with up to this many fields, each entry of the insertion-order array takes
  * one byte instead of two. */
-enum { NARROW_MAX = 256 };
+enum { ONE_BYTE_FIELDS_MAX = 256 };
 
 /* Returns how many bytes each entry of the insertion-order array takes. The argument can
  * be the number of fields or the length of the array in bytes; both give the same
  * result. */
-static inline size_t width_for(size_t fields)
+static inline size_t position_bytes(size_t fields)
 {
-    return fields > NARROW_MAX ? 2 : 1;
+    return fields > ONE_BYTE_FIELDS_MAX ? 2 : 1;
 }
 
-static inline uint32_t count_of(struct bytes order)
+static inline uint32_t count_positions(struct bytes order)
 {
-    return (uint32_t)(order.len > NARROW_MAX ? order.len / 2 : order.len);
+    return (uint32_t)(order.len > ONE_BYTE_FIELDS_MAX ? order.len / 2 : order.len);
 }
 
 static inline uint32_t load_position(struct bytes order, size_t rank)
 {
-    return order.len > NARROW_MAX ? load_u16le(order.at + 2 * rank) : order.at[rank];
+    return order.len > ONE_BYTE_FIELDS_MAX ? load_u16le(order.at + 2 * rank) : order.at[rank];
 }
 
 static inline void store_position(struct buf *order, size_t rank, uint32_t position)
 {
-    if (order->len > NARROW_MAX)
+    if (order->len > ONE_BYTE_FIELDS_MAX)
         store_u16le(order->at + 2 * rank, (uint16_t)position);
     else
         order->at[rank] = (uint8_t)position;
@@ -37,16 +37,16 @@ static inline void store_position(struct buf *order, size_t rank, uint32_t posit
 
 static inline struct buf new_order(const struct collection *hash, size_t fields)
 {
-    struct buf order = buf_new(hash->own_head.mem);
+    struct buf order = buf_new(hash->head_storage.mem);
 
-    buf_extend(&order, fields * width_for(fields));
+    buf_extend(&order, fields * position_bytes(fields));
     return order;
 }
 
 static inline void replace_order(struct collection *hash, struct buf order)
 {
-    buf_free(&hash->own_head);
-    hash->own_head = order;
+    buf_free(&hash->head_storage);
+    hash->head_storage = order;
     hash->head = buf_bytes(&order);
 }
 
@@ -55,9 +55,9 @@ static inline void replace_order(struct collection *hash, struct buf order)
 static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes from,
                                   size_t from_rank, size_t n)
 {
-    const size_t width = width_for(from.len);
+    const size_t width = position_bytes(from.len);
 
-    if (width != width_for(to->len)) {
+    if (width != position_bytes(to->len)) {
         for (size_t i = 0; i < n; i++)
             store_position(to, to_rank + i, load_position(from, from_rank + i));
     } else if (n > 0) {
@@ -67,9 +67,9 @@ static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes f
 
 /* Records that the new field at index `rank` of the tree comes last in insertion
  * order. */
-static void add_rank(struct collection *hash, size_t rank)
+static void add_field_to_order(struct collection *hash, size_t rank)
 {
-    const uint32_t n = count_of(hash->head);
+    const uint32_t n = count_positions(hash->head);
     struct buf order = new_order(hash, n + 1);
 
     check(rank <= n);
@@ -81,11 +81,11 @@ static void add_rank(struct collection *hash, size_t rank)
 
 /* Closes the gap that a removed field leaves in the insertion order, by decrementing
  * every position greater than `removed`. */
-static void close_gap(struct buf *order, uint32_t removed)
+static void close_position_gap(struct buf *order, uint32_t removed)
 {
     uint8_t *at = order->at, *const end = at + order->len;
 
-    if (order->len > NARROW_MAX) {
+    if (order->len > ONE_BYTE_FIELDS_MAX) {
         for (; at < end; at += 2)
             if (load_u16le(at) > removed) store_u16le(at, (uint16_t)(load_u16le(at) - 1));
     } else {
@@ -94,9 +94,9 @@ static void close_gap(struct buf *order, uint32_t removed)
     }
 }
 
-static void remove_rank(struct collection *hash, size_t rank)
+static void remove_field_from_order(struct collection *hash, size_t rank)
 {
-    const uint32_t n = count_of(hash->head);
+    const uint32_t n = count_positions(hash->head);
 
     check(rank < n);
     const uint32_t removed = load_position(hash->head, rank);
@@ -105,7 +105,7 @@ static void remove_rank(struct collection *hash, size_t rank)
      * and the old number 256 would not fit. */
     struct buf closed = new_order(hash, n), order = new_order(hash, n - 1);
     memcpy(closed.at, hash->head.at, closed.len);
-    close_gap(&closed, removed);
+    close_position_gap(&closed, removed);
     copy_positions(&order, 0, buf_bytes(&closed), 0, rank);
     copy_positions(&order, rank, buf_bytes(&closed), rank + 1, n - 1 - rank);
     buf_free(&closed);
@@ -115,7 +115,7 @@ static void remove_rank(struct collection *hash, size_t rank)
 void hash_order_put(struct collection *hash, const struct effect *put)
 {
     const bool starts = (put->flags & EFFECT_ORDERED) != 0 && hash->tree.count == 0;
-    const bool is_short = put->field.len <= PART_NAME_AT + HASH_ORDER_BYTES_MAX &&
+    const bool is_short = put->field.len <= PART_NAME_OFFSET + HASH_ORDER_BYTES_MAX &&
                           put->value.len <= HASH_ORDER_BYTES_MAX;
     uint64_t rank;
 
@@ -123,8 +123,8 @@ void hash_order_put(struct collection *hash, const struct effect *put)
     if (!is_short || !(starts || hash_is_ordered(hash))) {
         tree_put(&hash->tree, put->field, put->value);
     } else if (!tree_put_ranked(&hash->tree, put->field, put->value, &rank)) {
-        if (count_of(hash->head) < HASH_ORDER_FIELDS_MAX)
-            add_rank(hash, rank);
+        if (count_positions(hash->head) < HASH_ORDER_FIELDS_MAX)
+            add_field_to_order(hash, rank);
         else
             hash->head.len = 0;
     }
@@ -133,12 +133,12 @@ void hash_order_put(struct collection *hash, const struct effect *put)
 void hash_order_remove(struct collection *hash, struct bytes key)
 {
     if (tree_remove(&hash->tree, key) && hash_is_ordered(hash))
-        remove_rank(hash, tree_rank(&hash->tree, key));
+        remove_field_from_order(hash, tree_rank(&hash->tree, key));
 }
 
 uint32_t hash_order_position(const struct collection *hash, uint32_t rank)
 {
-    const uint32_t n = count_of(hash->head);
+    const uint32_t n = count_positions(hash->head);
 
     check(rank < n);
     const uint32_t position = load_position(hash->head, rank);
@@ -146,7 +146,7 @@ uint32_t hash_order_position(const struct collection *hash, uint32_t rank)
     return position;
 }
 
-bool hash_order_is_sound(struct bytes record)
+bool hash_order_is_valid(struct bytes record)
 {
     bool taken[HASH_ORDER_FIELDS_MAX] = {false};
     struct collection hash;
@@ -154,7 +154,7 @@ bool hash_order_is_sound(struct bytes record)
     collection_open(&hash, record, NULL, NULL);
     if (!hash_is_ordered(&hash)) return true;
     const uint64_t n = collection_count(&hash, ITEM_HASH);
-    if (n > HASH_ORDER_FIELDS_MAX || hash.head.len != n * width_for(n)) return false;
+    if (n > HASH_ORDER_FIELDS_MAX || hash.head.len != n * position_bytes(n)) return false;
     for (size_t rank = 0; rank < n; rank++) {
         const uint32_t position = load_position(hash.head, rank);
         if (position >= n || taken[position]) return false;

@@ -44,5 +44,5 @@ void hash_order_remove(struct collection *hash, struct bytes key);
 uint32_t hash_order_position(const struct collection *hash, uint32_t rank);
 /* Validates the insertion order in a hash's stored value, `record`. Returns true if no
  * order is stored, or if every field has a distinct position. The record must have passed
- * collection_is_sound(). */
-MUST_USE bool hash_order_is_sound(struct bytes record);
+ * collection_is_valid(). */
+MUST_USE bool hash_order_is_valid(struct bytes record);

@@ -14,20 +14,20 @@
 enum {
     NUMBER_BYTES = 8,
     /* A place is the sort key of a list element, and repeated inserts at one spot make
-     * places longer. If a place exceeds PLACE_MAX bytes, the surrounding elements get
+     * places longer. If a place exceeds SORT_KEY_MAX bytes, the surrounding elements get
      * new, shorter places. Each time that range of elements is doubled, the new places
-     * must be another PLACE_STEP bytes shorter, so that large ranges are rarely
+     * must be another SORT_KEY_STEP bytes shorter, so that large ranges are rarely
      * renumbered. */
-    PLACE_MAX = 256,
-    PLACE_STEP = 8,
+    SORT_KEY_MAX = 256,
+    SORT_KEY_STEP = 8,
     /* When an insert makes the sort keys of list elements too long, at least this many
      * elements on each side of the insert get new sort keys. */
-    STRETCH_LEAST = 16,
+    RENUMBER_SIDE_MIN = 16,
 };
 
 /* ---- Places: the sort keys of list elements ---- */
 
-static uint64_t number_of(struct bytes key)
+static uint64_t sort_key_number(struct bytes key)
 {
     check(key.len >= 1 + NUMBER_BYTES && key.at[0] == PART_LIST);
     return load_u64be(key.at + 1);
@@ -35,17 +35,17 @@ static uint64_t number_of(struct bytes key)
 
 /* Appends the sort key (place) for a new element before the first element (if `left`) or
  * after the last element. */
-static void put_end(const struct elements *e, bool left, struct buf *out)
+static void append_end_sort_key(const struct elements *e, bool left, struct buf *out)
 {
-    struct tree_walk w;
-    struct element element;
-    uint64_t number = PART_MIDDLE;
+    struct tree_iter w;
+    struct tree_element element;
+    uint64_t number = LIST_POSITION_INITIAL;
 
     tree_seek_rank(&w, &e->c.tree, left ? 0 : elements_count(e));
-    if (left ? tree_next(&w, &element) : tree_before(&w, &element))
-        number = left ? number_of(element.key) - 1 : number_of(element.key) + 1;
-    tree_walk_end(&w);
-    part_put_place(out, number);
+    if (left ? tree_next(&w, &element) : tree_prev(&w, &element))
+        number = left ? sort_key_number(element.key) - 1 : sort_key_number(element.key) + 1;
+    tree_iter_close(&w);
+    tree_key_append_list_position(out, number);
 }
 
 /* Writes a list element's sort key (place) that lies between the sort keys `low` and
@@ -53,7 +53,7 @@ static void put_end(const struct elements *e, bool left, struct buf *out)
  * Where no byte fits between them, the byte of `low` is copied and the search continues
  * at the next byte. Every sort key that starts with the result is also between `low` and
  * `high`. */
-static void put_between(struct bytes low, struct bytes high, struct buf *out)
+static void make_sort_key_between(struct bytes low, struct bytes high, struct buf *out)
 {
     size_t at = 0;
 
@@ -80,7 +80,7 @@ static void put_between(struct bytes low, struct bytes high, struct buf *out)
 
 /* Converts a client's list index to an index from the start of the list (a rank). A
  * negative index counts from the end. Returns false if the index is out of range. */
-static bool rank_of(const struct elements *e, int64_t index, uint64_t *rank)
+static bool list_index_to_rank(const struct elements *e, int64_t index, uint64_t *rank)
 {
     const int64_t count = (int64_t)elements_count(e);
 
@@ -90,8 +90,8 @@ static bool rank_of(const struct elements *e, int64_t index, uint64_t *rank)
     return true;
 }
 
-static void element_at(const struct elements *e, uint64_t rank, struct tree_walk *w,
-                       struct element *out)
+static void read_element_at_rank(const struct elements *e, uint64_t rank, struct tree_iter *w,
+                                 struct tree_element *out)
 {
     tree_seek_rank(w, &e->c.tree, rank);
     check(tree_next(w, out));
@@ -99,11 +99,11 @@ static void element_at(const struct elements *e, uint64_t rank, struct tree_walk
 
 void list_push(struct elements *e, bool left, struct bytes value)
 {
-    struct buf place = scratch_new(e->call);
+    struct buf sort_key = eval_scratch_buf(e->call);
 
-    put_end(e, left, &place);
-    elements_put_key(e, buf_bytes(&place), value);
-    buf_free(&place);
+    append_end_sort_key(e, left, &sort_key);
+    elements_put_tree_key(e, buf_bytes(&sort_key), value);
+    buf_free(&sort_key);
 }
 
 bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
@@ -116,14 +116,14 @@ void eval_push(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
     const bool left = id == COMMAND_LPUSH || id == COMMAND_LPUSHX;
-    const bool only_there = id == COMMAND_LPUSHX || id == COMMAND_RPUSHX;
+    const bool must_exist = id == COMMAND_LPUSHX || id == COMMAND_RPUSHX;
     struct elements e;
 
     if (!list_open(&e, call, 1)) return;
-    const uint32_t n = only_there && e.item.type == ITEM_NONE ? 0 : call->n_args - 2;
+    const uint32_t n = must_exist && e.item.type == ITEM_NONE ? 0 : call->n_args - 2;
     reply_int(call->reply, (int64_t)(elements_count(&e) + n));
     for (uint32_t i = 0; i < n; i++) {
-        e.is_last = i + 1 == n;
+        e.is_last_change = i + 1 == n;
         list_push(&e, left, call->args[2 + i]);
     }
     elements_close(&e);
@@ -137,21 +137,22 @@ void eval_llen(const struct command_call *call)
 void eval_lindex(const struct command_call *call)
 {
     struct elements e;
-    struct element element;
-    struct tree_walk w;
+    struct tree_element element;
+    struct tree_iter w;
     int64_t index;
     uint64_t rank;
 
     if (!list_open(&e, call, 1)) return;
-    if (e.item.type != ITEM_NONE && !eval_arg_i64(call, 2, &index)) {
+    if (e.item.type != ITEM_NONE && !eval_parse_int_arg(call, 2, &index)) {
         elements_close(&e);
         return;
     }
-    if (e.item.type != ITEM_NONE && rank_of(&e, index, &rank)) {
+    if (e.item.type != ITEM_NONE && list_index_to_rank(&e, index, &rank)) {
         const size_t start = call->reply->out->len;
-        element_at(&e, rank, &w, &element);
-        if (elements_room(&e, start, element.value.len)) elements_reply(&e, call->reply, &element);
-        tree_walk_end(&w);
+        read_element_at_rank(&e, rank, &w, &element);
+        if (elements_check_reply_space(&e, start, element.value.len))
+            elements_reply_value(&e, call->reply, &element);
+        tree_iter_close(&w);
     } else {
         reply_null(call->reply);
     }
@@ -161,22 +162,22 @@ void eval_lindex(const struct command_call *call)
 void eval_lset(const struct command_call *call)
 {
     struct elements e;
-    struct element element;
-    struct tree_walk w;
+    struct tree_element element;
+    struct tree_iter w;
     int64_t index;
     uint64_t rank;
 
     if (!list_open(&e, call, 1)) return;
     if (e.item.type == ITEM_NONE) {
-        eval_refuse(call, ERROR_NO_SUCH_KEY);
-    } else if (eval_arg_i64(call, 2, &index)) {
-        if (rank_of(&e, index, &rank)) {
-            element_at(&e, rank, &w, &element);
-            elements_put_key(&e, element.key, call->args[3]);
-            tree_walk_end(&w);
+        eval_reply_error(call, ERROR_NO_SUCH_KEY);
+    } else if (eval_parse_int_arg(call, 2, &index)) {
+        if (list_index_to_rank(&e, index, &rank)) {
+            read_element_at_rank(&e, rank, &w, &element);
+            elements_put_tree_key(&e, element.key, call->args[3]);
+            tree_iter_close(&w);
             reply_ok(call->reply);
         } else {
-            eval_refuse(call, ERROR_INDEX_RANGE);
+            eval_reply_error(call, ERROR_INDEX_RANGE);
         }
     }
     elements_close(&e);
@@ -184,16 +185,16 @@ void eval_lset(const struct command_call *call)
 
 /* ---- Ranges ---- */
 
-static bool range_read(const struct command_call *call, int64_t *first, int64_t *last)
+static bool parse_index_range(const struct command_call *call, int64_t *first, int64_t *last)
 {
-    return eval_arg_i64(call, 2, first) && eval_arg_i64(call, 3, last);
+    return eval_parse_int_arg(call, 2, first) && eval_parse_int_arg(call, 3, last);
 }
 
 /* Converts a client's inclusive range of list indexes, which may be negative, to the
  * range [*from, *to) counted from the start. Clamps the range as Redis does. An empty
  * range gives *from == *to. */
-static void range_bound(const struct elements *e, int64_t first, int64_t last, uint64_t *from,
-                        uint64_t *to)
+static void clamp_index_range(const struct elements *e, int64_t first, int64_t last, uint64_t *from,
+                              uint64_t *to)
 {
     const int64_t count = (int64_t)elements_count(e);
 
@@ -207,23 +208,23 @@ static void range_bound(const struct elements *e, int64_t first, int64_t last, u
 
 /* Replies with the list elements at indexes [from, to), last first if `reverse` is set.
  * Returns false if the reply is an error. */
-static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool reverse)
+static bool reply_list_range(struct elements *e, uint64_t from, uint64_t to, bool reverse)
 {
     const struct command_call *call = e->call;
     const size_t start = call->reply->out->len;
-    struct tree_walk w;
-    struct element element;
-    bool room = true;
+    struct tree_iter w;
+    struct tree_element element;
+    bool fits = true;
 
     reply_array(call->reply, to - from);
     tree_seek_rank(&w, &e->c.tree, reverse ? to : from);
-    for (uint64_t i = from; i < to && room; i++) {
-        check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
-        room = elements_room(e, start, element.value.len);
-        if (room) elements_reply(e, call->reply, &element);
+    for (uint64_t i = from; i < to && fits; i++) {
+        check(reverse ? tree_prev(&w, &element) : tree_next(&w, &element));
+        fits = elements_check_reply_space(e, start, element.value.len);
+        if (fits) elements_reply_value(e, call->reply, &element);
     }
-    tree_walk_end(&w);
-    return room;
+    tree_iter_close(&w);
+    return fits;
 }
 
 void eval_lrange(const struct command_call *call)
@@ -232,9 +233,9 @@ void eval_lrange(const struct command_call *call)
     int64_t first, last;
     uint64_t from, to;
 
-    if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
-    range_bound(&e, first, last, &from, &to);
-    reply_range(&e, from, to, false);
+    if (!parse_index_range(call, &first, &last) || !list_open(&e, call, 1)) return;
+    clamp_index_range(&e, first, last, &from, &to);
+    reply_list_range(&e, from, to, false);
     elements_close(&e);
 }
 
@@ -244,78 +245,78 @@ void eval_ltrim(const struct command_call *call)
     int64_t first, last;
     uint64_t from, to;
 
-    if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
-    range_bound(&e, first, last, &from, &to);
-    const uint64_t bytes = elements_cut_bytes(&e, 0, from) +
-                           elements_cut_bytes(&e, to, elements_count(&e));
-    if (!elements_may_cut(&e, elements_count(&e) - (to - from), bytes)) return;
-    elements_cut(&e, to, elements_count(&e));
-    elements_cut(&e, 0, from);
+    if (!parse_index_range(call, &first, &last) || !list_open(&e, call, 1)) return;
+    clamp_index_range(&e, first, last, &from, &to);
+    const uint64_t bytes = elements_range_log_bytes(&e, 0, from) +
+                           elements_range_log_bytes(&e, to, elements_count(&e));
+    if (!elements_check_removal(&e, elements_count(&e) - (to - from), bytes)) return;
+    elements_remove_range(&e, to, elements_count(&e));
+    elements_remove_range(&e, 0, from);
     reply_ok(call->reply);
     elements_close(&e);
 }
 
 /* ---- Popping ---- */
 
-bool list_pop(struct elements *e, bool left, uint64_t n)
+bool list_pop_and_reply(struct elements *e, bool left, uint64_t n)
 {
     const uint64_t count = elements_count(e);
 
     if (n > count) n = count;
     const uint64_t from = left ? 0 : count - n;
-    if (!elements_may_pop(e, n) || !reply_range(e, from, from + n, !left)) return false;
-    elements_cut(e, from, from + n);
+    if (!elements_check_pop(e, n) || !reply_list_range(e, from, from + n, !left)) return false;
+    elements_remove_range(e, from, from + n);
     return true;
 }
 
 /* The value is copied, because removing the element invalidates its bytes. */
-bool list_take(struct elements *e, bool left, struct buf *value)
+bool list_pop_one(struct elements *e, bool left, struct buf *value)
 {
     const uint64_t count = elements_count(e);
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     if (count == 0) return false;
     const uint64_t rank = left ? 0 : count - 1;
-    element_at(e, rank, &w, &element);
-    elements_read(e, &element, value);
+    read_element_at_rank(e, rank, &w, &element);
+    elements_read_value(e, &element, value);
     if (count > 1)
-        /* Removing one element by its key is cheaper than elements_cut(), which has to
+        /* Removing one element by its key is cheaper than elements_remove_range(), which has to
          * look up both ends of a range. */
-        elements_remove_key(e, element.key);
+        elements_remove_tree_key(e, element.key);
     else
-        elements_cut(e, 0, 1);
-    tree_walk_end(&w);
+        elements_remove_range(e, 0, 1);
+    tree_iter_close(&w);
     return true;
 }
 
 /* Implements LPOP and RPOP. */
 void eval_pop(const struct command_call *call)
 {
-    const bool left = call->command->id == COMMAND_LPOP, many = call->n_args == 3;
+    const bool left = call->command->id == COMMAND_LPOP, has_count = call->n_args == 3;
     struct elements e;
     int64_t n = 1;
 
     if (call->n_args > 3) {
-        eval_refuse_name(call, ERROR_ARITY);
+        eval_reply_error_with_command(call, ERROR_ARITY);
         return;
     }
-    if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_refuse(call, ERROR_NOT_POSITIVE);
+    if (has_count && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_reply_error(call, ERROR_NOT_POSITIVE);
         return;
     }
     if (!list_open(&e, call, 1)) return;
     if (e.item.type == ITEM_NONE) {
-        if (many)
+        if (has_count)
             reply_null_array(call->reply);
         else
             reply_null(call->reply);
-    } else if (many) {
-        list_pop(&e, left, (uint64_t)n);
+    } else if (has_count) {
+        list_pop_and_reply(&e, left, (uint64_t)n);
     } else {
-        struct buf value = scratch_new(call);
-        e.is_last = true;
-        list_take(&e, left, &value);
+        struct buf value = eval_scratch_buf(call);
+        e.is_last_change = true;
+        list_pop_one(&e, left, &value);
         reply_bulk(call->reply, buf_bytes(&value));
         buf_free(&value);
     }
@@ -327,11 +328,11 @@ void eval_lmove(const struct command_call *call)
 {
     bool from_left = false, to_left = true;
     struct elements source, target;
-    struct buf value = scratch_new(call);
+    struct buf value = eval_scratch_buf(call);
 
-    if (call->command->id == COMMAND_LMOVE &&
-        (!list_side(call->args[3], &from_left) || !list_side(call->args[4], &to_left))) {
-        eval_refuse(call, ERROR_SYNTAX);
+    if (call->command->id == COMMAND_LMOVE && (!list_parse_side(call->args[3], &from_left) ||
+                                               !list_parse_side(call->args[4], &to_left))) {
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
     if (!list_open(&source, call, 1)) return;
@@ -342,15 +343,15 @@ void eval_lmove(const struct command_call *call)
     }
     /* Open the target first, so that a wrong type fails before the source is changed. */
     if (list_open(&target, call, 2)) {
-        const int64_t deadline_ms = target.item.deadline_ms;
+        const int64_t expires_at_ms = target.item.expires_at_ms;
         elements_close(&target);
-        list_take(&source, from_left, &value);
+        list_pop_one(&source, from_left, &value);
         check(list_open(&target, call, 2));
         list_push(&target, to_left, buf_bytes(&value));
         /* Rotating a one-element list deletes and recreates the key, so restore its
          * TTL. */
-        if (target.item.deadline_ms != deadline_ms)
-            eval_key_deadline(call, target.key, deadline_ms);
+        if (target.item.expires_at_ms != expires_at_ms)
+            eval_set_expiry(call, target.key, expires_at_ms);
         elements_close(&target);
         reply_bulk(call->reply, buf_bytes(&value));
     }
@@ -358,7 +359,7 @@ void eval_lmove(const struct command_call *call)
     buf_free(&value);
 }
 
-bool list_side(struct bytes word, bool *left)
+bool list_parse_side(struct bytes word, bool *left)
 {
     *left = bytes_equal_nocase(word, "left");
     return *left || bytes_equal_nocase(word, "right");
@@ -366,68 +367,72 @@ bool list_side(struct bytes word, bool *left)
 
 /* ---- Searching by value ---- */
 
-static bool is_value(const struct elements *e, const struct element *element, struct bytes value)
+static bool element_equals(const struct elements *e, const struct tree_element *element,
+                           struct bytes value)
 {
-    struct buf read = scratch_new(e->call);
+    struct buf read = eval_scratch_buf(e->call);
 
     if (element->value.len != value.len) return false;
     if (element->value.at != NULL || value.len == 0) return bytes_equal(element->value, value);
-    elements_read(e, element, &read);
+    elements_read_value(e, element, &read);
     const bool same = bytes_equal(buf_bytes(&read), value);
     buf_free(&read);
     return same;
 }
 
-/* Reads the next list element, or the previous one if `back` is set, and increments
+/* Reads the next list element, or the previous one if `backwards` is set, and increments
  * *looked. Returns false at the end of the list. */
-static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
+static bool read_next_counted(struct tree_iter *w, bool backwards, uint64_t *n_scanned,
+                              struct tree_element *out)
 {
-    if (!(back ? tree_before(w, out) : tree_next(w, out))) return false;
-    ++*looked;
+    if (!(backwards ? tree_prev(w, out) : tree_next(w, out))) return false;
+    ++*n_scanned;
     return true;
 }
 
 /* Converts marks that count from the end of the list to ranks. The marks lie within the
- * last `looked` elements. */
-static void reverse_marks(const struct elements *e, struct marks *m, uint64_t looked)
+ * last `n_scanned` elements. */
+static void reverse_marks(const struct elements *e, struct rank_bitmap *m, uint64_t n_scanned)
 {
-    struct marks ranks = {elements_count(e) - looked, scratch_new(e->call), 0};
+    struct rank_bitmap ranks = {elements_count(e) - n_scanned, eval_scratch_buf(e->call), 0};
 
-    for (uint64_t offset = 0; marks_next(m, &offset); offset++)
-        marks_add(&ranks, looked - 1 - offset);
+    for (uint64_t offset = 0; rank_bitmap_next(m, &offset); offset++)
+        rank_bitmap_add(&ranks, n_scanned - 1 - offset);
     buf_free(&m->bits);
     *m = ranks;
 }
 
 void eval_lrem(const struct command_call *call)
 {
-    struct marks m = {.bits = scratch_new(call)};
+    struct rank_bitmap m = {.bits = eval_scratch_buf(call)};
     struct elements e;
-    struct element element;
-    struct tree_walk w;
-    int64_t most;
-    uint64_t looked = 0, key_bytes = 0;
+    struct tree_element element;
+    struct tree_iter w;
+    int64_t count_arg;
+    uint64_t n_scanned = 0, key_bytes = 0;
 
-    if (!eval_arg_i64(call, 2, &most) || !list_open(&e, call, 1)) return;
-    const bool back = most < 0;
-    const uint64_t limit = most == 0 ? UINT64_MAX : back ? -(uint64_t)most : (uint64_t)most;
-    tree_seek_rank(&w, &e.c.tree, back ? elements_count(&e) : 0);
-    while (m.n < limit && look_on(&w, back, &looked, &element)) {
-        if (!is_value(&e, &element, call->args[3])) continue;
-        marks_add(&m, looked - 1);
+    if (!eval_parse_int_arg(call, 2, &count_arg) || !list_open(&e, call, 1)) return;
+    const bool backwards = count_arg < 0;
+    const uint64_t limit = count_arg == 0 ? UINT64_MAX
+                           : backwards    ? -(uint64_t)count_arg
+                                          : (uint64_t)count_arg;
+    tree_seek_rank(&w, &e.c.tree, backwards ? elements_count(&e) : 0);
+    while (m.n < limit && read_next_counted(&w, backwards, &n_scanned, &element)) {
+        if (!element_equals(&e, &element, call->args[3])) continue;
+        rank_bitmap_add(&m, n_scanned - 1);
         key_bytes += element.key.len;
     }
-    tree_walk_end(&w);
-    if (back) reverse_marks(&e, &m, looked);
+    tree_iter_close(&w);
+    if (backwards) reverse_marks(&e, &m, n_scanned);
     const bool is_all = m.n == elements_count(&e);
-    const enum error_code o = is_all ? ERROR_NONE : bulk_removal_refusal(&e, m.n, key_bytes);
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    const enum error_code error = is_all ? ERROR_NONE : bulk_check_removal(&e, m.n, key_bytes);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
     } else {
         if (is_all)
-            elements_cut(&e, 0, m.n);
+            elements_remove_range(&e, 0, m.n);
         else
-            bulk_remove(&e, &m);
+            bulk_remove_marked(&e, &m);
         reply_int(call->reply, (int64_t)m.n);
     }
     elements_close(&e);
@@ -436,54 +441,55 @@ void eval_lrem(const struct command_call *call)
 
 /* Writes a sort key (place) that lies after the element at index `from` - 1 and before
  * the element at index `to`. */
-static void put_place_in(const struct elements *e, uint64_t from, uint64_t to, struct buf *out)
+static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint64_t to,
+                                  struct buf *out)
 {
-    struct buf low = scratch_new(e->call);
-    struct tree_walk w;
-    struct element element;
+    struct buf low = eval_scratch_buf(e->call);
+    struct tree_iter w;
+    struct tree_element element;
 
     if (from == 0 || to == elements_count(e)) {
         out->len = 0;
-        put_end(e, from == 0, out);
+        append_end_sort_key(e, from == 0, out);
         return;
     }
-    element_at(e, from - 1, &w, &element);
+    read_element_at_rank(e, from - 1, &w, &element);
     buf_put(&low, element.key.at, element.key.len);
-    tree_walk_end(&w);
-    element_at(e, to, &w, &element);
-    put_between(buf_bytes(&low), element.key, out);
-    tree_walk_end(&w);
+    tree_iter_close(&w);
+    read_element_at_rank(e, to, &w, &element);
+    make_sort_key_between(buf_bytes(&low), element.key, out);
+    tree_iter_close(&w);
     buf_free(&low);
 }
 
 /* Renumbers the list elements at indexes [from, to): removes them and inserts them again
- * with sort keys that consist of the prefix `place` and a counter. */
-static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct buf *place)
+ * with sort keys that consist of the prefix `prefix` and a counter. */
+static void renumber_elements(struct elements *e, uint64_t from, uint64_t to, struct buf *prefix)
 {
     const struct command_call *call = e->call;
-    const int64_t deadline_ms = e->item.deadline_ms;
-    const size_t stem = place->len;
-    struct buf values = scratch_new(call);
-    struct tree_walk w;
-    struct element element;
+    const int64_t expires_at_ms = e->item.expires_at_ms;
+    const size_t prefix_len = prefix->len;
+    struct buf values = eval_scratch_buf(call);
+    struct tree_iter w;
+    struct tree_element element;
     struct bytes value;
     uint32_t nth = 0;
 
     tree_seek_rank(&w, &e->c.tree, from);
     for (uint64_t i = from; i < to && tree_next(&w, &element); i++) {
         buf_put_varint(&values, element.value.len);
-        elements_read(e, &element, &values);
+        elements_read_value(e, &element, &values);
     }
-    tree_walk_end(&w);
-    elements_cut(e, from, to);
+    tree_iter_close(&w);
+    elements_remove_range(e, from, to);
     for (struct cursor in = cursor_of(buf_bytes(&values)); get_blob(&in, &value);) {
-        place->len = stem;
-        store_u32be(buf_extend(place, sizeof nth), ++nth);
-        elements_put_key(e, buf_bytes(place), value);
+        prefix->len = prefix_len;
+        store_u32be(buf_extend(prefix, sizeof nth), ++nth);
+        elements_put_tree_key(e, buf_bytes(prefix), value);
     }
     /* If the range was the whole list, removing and reinserting the elements has deleted
      * and recreated the key. Restore the key's TTL in that case. */
-    if (e->item.deadline_ms != deadline_ms) eval_key_deadline(call, e->key, deadline_ms);
+    if (e->item.expires_at_ms != expires_at_ms) eval_set_expiry(call, e->key, expires_at_ms);
     buf_free(&values);
 }
 
@@ -491,69 +497,69 @@ static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct bu
  * them too long. Renumbers the smallest range of elements that allows short enough sort
  * keys. That range has about as many elements as were inserted there, regardless of the
  * list's length. */
-static void make_room(struct elements *e, uint64_t rank, struct buf *place)
+static void shorten_sort_keys(struct elements *e, uint64_t rank, struct buf *sort_key)
 {
     const uint64_t count = elements_count(e);
-    size_t most = PLACE_MAX;
+    size_t max_len = SORT_KEY_MAX;
 
-    for (uint64_t side = STRETCH_LEAST;; side *= 2) {
+    for (uint64_t side = RENUMBER_SIDE_MIN;; side *= 2) {
         const uint64_t from = rank > side ? rank - side : 0;
         const uint64_t to = count - rank > side ? rank + side : count;
 
-        most -= most > 2 * PLACE_STEP ? PLACE_STEP : 0;
-        put_place_in(e, from, to, place);
-        if (place->len + sizeof(uint32_t) > most) continue;
-        place_anew(e, from, to, place);
+        max_len -= max_len > 2 * SORT_KEY_STEP ? SORT_KEY_STEP : 0;
+        make_sort_key_for_gap(e, from, to, sort_key);
+        if (sort_key->len + sizeof(uint32_t) > max_len) continue;
+        renumber_elements(e, from, to, sort_key);
         return;
     }
 }
 
-static void insert(struct elements *e, uint64_t rank, struct bytes value)
+static void insert_at_rank(struct elements *e, uint64_t rank, struct bytes value)
 {
-    struct buf place = scratch_new(e->call);
+    struct buf sort_key = eval_scratch_buf(e->call);
 
-    put_place_in(e, rank, rank, &place);
-    if (place.len > PLACE_MAX) {
-        make_room(e, rank, &place);
-        put_place_in(e, rank, rank, &place);
+    make_sort_key_for_gap(e, rank, rank, &sort_key);
+    if (sort_key.len > SORT_KEY_MAX) {
+        shorten_sort_keys(e, rank, &sort_key);
+        make_sort_key_for_gap(e, rank, rank, &sort_key);
     }
-    elements_put_key(e, buf_bytes(&place), value);
-    buf_free(&place);
+    elements_put_tree_key(e, buf_bytes(&sort_key), value);
+    buf_free(&sort_key);
 }
 
 void eval_linsert(const struct command_call *call)
 {
-    const bool behind = bytes_equal_nocase(call->args[2], "after");
+    const bool is_after = bytes_equal_nocase(call->args[2], "after");
     struct elements e;
-    struct element element;
-    struct tree_walk w;
-    uint64_t looked = 0;
+    struct tree_element element;
+    struct tree_iter w;
+    uint64_t n_scanned = 0;
     bool found = false;
 
-    if (!behind && !bytes_equal_nocase(call->args[2], "before")) {
-        eval_refuse(call, ERROR_SYNTAX);
+    if (!is_after && !bytes_equal_nocase(call->args[2], "before")) {
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
     if (!list_open(&e, call, 1)) return;
     tree_seek_rank(&w, &e.c.tree, 0);
-    while (!found && look_on(&w, false, &looked, &element))
-        found = is_value(&e, &element, call->args[3]);
-    tree_walk_end(&w);
-    if (found) insert(&e, looked - !behind, call->args[4]);
+    while (!found && read_next_counted(&w, false, &n_scanned, &element))
+        found = element_equals(&e, &element, call->args[3]);
+    tree_iter_close(&w);
+    if (found) insert_at_rank(&e, n_scanned - !is_after, call->args[4]);
     reply_int(call->reply, e.item.type == ITEM_NONE ? 0 : found ? (int64_t)elements_count(&e) : -1);
     elements_close(&e);
 }
 
 /* ---- LPOS ---- */
 
-struct search {
-    int64_t rank, count, most;
-    bool many;
+struct lpos_options {
+    int64_t rank, count, maxlen;
+    bool has_count;
 };
 
-static enum error_code search_read(const struct command_call *call, struct search *s)
+static enum error_code parse_lpos_options(const struct command_call *call, struct lpos_options *s)
 {
-    *s = (struct search){.rank = 1, .count = 1};
+    *s = (struct lpos_options){.rank = 1, .count = 1};
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         const struct bytes word = call->args[i];
 
@@ -563,10 +569,11 @@ static enum error_code search_read(const struct command_call *call, struct searc
             if (s->rank == INT64_MIN) return ERROR_RANGE_SIGNED;
             if (s->rank == 0) return ERROR_RANK_ZERO;
         } else if (bytes_equal_nocase(word, "count")) {
-            s->many = true;
+            s->has_count = true;
             if (!parse_i64(call->args[i + 1], &s->count) || s->count < 0) return ERROR_COUNT_BELOW;
         } else if (bytes_equal_nocase(word, "maxlen")) {
-            if (!parse_i64(call->args[i + 1], &s->most) || s->most < 0) return ERROR_MAXLEN_BELOW;
+            if (!parse_i64(call->args[i + 1], &s->maxlen) || s->maxlen < 0)
+                return ERROR_MAXLEN_BELOW;
         } else {
             return ERROR_SYNTAX;
         }
@@ -576,42 +583,43 @@ static enum error_code search_read(const struct command_call *call, struct searc
 
 void eval_lpos(const struct command_call *call)
 {
-    struct buf found_buf = scratch_new(call);
+    struct buf found_buf = eval_scratch_buf(call);
     struct reply found = {&found_buf, call->reply->version};
     struct elements e;
-    struct element element;
-    struct tree_walk w;
-    struct search s;
-    uint64_t n_found = 0, looked = 0;
+    struct tree_element element;
+    struct tree_iter w;
+    struct lpos_options s;
+    uint64_t n_found = 0, n_scanned = 0;
 
-    enum error_code o = search_read(call, &s);
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    enum error_code error = parse_lpos_options(call, &s);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     if (!list_open(&e, call, 1)) return;
     const uint64_t count = elements_count(&e);
-    const bool back = s.rank < 0;
+    const bool backwards = s.rank < 0;
     const uint64_t limit = s.count == 0 ? UINT64_MAX : (uint64_t)s.count;
-    uint64_t skip = (uint64_t)(back ? -s.rank : s.rank) - 1;
-    tree_seek_rank(&w, &e.c.tree, back ? count : 0);
-    while (o == ERROR_NONE && n_found < limit && (s.most == 0 || looked < (uint64_t)s.most) &&
-           look_on(&w, back, &looked, &element)) {
-        if (!is_value(&e, &element, call->args[2])) continue;
+    uint64_t skip = (uint64_t)(backwards ? -s.rank : s.rank) - 1;
+    tree_seek_rank(&w, &e.c.tree, backwards ? count : 0);
+    while (error == ERROR_NONE && n_found < limit &&
+           (s.maxlen == 0 || n_scanned < (uint64_t)s.maxlen) &&
+           read_next_counted(&w, backwards, &n_scanned, &element)) {
+        if (!element_equals(&e, &element, call->args[2])) continue;
         if (skip > 0) {
             skip--;
             continue;
         }
-        reply_int(&found, (int64_t)(back ? count - looked : looked - 1));
+        reply_int(&found, (int64_t)(backwards ? count - n_scanned : n_scanned - 1));
         n_found++;
-        o = eval_reply_room(call, found_buf.len);
+        error = eval_check_reply_capacity(call, found_buf.len);
     }
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     elements_close(&e);
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
     } else {
-        if (s.many)
+        if (s.has_count)
             reply_array(call->reply, n_found);
         else if (n_found == 0)
             reply_null(call->reply);
@@ -625,11 +633,11 @@ void eval_lmpop(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;
     struct elements e;
-    struct mpop m;
-    const enum error_code o = eval_mpop_read(call->args, call->n_args, ITEM_LIST, &m);
+    struct mpop_args m;
+    const enum error_code error = eval_parse_mpop_args(call->args, call->n_args, ITEM_LIST, &m);
 
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
@@ -640,9 +648,9 @@ void eval_lmpop(const struct command_call *call)
             reply_bulk(call->reply, call->args[i]);
             struct buf *out = call->reply->out;
             const size_t at = out->len;
-            /* If list_pop() replies with an error, remove the array header and the key
+            /* If list_pop_and_reply() replies with an error, remove the array header and the key
              * that precede the error, so that the error is the whole reply. */
-            if (!list_pop(&e, m.low, m.count)) {
+            if (!list_pop_and_reply(&e, m.from_low_end, m.count)) {
                 memmove(out->at + start, out->at + at, out->len - at);
                 out->len -= at - start;
             }

@@ -11,8 +11,8 @@ bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
 void list_push(struct elements *e, bool left, struct bytes value);
 /* Pops up to `n` elements and replies with them as an array. If the reply would be too
  * large, replies with an error, pops nothing and returns false. */
-bool list_pop(struct elements *e, bool left, uint64_t n);
+bool list_pop_and_reply(struct elements *e, bool left, uint64_t n);
 /* Pops one element and appends it to `value`. Returns false if the list is empty. */
-bool list_take(struct elements *e, bool left, struct buf *value);
+bool list_pop_one(struct elements *e, bool left, struct buf *value);
 /* Parses LEFT or RIGHT. Returns false for any other word. */
-MUST_USE bool list_side(struct bytes word, bool *left);
+MUST_USE bool list_parse_side(struct bytes word, bool *left);

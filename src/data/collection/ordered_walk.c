@@ -33,28 +33,29 @@ bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEM
 
     if (n > INTSET_MEMBERS_MAX) return false;
     for (uint64_t i = 0; i < n; i++)
-        if (!get_blob(&in, &key) || !get_blob(&in, &value) || !parse_i64(part_member(key), &out[i]))
+        if (!get_blob(&in, &key) || !get_blob(&in, &value) ||
+            !parse_i64(tree_key_member(key), &out[i]))
             return false;
     qsort(out, n, sizeof *out, compare_integers);
     return true;
 }
 
-/* Reads the next element of the tree into `slot`, and returns the element's name. */
-static struct bytes read_element(struct ordered_walk *w, struct walked_element *slot)
+/* Reads the next element of the tree into `out`, and returns the element's name. */
+static struct bytes read_walked_element(struct ordered_walk *w, struct walked_element *out)
 {
-    struct element element;
+    struct tree_element element;
 
     check(tree_next(&w->tree, &element));
-    *slot = (struct walked_element){.key_at = (uint32_t)w->keys.len,
-                                    .key_len = (uint32_t)element.key.len,
-                                    .value = element.value};
+    *out = (struct walked_element){.key_at = (uint32_t)w->keys.len,
+                                   .key_len = (uint32_t)element.key.len,
+                                   .value = element.value};
     buf_put(&w->keys, element.key.at, element.key.len);
-    return part_member(element.key);
+    return tree_key_member(element.key);
 }
 
 /* Reads and sorts all `n` elements. Returns false if a set has a non-integer member. */
-static bool read_sorted(struct ordered_walk *w, const struct collection *c, enum item_type type,
-                        uint32_t n)
+static bool read_and_sort_elements(struct ordered_walk *w, const struct collection *c,
+                                   enum item_type type, uint32_t n)
 {
     enum { USUAL_KEY_BYTES = 16 };
 
@@ -64,8 +65,8 @@ static bool read_sorted(struct ordered_walk *w, const struct collection *c, enum
     tree_seek_rank(&w->tree, &c->tree, 0);
     for (uint32_t rank = 0; rank < n; rank++) {
         if (type == ITEM_HASH)
-            read_element(w, &w->sorted[hash_order_position(c, rank)]);
-        else if (!parse_i64(read_element(w, &w->sorted[rank]), &w->sorted[rank].number))
+            read_walked_element(w, &w->sorted[hash_order_position(c, rank)]);
+        else if (!parse_i64(read_walked_element(w, &w->sorted[rank]), &w->sorted[rank].number))
             return false;
     }
     if (type == ITEM_SET) qsort(w->sorted, n, sizeof *w->sorted, compare_integers);
@@ -80,9 +81,9 @@ void ordered_walk_begin(struct ordered_walk *w, const struct collection *c, enum
                                             : type == ITEM_SET && n <= INTSET_MEMBERS_MAX;
 
     w->n_sorted = w->next = 0;
-    w->keys = buf_new(c->tree.own.mem);
+    w->keys = buf_new(c->tree.root_copy.mem);
     if (may_sort && skip < n) {
-        if (read_sorted(w, c, type, (uint32_t)n)) {
+        if (read_and_sort_elements(w, c, type, (uint32_t)n)) {
             w->next = (uint32_t)skip;
             return;
         }
@@ -91,11 +92,11 @@ void ordered_walk_begin(struct ordered_walk *w, const struct collection *c, enum
     tree_seek_rank(&w->tree, &c->tree, skip);
 }
 
-bool ordered_walk_next(struct ordered_walk *w, struct element *out)
+bool ordered_walk_next(struct ordered_walk *w, struct tree_element *out)
 {
     if (w->next == w->n_sorted) return tree_next(&w->tree, out);
     const struct walked_element *e = &w->sorted[w->next++];
-    *out = (struct element){.key = {w->keys.at + e->key_at, e->key_len}, .value = e->value};
+    *out = (struct tree_element){.key = {w->keys.at + e->key_at, e->key_len}, .value = e->value};
     return true;
 }
 
@@ -104,5 +105,5 @@ void ordered_walk_end(struct ordered_walk *w)
     if (w->n_sorted > 0) mem_free(w->keys.mem, w->sorted, w->n_sorted * sizeof *w->sorted);
     w->n_sorted = 0;
     buf_free(&w->keys);
-    tree_walk_end(&w->tree);
+    tree_iter_close(&w->tree);
 }

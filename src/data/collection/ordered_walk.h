@@ -24,7 +24,7 @@ struct ordered_walk {
     /* The iterator over the collection's tree. The fields of a small hash are read and
      * sorted when the iteration begins. This iterator then stands after the fields, and
      * returns the tree's remaining elements, which are the field TTLs. */
-    struct tree_walk tree;
+    struct tree_iter tree;
     struct walked_element *sorted;
     /* A small hash or integer set is read into the array `sorted` when the iteration
      * begins. `n_sorted` is the length of that array, and `next` is the index of the next
@@ -39,7 +39,7 @@ struct ordered_walk {
 void ordered_walk_begin(struct ordered_walk *w, const struct collection *c, enum item_type type,
                         uint64_t skip);
 /* Reads the next element. Returns false at the end of the tree. */
-bool ordered_walk_next(struct ordered_walk *w, struct element *out);
+bool ordered_walk_next(struct ordered_walk *w, struct tree_element *out);
 /* Frees the memory of a walk. */
 void ordered_walk_end(struct ordered_walk *w);
 

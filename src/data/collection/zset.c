@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the commands on a single sorted set. A member's rank is its index in score
- * order, and a span (struct span) is a range of consecutive ranks. Every range argument
+ * order, and a span (struct rank_span) is a range of consecutive ranks. Every range argument
  * is first converted to spans, which are then read or removed. Only a BYLEX range over
  * unequal scores has more than one span. */
 #include "data/collection/zset.h"
@@ -16,20 +16,21 @@ bool zset_open(struct elements *e, const struct command_call *call)
     return elements_open(e, call, call->args[1], ITEM_ZSET);
 }
 
-bool zset_score_read(struct bytes text, double *out)
+bool zset_parse_score(struct bytes text, double *out)
 {
     return number_parse_double(text, NUMBER_IN_RANGE, out);
 }
 
-void zset_give(struct elements *e, struct reply *reply, const struct element *element)
+void zset_reply_member_and_score(struct elements *e, struct reply *reply,
+                                 const struct tree_element *element)
 {
     double score;
 
-    reply_bulk(reply, part_member(element->key));
+    reply_bulk(reply, tree_key_member(element->key));
     if (element->key.at[0] == PART_SCORES)
-        score = part_score(element->key);
+        score = tree_key_score(element->key);
     else
-        score = e->type == ITEM_ZSET ? score_load(element->value.at) : 1;
+        score = e->type == ITEM_ZSET ? score_decode(element->value.at) : 1;
     reply_double(reply, score);
 }
 
@@ -37,7 +38,7 @@ void zset_give(struct elements *e, struct reply *reply, const struct element *el
 
 enum { ADD_NX = 1, ADD_XX = 2, ADD_GT = 4, ADD_LT = 8, ADD_CH = 16, ADD_INCR = 32 };
 
-static uint32_t add_options(const struct command_call *call, unsigned *flags)
+static uint32_t parse_zadd_options(const struct command_call *call, unsigned *flags)
 {
     static const struct {
         const char *name;
@@ -57,7 +58,8 @@ static uint32_t add_options(const struct command_call *call, unsigned *flags)
     return at;
 }
 
-static enum error_code add_refused(const struct command_call *call, unsigned flags, uint32_t first)
+static enum error_code check_zadd_args(const struct command_call *call, unsigned flags,
+                                       uint32_t first)
 {
     const uint32_t rest = call->n_args - first;
     const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0, nx = (flags & ADD_NX) != 0;
@@ -68,13 +70,13 @@ static enum error_code add_refused(const struct command_call *call, unsigned fla
     if ((flags & ADD_INCR) != 0 && rest > 2) return ERROR_INCR_ONE;
     for (uint32_t i = first; i < call->n_args; i += 2) {
         double score;
-        if (!zset_score_read(call->args[i], &score)) return ERROR_NOT_FLOAT;
+        if (!zset_parse_score(call->args[i], &score)) return ERROR_NOT_FLOAT;
     }
     return ERROR_NONE;
 }
 
 /* Returns whether the options NX, XX, GT and LT allow giving the member this score. */
-static bool may_add(unsigned flags, bool found, double old, double score)
+static bool zadd_flags_allow(unsigned flags, bool found, double old, double score)
 {
     if (!found) return (flags & ADD_XX) == 0;
     if ((flags & ADD_NX) != 0) return false;
@@ -86,19 +88,20 @@ void zset_put(struct elements *e, struct bytes member, double score)
 {
     uint8_t value[SCORE_BYTES];
 
-    score_store(value, score);
+    score_encode(value, score);
     elements_put(e, member, (struct bytes){value, sizeof value});
 }
 
-static void increment(struct elements *e, struct bytes member, double score, double by)
+static void put_incremented_score(struct elements *e, struct bytes member, double score, double by)
 {
     uint8_t value[SCORE_BYTES];
 
-    score_store(value, score);
-    elements_add(e, member, (struct bytes){value, sizeof value}, 0, isinf(score) ? score : by);
+    score_encode(value, score);
+    elements_put_increment(e, member, (struct bytes){value, sizeof value}, 0,
+                           isinf(score) ? score : by);
 }
 
-static void add(const struct command_call *call, unsigned flags, uint32_t first)
+static void zadd_members(const struct command_call *call, unsigned flags, uint32_t first)
 {
     struct elements e;
     int64_t added = 0, changed = 0;
@@ -107,27 +110,27 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
 
     if (!zset_open(&e, call)) return;
     if ((flags & (ADD_GT | ADD_LT)) != 0 && (flags & ADD_INCR) == 0)
-        eval_merge_by(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
+        eval_set_merge_rule(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
     for (uint32_t i = first; i < call->n_args; i += 2) {
         double old = 0;
-        const bool found = elements_score(&e, call->args[i + 1], &old);
+        const bool found = elements_find_score(&e, call->args[i + 1], &old);
 
-        check(zset_score_read(call->args[i], &score));
+        check(zset_parse_score(call->args[i], &score));
         const double by = score;
         if ((flags & (ADD_INCR | ADD_NX)) == ADD_INCR && found) score += old;
         if (isnan(score)) {
-            eval_refuse(call, ERROR_SCORE_NAN);
+            eval_reply_error(call, ERROR_SCORE_NAN);
             elements_close(&e);
             return;
         }
-        done = may_add(flags, found, old, score);
+        done = zadd_flags_allow(flags, found, old, score);
         if (!done) continue;
         added += !found;
         changed += found && score != old;
-        if (found && score == old && !call->many_write) continue;
-        e.is_last = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
+        if (found && score == old && !call->is_multi_master) continue;
+        e.is_last_change = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
         if ((flags & ADD_INCR) != 0)
-            increment(&e, call->args[i + 1], score, by);
+            put_incremented_score(&e, call->args[i + 1], score, by);
         else
             zset_put(&e, call->args[i + 1], score);
     }
@@ -143,23 +146,23 @@ static void add(const struct command_call *call, unsigned flags, uint32_t first)
 void eval_zadd(const struct command_call *call)
 {
     unsigned flags;
-    const uint32_t first = add_options(call, &flags);
-    const enum error_code o = add_refused(call, flags, first);
+    const uint32_t first = parse_zadd_options(call, &flags);
+    const enum error_code error = check_zadd_args(call, flags, first);
 
-    if (o != ERROR_NONE)
-        eval_refuse(call, o);
+    if (error != ERROR_NONE)
+        eval_reply_error(call, error);
     else
-        add(call, flags, first);
+        zadd_members(call, flags, first);
 }
 
 void eval_zincrby(const struct command_call *call)
 {
-    const enum error_code o = add_refused(call, ADD_INCR, 2);
+    const enum error_code error = check_zadd_args(call, ADD_INCR, 2);
 
-    if (o != ERROR_NONE)
-        eval_refuse(call, o);
+    if (error != ERROR_NONE)
+        eval_reply_error(call, error);
     else
-        add(call, ADD_INCR, 2);
+        zadd_members(call, ADD_INCR, 2);
 }
 
 /* ---- Single members ---- */
@@ -173,7 +176,7 @@ void eval_zscore(const struct command_call *call)
     if (!zset_open(&e, call)) return;
     if (call->command->id == COMMAND_ZMSCORE) reply_array(call->reply, call->n_args - 2);
     for (uint32_t i = 2; i < call->n_args; i++) {
-        if (elements_score(&e, call->args[i], &score))
+        if (elements_find_score(&e, call->args[i], &score))
             reply_double(call->reply, score);
         else
             reply_null(call->reply);
@@ -189,13 +192,13 @@ void eval_zrank(const struct command_call *call)
     double score;
 
     if (call->n_args > 4 || (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
-        eval_refuse_name(call, call->n_args > 4 ? ERROR_ARITY : ERROR_SYNTAX);
+        eval_reply_error_with_command(call, call->n_args > 4 ? ERROR_ARITY : ERROR_SYNTAX);
         return;
     }
     if (!zset_open(&e, call)) return;
-    if (elements_score(&e, call->args[2], &score)) {
-        struct buf key = scratch_new(call);
-        part_put_score(&key, score);
+    if (elements_find_score(&e, call->args[2], &score)) {
+        struct buf key = eval_scratch_buf(call);
+        tree_key_append_score(&key, score);
         buf_put(&key, call->args[2].at, call->args[2].len);
         uint64_t rank = tree_rank(&e.c.tree, buf_bytes(&key));
         buf_free(&key);
@@ -218,75 +221,76 @@ void eval_zcard(const struct command_call *call)
 
 void eval_zrem(const struct command_call *call)
 {
-    elements_remove_all(call, ITEM_ZSET);
+    elements_remove_args(call, ITEM_ZSET);
 }
 
 /* Writes a member and its score for ZSCAN, which returns scores as strings even in
  * RESP3. */
-static void give_scanned(struct elements *e, struct reply *reply, const struct element *element)
+static void reply_zscan_member(struct elements *e, struct reply *reply,
+                               const struct tree_element *element)
 {
-    zset_give(e, &(struct reply){reply->out, 2}, element);
+    zset_reply_member_and_score(e, &(struct reply){reply->out, 2}, element);
 }
 
 void eval_zscan(const struct command_call *call)
 {
-    elements_scan(call, ITEM_ZSET, give_scanned, 2);
+    elements_scan(call, ITEM_ZSET, reply_zscan_member, 2);
 }
 
 void eval_zrandmember(const struct command_call *call)
 {
-    elements_random(call, ITEM_ZSET, "withscores", zset_give);
+    elements_reply_random(call, ITEM_ZSET, "withscores", zset_reply_member_and_score);
 }
 
 /* ---- Ranges ---- */
 
 /* Parses one bound of a score range, such as "1.5" or "(1.5", and returns false if the
- * text is invalid. `is_last` is true for the upper bound and false for the lower bound.
+ * text is invalid. `is_upper` is true for the upper bound and false for the lower bound.
  *
  * Appends to `key` a search key for the sorted set's tree (not a Redis key). The members
  * in the range are those that sort at or after the search key of the lower bound, and
  * before that of the upper bound. */
-static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
+static bool parse_score_bound(struct bytes text, bool is_upper, struct buf *key)
 {
-    const bool open = text.len > 0 && text.at[0] == '(';
+    const bool is_exclusive = text.len > 0 && text.at[0] == '(';
     uint8_t bytes[SCORE_BYTES];
     double score;
 
-    if (open) text = (struct bytes){text.at + 1, text.len - 1};
-    if (!number_parse_double(number_loose(text), NUMBER_ANY_SIZE, &score)) return false;
-    score_store(bytes, score);
-    if (open != is_last) store_u64be(bytes, load_u64be(bytes) + 1);
+    if (is_exclusive) text = (struct bytes){text.at + 1, text.len - 1};
+    if (!number_parse_double(number_trim_for_strtod(text), NUMBER_ANY_SIZE, &score)) return false;
+    score_encode(bytes, score);
+    if (is_exclusive != is_upper) store_u64be(bytes, load_u64be(bytes) + 1);
     buf_put_u8(key, PART_SCORES);
     buf_put(key, bytes, sizeof bytes);
     return true;
 }
 
-static enum error_code zset_ends(const struct command_call *call, enum zset_by by,
-                                 struct bytes first, struct bytes last)
+static enum error_code check_range_bounds(const struct command_call *call, enum zset_range_type by,
+                                          struct bytes first, struct bytes last)
 {
-    struct buf key = scratch_new(call);
+    struct buf key = eval_scratch_buf(call);
     int64_t rank;
-    enum error_code o = ERROR_NONE;
+    enum error_code error = ERROR_NONE;
 
     switch (by) {
     case BY_RANK:
-        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) o = ERROR_NOT_INT;
+        if (!parse_i64(first, &rank) || !parse_i64(last, &rank)) error = ERROR_NOT_INT;
         break;
     case BY_SCORE:
-        if (!score_end_read(first, false, &key) || !score_end_read(last, true, &key))
-            o = ERROR_RANGE_FLOAT;
+        if (!parse_score_bound(first, false, &key) || !parse_score_bound(last, true, &key))
+            error = ERROR_RANGE_FLOAT;
         break;
-    case BY_MEMBER:
-        if (!zset_lex_is_bound(first) || !zset_lex_is_bound(last)) o = ERROR_RANGE_STRING;
+    case BY_LEX:
+        if (!zset_is_lex_bound(first) || !zset_is_lex_bound(last)) error = ERROR_RANGE_STRING;
         break;
     }
     buf_free(&key);
-    return o;
+    return error;
 }
 
 /* Converts a client's inclusive range of indexes to a half-open range of ranks in *out,
  * clamping the range as Redis does. Negative indexes count from the end. */
-static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span *out)
+static void clamp_rank_range(int64_t first, int64_t last, uint64_t count, struct rank_span *out)
 {
     const int64_t n = (int64_t)count;
 
@@ -294,47 +298,49 @@ static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span
     if (last < 0) last += n;
     if (first < 0) first = 0;
     if (last >= n) last = n - 1;
-    *out = first <= last ? (struct span){(uint64_t)first, (uint64_t)last + 1} : (struct span){0, 0};
+    *out = first <= last ? (struct rank_span){(uint64_t)first, (uint64_t)last + 1}
+                         : (struct rank_span){0, 0};
 }
 
-static struct span span_by_rank(const struct elements *e, struct bytes first, struct bytes last,
-                                bool reverse)
+static struct rank_span span_by_rank(const struct elements *e, struct bytes first,
+                                     struct bytes last, bool reverse)
 {
     const uint64_t count = elements_count(e);
     int64_t from, to;
-    struct span span;
+    struct rank_span span;
 
     check(parse_i64(first, &from) && parse_i64(last, &to));
-    ranks_bound(from, to, count, &span);
+    clamp_rank_range(from, to, count, &span);
     if (!reverse || span.to == 0) return span;
-    return (struct span){count - span.to, count - span.from};
+    return (struct rank_span){count - span.to, count - span.from};
 }
 
-static struct span span_by_score(const struct elements *e, struct bytes low, struct bytes high)
+static struct rank_span span_by_score(const struct elements *e, struct bytes low, struct bytes high)
 {
-    struct buf key = scratch_new(e->call);
-    struct span span;
+    struct buf key = eval_scratch_buf(e->call);
+    struct rank_span span;
 
-    check(score_end_read(low, false, &key));
+    check(parse_score_bound(low, false, &key));
     span.from = tree_rank(&e->c.tree, buf_bytes(&key));
     key.len = 0;
-    check(score_end_read(high, true, &key));
+    check(parse_score_bound(high, true, &key));
     span.to = tree_rank(&e->c.tree, buf_bytes(&key));
     buf_free(&key);
     return span;
 }
 
-struct spans { /* An array of rank ranges (spans) in ascending order. */
-    struct span *at;
+struct rank_spans { /* An array of rank ranges (spans) in ascending order. */
+    struct rank_span *at;
     size_t n;
 };
 
-static struct spans spans_in(const struct buf *array)
+static struct rank_spans spans_from_buffer(const struct buf *array)
 {
-    return (struct spans){(struct span *)(void *)array->at, array->len / sizeof(struct span)};
+    return (struct rank_spans){(struct rank_span *)(void *)array->at,
+                               array->len / sizeof(struct rank_span)};
 }
 
-static uint64_t count_members(struct spans spans)
+static uint64_t count_members(struct rank_spans spans)
 {
     uint64_t n = 0;
 
@@ -343,9 +349,9 @@ static uint64_t count_members(struct spans spans)
     return n;
 }
 
-void zset_add_span(struct buf *spans, struct span span)
+void zset_add_span(struct buf *spans, struct rank_span span)
 {
-    const struct spans known = spans_in(spans);
+    const struct rank_spans known = spans_from_buffer(spans);
 
     if (span.to <= span.from) return;
     if (known.n > 0 && known.at[known.n - 1].to == span.from)
@@ -355,12 +361,12 @@ void zset_add_span(struct buf *spans, struct span span)
 }
 
 /* An open sorted set, and the rank ranges (spans) that a command selects in it. */
-struct selection {
+struct zset_selection {
     struct elements set;
     struct buf spans;
 };
 
-static void selection_close(struct selection *s)
+static void selection_close(struct zset_selection *s)
 {
     buf_free(&s->spans);
     elements_close(&s->set);
@@ -369,22 +375,22 @@ static void selection_close(struct selection *s)
 /* Opens the key in argument `at` and finds the range given by the next two arguments.
  * With `reverse`, the upper bound comes first. Returns false after replying with an
  * error. */
-static bool selection_open(struct selection *s, const struct command_call *call, uint32_t at,
-                           enum zset_by by, bool reverse)
+static bool selection_open(struct zset_selection *s, const struct command_call *call, uint32_t at,
+                           enum zset_range_type by, bool reverse)
 {
     const struct bytes first = call->args[at + 1], last = call->args[at + 2];
     const struct bytes low = reverse ? last : first, high = reverse ? first : last;
-    const enum error_code o = zset_ends(call, by, first, last);
+    const enum error_code error = check_range_bounds(call, by, first, last);
 
-    if (o != ERROR_NONE) return eval_refused(call, o);
+    if (error != ERROR_NONE) return eval_fail(call, error);
     if (!elements_open(&s->set, call, call->args[at], ITEM_ZSET)) return false;
-    s->spans = scratch_new(call);
+    s->spans = eval_scratch_buf(call);
     if (by == BY_RANK) {
         zset_add_span(&s->spans, span_by_rank(&s->set, first, last, reverse));
     } else if (by == BY_SCORE) {
         zset_add_span(&s->spans, span_by_score(&s->set, low, high));
     } else {
-        zset_lex_spans(&s->set, low, high, &s->spans);
+        zset_find_lex_spans(&s->set, low, high, &s->spans);
     }
     return true;
 }
@@ -392,11 +398,11 @@ static bool selection_open(struct selection *s, const struct command_call *call,
 /* Implements ZCOUNT and ZLEXCOUNT. */
 void eval_zcount(const struct command_call *call)
 {
-    const enum zset_by by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_MEMBER;
-    struct selection s;
+    const enum zset_range_type by = call->command->id == COMMAND_ZCOUNT ? BY_SCORE : BY_LEX;
+    struct zset_selection s;
 
     if (!selection_open(&s, call, 1, by, false)) return;
-    reply_int(call->reply, (int64_t)count_members(spans_in(&s.spans)));
+    reply_int(call->reply, (int64_t)count_members(spans_from_buffer(&s.spans)));
     selection_close(&s);
 }
 
@@ -405,16 +411,16 @@ static bool is_in_lex_range(const void *ctx, struct bytes member, const uint8_t 
     const struct command_call *call = ctx;
 
     (void)score;
-    return zset_lex_contains(call->args[2], call->args[3], member);
+    return zset_lex_range_contains(call->args[2], call->args[3], member);
 }
 
 /* Removes the members that ZREMRANGEBYLEX has selected in several spans. Returns false, with
  * nothing removed, if their names do not fit into a log entry. */
-static bool remove_by_scan(struct elements *e, struct spans spans)
+static bool remove_lex_spans_by_scan(struct elements *e, struct rank_spans spans)
 {
-    struct marks m = {.bits = scratch_new(e->call)};
-    struct tree_walk w;
-    struct element element;
+    struct rank_bitmap m = {.bits = eval_scratch_buf(e->call)};
+    struct tree_iter w;
+    struct tree_element element;
     uint64_t bytes = 0;
 
     for (size_t i = 0; i < spans.n; i++) {
@@ -422,68 +428,71 @@ static bool remove_by_scan(struct elements *e, struct spans spans)
         for (uint64_t rank = spans.at[i].from; rank < spans.at[i].to; rank++) {
             check(tree_next(&w, &element));
             bytes += element.key.len;
-            marks_add(&m, rank);
+            rank_bitmap_add(&m, rank);
         }
-        tree_walk_end(&w);
+        tree_iter_close(&w);
     }
-    const bool fits = bulk_removal_refusal(e, m.n, bytes) == ERROR_NONE;
+    const bool fits = bulk_check_removal(e, m.n, bytes) == ERROR_NONE;
     if (fits) bulk_remove_members(e, &m, is_in_lex_range, e->call);
     buf_free(&m.bits);
     return fits;
 }
 
-static size_t key_len_at(const struct elements *e, uint64_t rank)
+static size_t tree_key_len_at_rank(const struct elements *e, uint64_t rank)
 {
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     tree_seek_rank(&w, &e->c.tree, rank);
     const size_t len = tree_next(&w, &element) ? element.key.len : 0;
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     return len;
 }
 
 /* Removes the `n` members in `spans`. Returns an error, with nothing removed, if the log
  * entry would be too large. */
-static enum error_code remove_spans(struct elements *e, struct spans spans, uint64_t n)
+static enum error_code remove_spans(struct elements *e, struct rank_spans spans, uint64_t n)
 {
-    if (spans.n > 1 && bulk_scans_members(e, n) && remove_by_scan(e, spans)) return ERROR_NONE;
-    struct bulk_size size = {.effects = spans.n, .frees = true};
+    if (spans.n > 1 && bulk_should_scan_members(e, n) && remove_lex_spans_by_scan(e, spans))
+        return ERROR_NONE;
+    struct bulk_size size = {.n_effects = spans.n, .only_removes = true};
     /* The effect for a span holds the tree keys at both ends of the span. */
     for (size_t i = 0; spans.n > 1 && i < spans.n; i++)
-        size.bytes += key_len_at(e, spans.at[i].from) + key_len_at(e, spans.at[i].to);
-    const enum error_code o = spans.n > 1 ? bulk_refusal(e->call, e->key, size) : ERROR_NONE;
+        size.bytes += tree_key_len_at_rank(e, spans.at[i].from) +
+                      tree_key_len_at_rank(e, spans.at[i].to);
+    const enum error_code error = spans.n > 1 ? bulk_check_limits(e->call, e->key, size)
+                                              : ERROR_NONE;
     /* Remove the spans from last to first, so that the ranks of the spans still to be
      * removed do not shift. */
-    for (size_t i = spans.n; o == ERROR_NONE && i-- > 0;)
-        elements_cut(e, spans.at[i].from, spans.at[i].to);
-    return o;
+    for (size_t i = spans.n; error == ERROR_NONE && i-- > 0;)
+        elements_remove_range(e, spans.at[i].from, spans.at[i].to);
+    return error;
 }
 
 /* Implements ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX. */
 void eval_zremrange(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
-    const enum zset_by by = id == COMMAND_ZREMRANGEBYRANK    ? BY_RANK
-                            : id == COMMAND_ZREMRANGEBYSCORE ? BY_SCORE
-                                                             : BY_MEMBER;
-    struct selection s;
+    const enum zset_range_type by = id == COMMAND_ZREMRANGEBYRANK    ? BY_RANK
+                                    : id == COMMAND_ZREMRANGEBYSCORE ? BY_SCORE
+                                                                     : BY_LEX;
+    struct zset_selection s;
 
     if (!selection_open(&s, call, 1, by, false)) return;
-    const struct spans spans = spans_in(&s.spans);
+    const struct rank_spans spans = spans_from_buffer(&s.spans);
     const uint64_t n = count_members(spans);
     uint64_t bytes = 0;
     for (size_t i = 0; i < spans.n; i++)
-        bytes += elements_cut_bytes(&s.set, spans.at[i].from, spans.at[i].to);
-    /* If the command may not remove that many members, elements_may_cut() replies with an
+        bytes += elements_range_log_bytes(&s.set, spans.at[i].from, spans.at[i].to);
+    /* If the command may not remove that many members, elements_check_removal() replies with an
      * error and closes the set. Only s.spans is then left to free. */
-    if (!elements_may_cut(&s.set, n, bytes)) {
+    if (!elements_check_removal(&s.set, n, bytes)) {
         buf_free(&s.spans);
         return;
     }
-    const enum error_code o = remove_spans(&s.set, spans, n);
-    if (o != ERROR_NONE)
-        eval_refuse(call, o);
+    const enum error_code error = remove_spans(&s.set, spans, n);
+    if (error != ERROR_NONE)
+        eval_reply_error(call, error);
     else
         reply_int(call->reply, (int64_t)n);
     selection_close(&s);
@@ -491,51 +500,51 @@ void eval_zremrange(const struct command_call *call)
 
 /* ---- ZRANGE and its variants ---- */
 
-struct range {
-    enum zset_by by;
-    bool reverse, scores, limited;
+struct zrange_options {
+    enum zset_range_type by;
+    bool reverse, with_scores, has_limit;
     int64_t offset, count;
 };
 
-static enum error_code range_options(const struct command_call *call, uint32_t at, bool plain,
-                                     struct range *r)
+static enum error_code parse_zrange_options(const struct command_call *call, uint32_t at,
+                                            bool plain, struct zrange_options *r)
 {
     r->count = -1;
     for (; at < call->n_args; at++) {
         const struct bytes word = call->args[at];
 
         if (bytes_equal_nocase(word, "withscores")) {
-            r->scores = true;
+            r->with_scores = true;
         } else if (bytes_equal_nocase(word, "limit") && at + 2 < call->n_args) {
             if (!parse_i64(call->args[at + 1], &r->offset) ||
                 !parse_i64(call->args[at + 2], &r->count))
                 return ERROR_NOT_INT;
-            r->limited = true;
+            r->has_limit = true;
             at += 2;
         } else if (plain && !r->reverse && bytes_equal_nocase(word, "rev")) {
             r->reverse = true;
         } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "byscore")) {
             r->by = BY_SCORE;
         } else if (plain && r->by == BY_RANK && bytes_equal_nocase(word, "bylex")) {
-            r->by = BY_MEMBER;
+            r->by = BY_LEX;
         } else {
             return ERROR_SYNTAX;
         }
     }
     if (r->count != -1 && r->by == BY_RANK) return ERROR_LIMIT_WITH;
-    return r->scores && r->by == BY_MEMBER ? ERROR_SCORES_WITH : ERROR_NONE;
+    return r->with_scores && r->by == BY_LEX ? ERROR_SCORES_WITH : ERROR_NONE;
 }
 
 /* Shrinks the rank ranges in `spans` to the members that the LIMIT option selects. A
  * range may become empty. */
-static void limit(const struct range *r, struct spans spans)
+static void apply_limit_option(const struct zrange_options *r, struct rank_spans spans)
 {
     uint64_t skip = r->offset < 0 ? UINT64_MAX : (uint64_t)r->offset;
     uint64_t take = r->count < 0 ? UINT64_MAX : (uint64_t)r->count;
 
-    if (!r->limited || r->by == BY_RANK) return;
+    if (!r->has_limit || r->by == BY_RANK) return;
     for (size_t i = 0; i < spans.n; i++) {
-        struct span *span = &spans.at[r->reverse ? spans.n - 1 - i : i];
+        struct rank_span *span = &spans.at[r->reverse ? spans.n - 1 - i : i];
         const uint64_t n = span->to - span->from, skipped = skip < n ? skip : n;
         const uint64_t taken = take < n - skipped ? take : n - skipped;
 
@@ -549,59 +558,59 @@ static void limit(const struct range *r, struct spans spans)
 /* Replies with the members in the rank ranges `spans`, in descending order if `reverse`
  * is set. With `scores`, each member is followed by its score. With `pairs`, each member
  * and its score form a nested array. */
-static void reply_spans(struct elements *e, struct spans spans, bool reverse, bool scores,
+static void reply_spans(struct elements *e, struct rank_spans spans, bool reverse, bool scores,
                         bool pairs)
 {
     const struct command_call *call = e->call;
     const size_t start = call->reply->out->len;
     const uint64_t n = count_members(spans);
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
     bool fits = true;
 
     reply_array(call->reply, scores && !pairs ? 2 * n : n);
     for (size_t i = 0; i < spans.n && fits; i++) {
-        const struct span span = spans.at[reverse ? spans.n - 1 - i : i];
+        const struct rank_span span = spans.at[reverse ? spans.n - 1 - i : i];
 
         if (span.from == span.to) continue;
         tree_seek_rank(&w, &e->c.tree, reverse ? span.to : span.from);
         for (uint64_t rank = span.from; rank < span.to; rank++) {
-            check(reverse ? tree_before(&w, &element) : tree_next(&w, &element));
-            fits = elements_room(e, start, element.key.len);
+            check(reverse ? tree_prev(&w, &element) : tree_next(&w, &element));
+            fits = elements_check_reply_space(e, start, element.key.len);
             if (!fits) break;
             if (pairs) reply_array(call->reply, 2);
             if (scores)
-                zset_give(e, call->reply, &element);
+                zset_reply_member_and_score(e, call->reply, &element);
             else
-                reply_bulk(call->reply, part_member(element.key));
+                reply_bulk(call->reply, tree_key_member(element.key));
         }
-        tree_walk_end(&w);
+        tree_iter_close(&w);
     }
 }
 
 /* Stores the members in the rank ranges `spans` as a sorted set at the destination key,
  * args[1]. */
-static void store_spans(const struct elements *e, struct spans spans)
+static void store_spans(const struct elements *e, struct rank_spans spans)
 {
     const struct command_call *call = e->call;
-    struct gathered g = gathered_new(call);
-    struct buf key = scratch_new(call);
-    struct tree_walk w;
-    struct element element;
+    struct result_set g = result_set_new(call);
+    struct buf key = eval_scratch_buf(call);
+    struct tree_iter w;
+    struct tree_element element;
 
     for (size_t i = 0; i < spans.n; i++) {
-        const struct span span = spans.at[i];
+        const struct rank_span span = spans.at[i];
 
         if (span.from == span.to) continue;
         tree_seek_rank(&w, &e->c.tree, span.from);
-        for (uint64_t rank = span.from; rank < span.to && g.refusal == ERROR_NONE; rank++) {
+        for (uint64_t rank = span.from; rank < span.to && g.error == ERROR_NONE; rank++) {
             check(tree_next(&w, &element));
-            zset_put_result(&g, &key, part_member(element.key), part_score(element.key));
+            zset_add_to_result(&g, &key, tree_key_member(element.key), tree_key_score(element.key));
         }
-        tree_walk_end(&w);
+        tree_iter_close(&w);
     }
     bulk_store_and_reply(&g, call->args[1], ITEM_ZSET);
-    buf_free(&g.all);
+    buf_free(&g.encoded);
     buf_free(&key);
 }
 
@@ -612,28 +621,29 @@ void eval_zrange(const struct command_call *call)
     const enum command_id id = call->command->id;
     const bool stores = id == COMMAND_ZRANGESTORE;
     const uint32_t key = stores ? 2 : 1;
-    struct range r = {
+    struct zrange_options r = {
         .by = id == COMMAND_ZRANGEBYSCORE || id == COMMAND_ZREVRANGEBYSCORE ? BY_SCORE
-              : id == COMMAND_ZRANGEBYLEX || id == COMMAND_ZREVRANGEBYLEX   ? BY_MEMBER
+              : id == COMMAND_ZRANGEBYLEX || id == COMMAND_ZREVRANGEBYLEX   ? BY_LEX
                                                                             : BY_RANK,
         .reverse = id == COMMAND_ZREVRANGE || id == COMMAND_ZREVRANGEBYSCORE ||
                    id == COMMAND_ZREVRANGEBYLEX,
     };
-    struct selection s;
+    struct zset_selection s;
 
-    enum error_code o = range_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
-    if (o == ERROR_NONE && stores && r.scores) o = ERROR_SYNTAX;
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    enum error_code error = parse_zrange_options(call, key + 3, stores || id == COMMAND_ZRANGE, &r);
+    if (error == ERROR_NONE && stores && r.with_scores) error = ERROR_SYNTAX;
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     if (!selection_open(&s, call, key, r.by, r.reverse)) return;
-    const struct spans spans = spans_in(&s.spans);
-    limit(&r, spans);
+    const struct rank_spans spans = spans_from_buffer(&s.spans);
+    apply_limit_option(&r, spans);
     if (stores)
         store_spans(&s.set, spans);
     else
-        reply_spans(&s.set, spans, r.reverse, r.scores, r.scores && call->reply->version > 2);
+        reply_spans(&s.set, spans, r.reverse, r.with_scores,
+                    r.with_scores && call->reply->version > 2);
     selection_close(&s);
 }
 
@@ -643,35 +653,36 @@ void eval_zrange(const struct command_call *call)
  * count is given. */
 void eval_zpop(const struct command_call *call)
 {
-    const bool most = call->command->id == COMMAND_ZPOPMAX, many = call->n_args == 3;
+    const bool highest = call->command->id == COMMAND_ZPOPMAX, has_count = call->n_args == 3;
     struct elements e;
     int64_t n = 1;
 
     if (call->n_args > 3) {
-        eval_refuse(call, ERROR_SYNTAX);
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    if (many && (!parse_i64(call->args[2], &n) || n < 0)) {
-        eval_refuse(call, ERROR_NOT_POSITIVE);
+    if (has_count && (!parse_i64(call->args[2], &n) || n < 0)) {
+        eval_reply_error(call, ERROR_NOT_POSITIVE);
         return;
     }
     if (!zset_open(&e, call)) return;
-    zset_pop(&e, most, (uint64_t)n, many && call->reply->version > 2);
+    zset_pop_and_reply(&e, highest, (uint64_t)n, has_count && call->reply->version > 2);
     elements_close(&e);
 }
 
-bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
+bool zset_pop_and_reply(struct elements *e, bool highest, uint64_t n, bool pairs)
 {
     const struct buf *out = e->call->reply->out;
     const size_t start = out->len;
     const uint64_t count = elements_count(e);
 
     if (n > count) n = count;
-    if (!elements_may_pop(e, n)) return false;
-    struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
-    reply_spans(e, (struct spans){&span, 1}, most, true, pairs);
+    if (!elements_check_pop(e, n)) return false;
+    struct rank_span span = highest ? (struct rank_span){count - n, count}
+                                    : (struct rank_span){0, n};
+    reply_spans(e, (struct rank_spans){&span, 1}, highest, true, pairs);
     if (out->at[start] == '-') return false;
-    elements_cut(e, span.from, span.to);
+    elements_remove_range(e, span.from, span.to);
     return true;
 }
 
@@ -680,11 +691,11 @@ void eval_zmpop(const struct command_call *call)
 {
     const size_t start = call->reply->out->len;
     struct elements e;
-    struct mpop m;
-    const enum error_code o = eval_mpop_read(call->args, call->n_args, ITEM_ZSET, &m);
+    struct mpop_args m;
+    const enum error_code error = eval_parse_mpop_args(call->args, call->n_args, ITEM_ZSET, &m);
 
-    if (o != ERROR_NONE) {
-        eval_refuse(call, o);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
@@ -695,8 +706,8 @@ void eval_zmpop(const struct command_call *call)
             reply_bulk(call->reply, call->args[i]);
             struct buf *out = call->reply->out;
             const size_t at = out->len;
-            /* An error from zset_pop() must be the whole reply. */
-            if (!zset_pop(&e, !m.low, m.count, true)) {
+            /* An error from zset_pop_and_reply() must be the whole reply. */
+            if (!zset_pop_and_reply(&e, !m.from_low_end, m.count, true)) {
                 memmove(out->at + start, out->at + at, out->len - at);
                 out->len -= at - start;
             }

@@ -5,38 +5,39 @@
 
 #include "data/collection/bulk.h"
 
-struct span { /* A range of ranks; `to` is exclusive. */
+struct rank_span { /* A range of ranks; `to` is exclusive. */
     uint64_t from, to;
 };
-enum zset_by { BY_RANK = 0, BY_SCORE, BY_MEMBER };
+enum zset_range_type { BY_RANK = 0, BY_SCORE, BY_LEX };
 
 /* Opens the sorted set in args[1]. Returns false after replying with an error. */
 bool zset_open(struct elements *e, const struct command_call *call);
 /* Parses a score, and returns whether it is valid. */
-MUST_USE bool zset_score_read(struct bytes text, double *out);
+MUST_USE bool zset_parse_score(struct bytes text, double *out);
 /* Adds a member or changes its score. */
 void zset_put(struct elements *e, struct bytes member, double score);
 /* Writes a member and its score to the reply. A member of a plain set has the score 1. */
-void zset_give(struct elements *e, struct reply *reply, const struct element *element);
-/* Pops up to `n` members with the highest (`most`) or lowest scores, and replies with
+void zset_reply_member_and_score(struct elements *e, struct reply *reply,
+                                 const struct tree_element *element);
+/* Pops up to `n` members with the highest (`highest`) or lowest scores, and replies with
  * them. With `pairs`, each member and its score form an array. Returns false after
  * replying with an error; nothing is popped then. */
-bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
+bool zset_pop_and_reply(struct elements *e, bool highest, uint64_t n, bool pairs);
 
-/* Appends a range of ranks to `spans`, an ascending array of struct span. An empty range
+/* Appends a range of ranks to `spans`, an ascending array of struct rank_span. An empty range
  * is dropped, and adjacent ranges are merged. */
-void zset_add_span(struct buf *spans, struct span span);
+void zset_add_span(struct buf *spans, struct rank_span span);
 /* Returns whether the text is a valid bound of a BYLEX range. */
-bool zset_lex_is_bound(struct bytes text);
+bool zset_is_lex_bound(struct bytes text);
 /* Finds the members between two valid BYLEX bounds, and appends the ranges of their ranks
- * to `spans`, an array of struct span. */
-void zset_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
-                    struct buf *spans);
+ * to `spans`, an array of struct rank_span. */
+void zset_find_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
+                         struct buf *spans);
 /* Returns whether `member` lies between two valid BYLEX bounds. */
-bool zset_lex_contains(struct bytes low, struct bytes high, struct bytes member);
+bool zset_lex_range_contains(struct bytes low, struct bytes high, struct bytes member);
 
 /* Adds a member and its score to a command's result. `key` is a scratch buffer. Returns
  * false if the result has exceeded a limit. */
-bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member, double score);
+bool zset_add_to_result(struct result_set *g, struct buf *key, struct bytes member, double score);
 /* Appends a member and its score to `all`, in the format of txresult_reply(). */
-void zset_gather(struct buf *all, struct bytes member, double score);
+void zset_append_txresult_member(struct buf *all, struct bytes member, double score);

@@ -31,7 +31,7 @@ static void put_integer(struct buf *out, const char *prefix, int64_t v)
  * The functions with a parameter `most` process the start of *in and remove it. They stop
  * after `most` bytes, or at the next character boundary. */
 
-static void skip(struct bytes *in, size_t len)
+static void skip_bytes(struct bytes *in, size_t len)
 {
     if (len > 0) *in = (struct bytes){in->at + len, in->len - len};
 }
@@ -39,7 +39,7 @@ static void skip(struct bytes *in, size_t len)
 #define EACH_BYTE(byte) (UINT64_C(0x0101010101010101) * (byte))
 
 /* Returns the number of bytes at the start of `at` that a JSON string contains unchanged. */
-static size_t count_plain(const uint8_t *at, size_t len)
+static size_t count_unescaped_bytes(const uint8_t *at, size_t len)
 {
     size_t n = 0;
 
@@ -57,23 +57,23 @@ static size_t count_plain(const uint8_t *at, size_t len)
 }
 
 /* Returns false if the processed bytes are not valid UTF-8. */
-static bool check_utf8(struct bytes *in, size_t most)
+static bool check_utf8(struct bytes *in, size_t max_bytes)
 {
-    const size_t end = most < in->len ? most : in->len;
+    const size_t end = max_bytes < in->len ? max_bytes : in->len;
     size_t at = 0;
     uint32_t code;
 
-    while ((at += count_plain(in->at + at, end - at)) < end) {
+    while ((at += count_unescaped_bytes(in->at + at, end - at)) < end) {
         const size_t len = utf8_decode((struct bytes){in->at + at, in->len - at}, &code);
         if (len == 0) return false;
         at += len;
         if (at >= end) break;
     }
-    skip(in, at);
+    skip_bytes(in, at);
     return true;
 }
 
-static void put_escape(struct buf *out, uint32_t code)
+static void put_escaped_char(struct buf *out, uint32_t code)
 {
     buf_put_u8(out, '\\');
     if (code == '"' || code == '\\' || code == '\n') {
@@ -81,34 +81,34 @@ static void put_escape(struct buf *out, uint32_t code)
         return;
     }
     buf_put_u8(out, 'u');
-    hex_put(out, (struct bytes){(const uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2});
+    hex_encode(out, (struct bytes){(const uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2});
 }
 
 /* Appends valid UTF-8 as the content of a JSON string. All control characters are escaped, so
  * that the output is safe to print on a terminal. */
-static void put_escaped(struct buf *out, struct bytes *in, size_t most)
+static void put_escaped_string(struct buf *out, struct bytes *in, size_t max_bytes)
 {
-    const size_t end = most < in->len ? most : in->len;
+    const size_t end = max_bytes < in->len ? max_bytes : in->len;
     size_t at = 0, copied = 0;
     uint32_t code = 0;
 
-    while (at < end && (at += count_plain(in->at + at, end - at)) < end) {
+    while (at < end && (at += count_unescaped_bytes(in->at + at, end - at)) < end) {
         const size_t len = utf8_decode((struct bytes){in->at + at, in->len - at}, &code);
         if (len == 1 || utf8_is_control(code)) {
             buf_put(out, in->at + copied, at - copied);
-            put_escape(out, code);
+            put_escaped_char(out, code);
             copied = at + len;
         }
         at += len;
     }
     buf_put(out, in->at + copied, at - copied);
-    skip(in, at);
+    skip_bytes(in, at);
 }
 
-static void put_base64(struct buf *out, struct bytes *in, size_t most)
+static void put_base64(struct buf *out, struct bytes *in, size_t max_bytes)
 {
     static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    const size_t groups = ((most < in->len ? most : in->len) + 2) / 3;
+    const size_t groups = ((max_bytes < in->len ? max_bytes : in->len) + 2) / 3;
     const size_t len = 3 * groups < in->len ? 3 * groups : in->len;
     uint8_t *to = buf_extend(out, 4 * groups);
 
@@ -121,18 +121,18 @@ static void put_base64(struct buf *out, struct bytes *in, size_t most)
         to[2] = (uint8_t)(i + 1 < len ? digits[v >> 6 & 63] : '=');
         to[3] = (uint8_t)(i + 2 < len ? digits[v & 63] : '=');
     }
-    skip(in, len);
+    skip_bytes(in, len);
 }
 
 /* Appends a member whose value has at most KEY_MAX bytes. `name` lacks its closing quote. */
-static void put_short(struct buf *out, const char *name, struct bytes text)
+static void put_string_member(struct buf *out, const char *name, struct bytes text)
 {
     struct bytes unchecked = text;
     const bool is_binary = text.len > 0 && !check_utf8(&unchecked, SIZE_MAX);
 
     put_literal(out, name);
     put_literal(out, is_binary ? "_base64\":\"" : "\":\"");
-    if (text.len > 0) (is_binary ? put_base64 : put_escaped)(out, &text, SIZE_MAX);
+    if (text.len > 0) (is_binary ? put_base64 : put_escaped_string)(out, &text, SIZE_MAX);
     buf_put_u8(out, '"');
 }
 
@@ -150,91 +150,91 @@ static void put_score(struct buf *out, double score)
     if (!isfinite(score)) buf_put_u8(out, '"');
 }
 
-static void put_id(struct buf *out, struct stream_id id)
+static void put_stream_id(struct buf *out, struct stream_id id)
 {
     buf_putf(out, "\"%llu-%llu\"", (unsigned long long)id.ms, (unsigned long long)id.seq);
 }
 
-static void put_position(struct buf *out, struct bytes position)
+static void put_list_position(struct buf *out, struct bytes position)
 {
     buf_put_u8(out, '"');
-    hex_put(out, position);
+    hex_encode(out, position);
     buf_put_u8(out, '"');
 }
 
 /* Appends a tree key as a bound of a range. A key after the last possible element is null. */
-static void put_bound(struct buf *out, enum item_type type, struct bytes key)
+static void put_range_bound(struct buf *out, enum item_type type, struct bytes key)
 {
     const uint8_t part = key.len > 0 ? key.at[0] : 0;
     struct stream_key entry;
 
     if (type == ITEM_LIST && part == PART_LIST) {
-        put_position(out, (struct bytes){key.at + 1, key.len - 1});
+        put_list_position(out, (struct bytes){key.at + 1, key.len - 1});
     } else if (type == ITEM_STREAM && stream_key_decode(key, &entry)) {
-        put_id(out, entry.id);
+        put_stream_id(out, entry.id);
     } else if (type == ITEM_ZSET && part == PART_SCORES && key.len > SCORE_BYTES) {
         buf_put_u8(out, '{');
-        put_score(out, part_score(key));
-        put_short(out, ",\"member", part_member(key));
+        put_score(out, tree_key_score(key));
+        put_string_member(out, ",\"member", tree_key_member(key));
         buf_put_u8(out, '}');
     } else {
         put_literal(out, "null");
     }
 }
 
-static void put_field(struct buf *out, const struct feed_change *c)
+static void put_field_member(struct buf *out, const struct feed_change *c)
 {
     if (c->field_kind == FEED_FIELD_NAME) {
-        put_short(out, ",\"field", c->field);
+        put_string_member(out, ",\"field", c->field);
     } else if (c->field_kind != FEED_FIELD_NONE) {
         put_literal(out, ",\"field\":");
         if (c->field_kind == FEED_FIELD_ID)
-            put_bound(out, ITEM_STREAM, c->field);
+            put_range_bound(out, ITEM_STREAM, c->field);
         else
-            put_position(out, c->field);
+            put_list_position(out, c->field);
     }
 }
 
 /* Appends the remaining members of a `put`, except the value. Returns whether a value
  * follows. */
-static bool put_details(struct buf *out, const struct feed_change *c)
+static bool put_write_members(struct buf *out, const struct feed_change *c)
 {
     if (c->expire_at_ms != 0) put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms);
-    if (c->type == ITEM_CHUNKS) put_integer(out, ",\"offset\":", (int64_t)c->offset);
+    if (c->type == ITEM_CHUNKED_STRING) put_integer(out, ",\"offset\":", (int64_t)c->offset);
     if (c->type == ITEM_ZSET) {
         buf_put_u8(out, ',');
         put_score(out, c->score);
     } else if (c->type == ITEM_STREAM && c->field_kind == FEED_FIELD_NONE) {
         put_literal(out, ",\"last_id\":");
-        put_id(out, stream_head_decode(c->value).last);
+        put_stream_id(out, stream_head_decode(c->value).last_id);
         return false;
     }
     return c->type != ITEM_ZSET && c->type != ITEM_SET;
 }
 
 /* Appends all members except the value. Returns whether a value follows. */
-static bool put_members(struct buf *out, const struct feed_change *c)
+static bool put_members_before_value(struct buf *out, const struct feed_change *c)
 {
-    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END) put_short(out, ",\"key", c->key);
+    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END) put_string_member(out, ",\"key", c->key);
     if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
         put_literal(out, ",\"type\":\"");
         put_literal(out, eval_type_name(c->type));
         buf_put_u8(out, '"');
     }
-    put_field(out, c);
+    put_field_member(out, c);
     if (c->reread_at_ms != 0) put_integer(out, ",\"reread_at_ms\":", c->reread_at_ms);
     if (c->expired) put_literal(out, ",\"expired\":true");
     if (c->evicted) put_literal(out, ",\"evicted\":true");
     switch (c->op) {
-    case FEED_PUT: return put_details(out, c);
+    case FEED_PUT: return put_write_members(out, c);
     case FEED_REMOVE_RANGE:
         put_literal(out, ",\"from\":");
-        put_bound(out, c->type, c->from);
+        put_range_bound(out, c->type, c->from);
         put_literal(out, ",\"to\":");
-        put_bound(out, c->type, c->to);
+        put_range_bound(out, c->type, c->to);
         break;
     case FEED_EXPIRE: put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms); break;
-    case FEED_RENAME: put_short(out, ",\"to", c->value); break;
+    case FEED_RENAME: put_string_member(out, ",\"to", c->value); break;
     case FEED_FLUSH:
         put_integer(out, ",\"first_slot\":", c->first_slot);
         put_integer(out, ",\"last_slot\":", c->last_slot);
@@ -252,7 +252,7 @@ static bool put_members(struct buf *out, const struct feed_change *c)
  * strings are UTF-8. */
 
 /* Moves to the next string of a stream entry. Returns false if there is none. */
-static bool next_string(struct feed_change_writer *w)
+static bool seek_next_value_string(struct feed_change_writer *w)
 {
     if (!w->is_array) return false;
     w->has_next = !w->has_next;
@@ -262,37 +262,38 @@ static bool next_string(struct feed_change_writer *w)
 }
 
 /* Moves to the first string of the value. Returns false if there is none. */
-static bool first_string(struct feed_change_writer *w)
+static bool seek_first_value_string(struct feed_change_writer *w)
 {
     w->rest = w->value;
     if (!w->is_array) return true;
     w->rest.len = 0;
     w->has_next = false;
     stream_fields_open(&w->fields, BYTES_OF(""), w->value);
-    return next_string(w);
+    return seek_next_value_string(w);
 }
 
-static void begin_writing(struct feed_change_writer *w, struct buf *out)
+static void begin_writing_value(struct feed_change_writer *w, struct buf *out)
 {
-    const bool has_strings = first_string(w);
+    const bool has_strings = seek_first_value_string(w);
 
     put_literal(out, w->is_binary ? ",\"value_base64\":" : ",\"value\":");
     put_literal(out, !has_strings ? "[]}" : w->is_array ? "[\"" : "\"");
     w->phase = has_strings ? CHANGE_WRITING : CHANGE_WRITTEN;
 }
 
-/* Processes about `most` bytes of the current string, and returns the work done. */
-static size_t advance(struct feed_change_writer *w, struct buf *out, size_t most)
+/* Processes about `max_bytes` bytes of the current string, and returns the work done. */
+static size_t process_value_chunk(struct feed_change_writer *w, struct buf *out, size_t max_bytes)
 {
     const size_t before = w->rest.len;
 
     if (w->phase == CHANGE_CHECKING) {
-        w->is_binary = before > 0 && !check_utf8(&w->rest, most);
-        if (w->is_binary || (w->rest.len == 0 && !next_string(w))) begin_writing(w, out);
+        w->is_binary = before > 0 && !check_utf8(&w->rest, max_bytes);
+        if (w->is_binary || (w->rest.len == 0 && !seek_next_value_string(w)))
+            begin_writing_value(w, out);
     } else {
-        if (before > 0) (w->is_binary ? put_base64 : put_escaped)(out, &w->rest, most);
-        if (w->rest.len > 0) return most;
-        if (!next_string(w)) w->phase = CHANGE_WRITTEN;
+        if (before > 0) (w->is_binary ? put_base64 : put_escaped_string)(out, &w->rest, max_bytes);
+        if (w->rest.len > 0) return max_bytes;
+        if (!seek_next_value_string(w)) w->phase = CHANGE_WRITTEN;
         put_literal(out, w->phase == CHANGE_WRITING ? "\",\"" : w->is_array ? "\"]}" : "\"}");
     }
     return before + STRING_WORK;
@@ -313,7 +314,7 @@ void feed_change_begin(struct feed_change_writer *w, struct buf *out, const stru
 
     if (out->len > 0 && out->at[out->len - 1] != '[') buf_put_u8(out, ',');
     put_literal(out, openings[c->op]);
-    if (!put_members(out, c)) {
+    if (!put_members_before_value(out, c)) {
         buf_put_u8(out, '}');
         w->phase = CHANGE_WRITTEN;
         return;
@@ -322,23 +323,23 @@ void feed_change_begin(struct feed_change_writer *w, struct buf *out, const stru
     w->value = c->value;
     w->is_array = c->type == ITEM_STREAM;
     w->is_binary = false;
-    if (!first_string(w)) begin_writing(w, out);
+    if (!seek_first_value_string(w)) begin_writing_value(w, out);
 }
 
-bool feed_change_step(struct feed_change_writer *w, struct buf *out, size_t *budget)
+bool feed_change_continue(struct feed_change_writer *w, struct buf *out, size_t *budget)
 {
     while (w->phase != CHANGE_WRITTEN && *budget > 0) {
-        const size_t work = advance(w, out, *budget);
+        const size_t work = process_value_chunk(w, out, *budget);
         *budget -= work < *budget ? work : *budget;
     }
     return w->phase == CHANGE_WRITTEN;
 }
 
-void feed_change_put(struct buf *out, const struct feed_change *c)
+void feed_change_write(struct buf *out, const struct feed_change *c)
 {
     struct feed_change_writer w;
     size_t budget = SIZE_MAX;
 
     feed_change_begin(&w, out, c);
-    (void)feed_change_step(&w, out, &budget);
+    (void)feed_change_continue(&w, out, &budget);
 }

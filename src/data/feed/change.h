@@ -3,7 +3,7 @@
  * docs/reference/feed-changes.md describes the format for readers.
  *
  *     buf_put_u8(out, '[');
- *     feed_change_put(out, &(struct feed_change){.op = FEED_DELETE, .key = key});
+ *     feed_change_write(out, &(struct feed_change){.op = FEED_DELETE, .key = key});
  *     buf_put_u8(out, ']');
  *
  * A change is preceded by a comma unless the buffer is empty or ends with '['. */
@@ -33,7 +33,7 @@ enum feed_field {
 struct feed_change {
     enum feed_op op;
     struct bytes key;
-    /* For PUT and REMOVE_RANGE. ITEM_CHUNKS means that `value` overwrites a string at
+    /* For PUT and REMOVE_RANGE. ITEM_CHUNKED_STRING means that `value` overwrites a string at
      * `offset`. */
     enum item_type type;
     enum feed_field field_kind;
@@ -57,7 +57,7 @@ struct feed_change {
 };
 
 /* Appends the whole change to `out`. */
-void feed_change_put(struct buf *out, const struct feed_change *c);
+void feed_change_write(struct buf *out, const struct feed_change *c);
 
 /* Writes a change in steps, because its value can have 512 MB. The bytes that the change
  * points to must stay valid until the last step. The fields are private. */
@@ -76,4 +76,4 @@ struct feed_change_writer {
 void feed_change_begin(struct feed_change_writer *w, struct buf *out, const struct feed_change *c);
 /* Continues the change, and subtracts the bytes processed from *budget. Returns true if the
  * change is complete, or false if the budget is used up. */
-bool feed_change_step(struct feed_change_writer *w, struct buf *out, size_t *budget);
+bool feed_change_continue(struct feed_change_writer *w, struct buf *out, size_t *budget);

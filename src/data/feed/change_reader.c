@@ -5,15 +5,15 @@
 #include "data/collection/field_ttl.h"
 #include "data/string/chunks.h"
 
-bool feed_effect_is_public(const struct effect *e)
+bool feed_effect_changes_user_data(const struct effect *e)
 {
-    return (e->flags & (EFFECT_SYSTEM | EFFECT_ABSENT)) == 0 && e->kind != EFFECT_IMPORT &&
-           e->type != ITEM_MARK;
+    return (e->flags & (EFFECT_SYSTEM | EFFECT_WAS_TOMBSTONE)) == 0 && e->kind != EFFECT_IMPORT &&
+           e->type != ITEM_TOMBSTONE;
 }
 
 /* Returns the type of collection in which a CUT that starts at the tree key `from` removes a
  * range that a reader can follow, or ITEM_NONE. */
-static enum item_type range_type(struct bytes from)
+static enum item_type range_collection_type(struct bytes from)
 {
     switch (from.at[0]) {
     case PART_LIST: return ITEM_LIST;
@@ -26,33 +26,36 @@ static enum item_type range_type(struct bytes from)
 bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
 {
     *r = (struct feed_change_reader){0};
-    if (!feed_effect_is_public(e)) return true;
-    if (e->kind == EFFECT_CUT && e->field.at[0] == PART_DUE) {
+    if (!feed_effect_changes_user_data(e)) return true;
+    if (e->kind == EFFECT_REMOVE_RANGE && e->field.at[0] == PART_EXPIRY) {
         r->walk.effect.key = e->key;
-        r->expired = field_ttl_cut_names(e);
-        return cursor_left(&r->expired) > 0;
+        r->expired = field_ttl_removed_names(e);
+        return cursor_remaining(&r->expired) > 0;
     }
-    if (e->kind == EFFECT_CUT && !batch_is(e) && range_type(e->field) == ITEM_NONE) return false;
+    if (e->kind == EFFECT_REMOVE_RANGE && !effect_is_batch(e) &&
+        range_collection_type(e->field) == ITEM_NONE)
+        return false;
     batch_walk_begin(&r->walk, e);
     return true;
 }
 
 /* Fills in the change for a PUT, ADD or REMOVE of an element. Returns false if readers do not
  * see the element. */
-static bool describe_element(const struct effect *e, struct feed_change *c)
+static bool element_effect_to_change(const struct effect *e, struct feed_change *c)
 {
     switch (e->field.at[0]) {
-    case PART_TIMES:
+    case PART_TTLS:
         c->op = FEED_EXPIRE;
         c->field_kind = FEED_FIELD_NAME;
-        c->field = part_member(e->field);
+        c->field = tree_key_member(e->field);
         if (e->kind == EFFECT_PUT) c->expire_at_ms = (int64_t)load_u64be(e->value.at);
         return true;
     case PART_SCORES:
     case PART_FIELDS:
         c->field_kind = FEED_FIELD_NAME;
-        c->field = part_member(e->field);
-        if (e->type == ITEM_ZSET && e->value.len == SCORE_BYTES) c->score = score_load(e->value.at);
+        c->field = tree_key_member(e->field);
+        if (e->type == ITEM_ZSET && e->value.len == SCORE_BYTES)
+            c->score = score_decode(e->value.at);
         return true;
     case PART_LIST:
         c->field_kind = FEED_FIELD_POSITION;
@@ -62,7 +65,7 @@ static bool describe_element(const struct effect *e, struct feed_change *c)
         c->field_kind = FEED_FIELD_ID;
         c->field = e->field;
         return true;
-    case PART_CHUNKS: c->offset = chunks_offset(e->field); return true;
+    case PART_CHUNKS: c->offset = chunks_key_offset(e->field); return true;
     case PART_HEAD: return true;
     case PART_GROUPS:
         /* XGROUP CREATE with MKSTREAM creates an empty stream, whose head is all zeros. */
@@ -72,35 +75,37 @@ static bool describe_element(const struct effect *e, struct feed_change *c)
     }
 }
 
-static bool describe(const struct effect *e, struct feed_change *c)
+static bool effect_to_change(const struct effect *e, struct feed_change *c)
 {
     *c = (struct feed_change){.key = e->key, .type = e->type, .value = e->value};
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD:
         c->op = FEED_PUT;
-        if (e->field.len > 0) return describe_element(e, c);
-        c->expire_at_ms = e->deadline_ms;
+        if (e->field.len > 0) return element_effect_to_change(e, c);
+        c->expire_at_ms = e->expires_at_ms;
         return true;
-    case EFFECT_REMOVE: c->op = FEED_REMOVE; return e->field.len > 0 && describe_element(e, c);
-    case EFFECT_CUT:
+    case EFFECT_REMOVE:
+        c->op = FEED_REMOVE;
+        return e->field.len > 0 && element_effect_to_change(e, c);
+    case EFFECT_REMOVE_RANGE:
         c->op = FEED_REMOVE_RANGE;
-        c->type = range_type(e->field);
+        c->type = range_collection_type(e->field);
         c->from = e->field;
         c->to = e->value;
         return true;
-    case EFFECT_DEADLINE:
+    case EFFECT_EXPIRY:
         c->op = FEED_EXPIRE;
-        c->expire_at_ms = e->deadline_ms;
+        c->expire_at_ms = e->expires_at_ms;
         return true;
-    case EFFECT_CLEAR:
+    case EFFECT_DELETE:
         c->op = FEED_DELETE;
         c->expired = (e->flags & EFFECT_EXPIRED) != 0;
         c->evicted = (e->flags & EFFECT_EVICTED) != 0;
         return true;
     case EFFECT_RENAME: c->op = FEED_RENAME; return true;
-    case EFFECT_WIPE: c->op = FEED_FLUSH; return true;
-    case EFFECT_SWEEP:
+    case EFFECT_FLUSH: c->op = FEED_FLUSH; return true;
+    case EFFECT_FREE_PAGES:
     case EFFECT_IMPORT:
     case EFFECT_KIND_END: break;
     }
@@ -119,6 +124,6 @@ bool feed_changes_next(struct feed_change_reader *r, struct feed_change *out)
         return get_blob(&r->expired, &out->field);
     }
     while (batch_walk_next(&r->walk, &e))
-        if (describe(&e, out)) return true;
+        if (effect_to_change(&e, out)) return true;
     return false;
 }

@@ -18,8 +18,8 @@ struct feed_change_reader {
 };
 
 /* Returns whether an effect changes users' data, including consumer groups. */
-bool feed_effect_is_public(const struct effect *e);
-/* Starts reading the changes of `e`, which must be valid (effect_is_sound()). Returns false
+bool feed_effect_changes_user_data(const struct effect *e);
+/* Starts reading the changes of `e`, which must be valid (effect_is_valid()). Returns false
  * if the effect cannot be expressed as changes. */
 MUST_USE bool feed_changes_open(struct feed_change_reader *r, const struct effect *e);
 /* Reads the next change, which points into the effect's bytes. Returns false at the end. */

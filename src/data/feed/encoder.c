@@ -6,7 +6,7 @@
 
 enum { EFFECT_WORK = 32 }; /* The cost of decoding an effect, in bytes. */
 
-static void spend(size_t *budget, size_t work)
+static void charge_budget(size_t *budget, size_t work)
 {
     *budget -= work < *budget ? work : *budget;
 }
@@ -25,7 +25,7 @@ void feed_encoder_end(struct feed_encoder *enc, struct buf *out)
 
 void feed_encoder_add(struct feed_encoder *enc, struct bytes payload)
 {
-    enc->effects = entry_effects(payload, NULL);
+    enc->effects = entry_effects_cursor(payload, NULL);
 }
 
 static void begin_change(struct feed_encoder *enc, struct feed_change *c, struct buf *out)
@@ -41,7 +41,7 @@ void feed_encoder_put_flush(struct feed_encoder *enc, struct buf *out)
     if (enc->form == FEED_JSON) {
         begin_change(enc, &(struct feed_change){.op = FEED_FLUSH}, out);
     } else {
-        effect_encode(out, &(struct effect){.kind = EFFECT_WIPE});
+        effect_encode(out, &(struct effect){.kind = EFFECT_FLUSH});
         enc->n_changes++;
     }
 }
@@ -52,9 +52,9 @@ void feed_encoder_put_snapshot_end(struct feed_encoder *enc, struct buf *out)
         begin_change(enc, &(struct feed_change){.op = FEED_SNAPSHOT_END}, out);
 }
 
-static bool shows(const struct feed_encoder *enc, struct bytes key)
+static bool is_key_included(const struct feed_encoder *enc, struct bytes key)
 {
-    return enc->filter.shows == NULL || enc->filter.shows(enc->filter.ctx, key);
+    return enc->filter.includes_key == NULL || enc->filter.includes_key(enc->filter.ctx, key);
 }
 
 /* Starts encoding `e`, whose encoded form is `raw`, unless the reader must not see it. Returns
@@ -62,17 +62,17 @@ static bool shows(const struct feed_encoder *enc, struct bytes key)
 static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct bytes raw,
                          struct buf *out)
 {
-    if (!feed_effect_is_public(e)) return true;
-    const bool is_shown = e->kind == EFFECT_WIPE || shows(enc, e->key);
+    if (!feed_effect_changes_user_data(e)) return true;
+    const bool is_included = e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
 
-    if (e->kind == EFFECT_RENAME && shows(enc, e->value) != is_shown) {
+    if (e->kind == EFFECT_RENAME && is_key_included(enc, e->value) != is_included) {
         /* The log does not contain the elements of a renamed collection. */
-        if (!is_shown) return false;
-        *e = (struct effect){.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
+        if (!is_included) return false;
+        *e = (struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
         raw.len = 0;
         if (enc->form == FEED_RAW) effect_encode(out, e);
     }
-    if (!is_shown) return true;
+    if (!is_included) return true;
     if (enc->form == FEED_JSON) return feed_changes_open(&enc->changes, e);
     enc->raw = raw;
     enc->n_changes++;
@@ -91,11 +91,11 @@ static bool continue_effect(struct feed_encoder *enc, size_t *budget, struct buf
         *budget -= len;
         return enc->raw.len == 0;
     }
-    while (feed_change_step(&enc->writer, out, budget) && *budget > 0) {
+    while (feed_change_continue(&enc->writer, out, budget) && *budget > 0) {
         const size_t before = out->len;
         if (!feed_changes_next(&enc->changes, &c)) return true;
         begin_change(enc, &c, out);
-        spend(budget, out->len - before);
+        charge_budget(budget, out->len - before);
     }
     return false;
 }
@@ -109,8 +109,8 @@ enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget, str
         if (start == enc->effects.end) return FEED_DONE;
         if (effect_decode(&enc->effects, &e) != EFFECT_OK) return FEED_MALFORMED;
         /* Decoding validates each element of a batch effect. */
-        const bool is_batch = e.field.len > 0 && batch_is(&e);
-        spend(budget, EFFECT_WORK + e.key.len + e.field.len + (is_batch ? e.value.len : 0));
+        const bool is_batch = e.field.len > 0 && effect_is_batch(&e);
+        charge_budget(budget, EFFECT_WORK + e.key.len + e.field.len + (is_batch ? e.value.len : 0));
         if (!begin_effect(enc, &e, (struct bytes){start, (size_t)(enc->effects.at - start)}, out))
             return FEED_GAP;
     }

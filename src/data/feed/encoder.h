@@ -20,9 +20,9 @@
 
 enum feed_form { FEED_JSON = 1, FEED_RAW };
 
-/* Selects the keys whose changes are encoded. If `shows` is NULL, all keys are. */
+/* Selects the keys whose changes are encoded. If `includes_key` is NULL, all keys are. */
 struct feed_filter {
-    bool (*shows)(void *ctx, struct bytes key);
+    bool (*includes_key)(void *ctx, struct bytes key);
     void *ctx;
 };
 
@@ -64,7 +64,7 @@ void feed_encoder_add(struct feed_encoder *enc, struct bytes payload);
  * incomplete and must be discarded. */
 MUST_USE enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget,
                                             struct buf *out);
-/* Appends the change that starts a snapshot: `flush`, or an EFFECT_WIPE in the raw form. */
+/* Appends the change that starts a snapshot: `flush`, or an EFFECT_FLUSH in the raw form. */
 void feed_encoder_put_flush(struct feed_encoder *enc, struct buf *out);
 /* Appends the change `snapshot_end`. Appends nothing in the raw form. */
 void feed_encoder_put_snapshot_end(struct feed_encoder *enc, struct buf *out);

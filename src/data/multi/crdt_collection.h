@@ -11,7 +11,7 @@
  *    string      empty               the key's string value
  *    collection  element's tree key  the element's value or score (collection.h)
  *    collection  empty               the collection's TTL; this cell is called the head
- *    ITEM_MARK   empty               no value. A tombstone for the last DEL of a
+ *    ITEM_TOMBSTONE   empty               no value. A tombstone for the last DEL of a
  *                                    collection, used only with CONFLICT lww.
  *
  * Each collection type has its own head. The value of a head is the i64 expiry time (0
@@ -44,7 +44,7 @@
  * changes them, and B3 and B4 refer to the stored cells.
  *
  * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8
- * enum crdt_collection_string, the tree of cells as a blob, and for each type a varint
+ * enum crdt_string_state, the tree of cells as a blob, and for each type a varint
  * creation time, a varint expiry time and the ordinary collection as a blob. The state
  * of mass writes may follow. The tree of cells also contains the indexes:
  *
@@ -55,7 +55,7 @@
  *    B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
  *    B5    u8 253, u8 type, field -> nothing
  *
- * The item's value must stay valid until crdt_collection_close(). Functions with a `room`
+ * The item's value must stay valid until crdt_collection_close(). Functions with a `scratch`
  * parameter copy their results into that buffer. */
 #pragma once
 
@@ -86,7 +86,7 @@ enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
 /* Size of the key by which a list element is sorted in MODE multi. The key consists of
  * the byte PART_LIST, the element's 8-byte position number, and the id (writer and
  * sequence number) of the write that added the element. */
-enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 };
+enum { CRDT_LIST_KEY_BYTES = 1 + 8 + 16 };
 
 /* Returns whether a CRDT collection can hold this type. */
 static inline bool crdt_collection_has_type(enum item_type type)
@@ -99,7 +99,7 @@ struct cell_name {
     struct bytes field;
 };
 #define CELL_STRING ((struct cell_name){.type = ITEM_STRING})
-#define CELL_CLEARED ((struct cell_name){.type = ITEM_MARK})
+#define CELL_DELETE_TOMBSTONE ((struct cell_name){.type = ITEM_TOMBSTONE})
 
 /* Returns whether `name` refers to the CRDT state (cell) that holds a collection's TTL,
  * as opposed to an element. That cell is called the head. */
@@ -117,12 +117,12 @@ static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 }
 
 /* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */
-struct cell_bytes {
+struct encoded_cell {
     struct bytes meta, value;
     /* The number of pending mass writes that the cell does not include. Apply them with
-     * crdt_mass_catch_up(). */
-    uint32_t behind;
-    int64_t due_ms; /* The time at which the cell needs cleanup, or 0 for never. */
+     * crdt_bulk_apply_pending(). */
+    uint32_t n_missing_writes;
+    int64_t cleanup_ms; /* The time at which the cell needs cleanup, or 0 for never. */
 };
 
 /* Callbacks that load and store the nodes (pages) of the trees in a CRDT collection.
@@ -136,7 +136,7 @@ struct crdt_collection_pages {
                 struct bytes content);
     struct tree_id (*new_id)(void *ctx);
     /* Schedules the removal of all pages of a tree. */
-    void (*bury)(void *ctx, struct tree_id id);
+    void (*free_tree_later)(void *ctx, struct tree_id id);
     void *ctx;
 };
 
@@ -150,63 +150,64 @@ struct crdt_collection_tree {
     struct mem *mem;
     struct collection c;
     struct tree_pages pages;
-    const struct crdt_collection_pages *all;
-    int64_t begun; /* Creation time, in microseconds like the timestamps of versions. */
+    const struct crdt_collection_pages *callbacks;
+    int64_t created_us; /* Creation time, in microseconds like the timestamps of versions. */
     /* Expiry time of the collection, or INT64_MAX for no TTL. The value is 0 if no CRDT
      * state for the TTL (the head cell) exists; the collection then has no TTL either. */
-    int64_t until_ms;
+    int64_t expires_at_ms;
     /* Ranges that include the writes of all visible elements, one for each writer. */
     struct writer_span *spans;
     uint32_t n_spans, spans_cap;
-    bool lacks_spans; /* Some elements were stored before feature level 4. */
+    bool has_missing_spans; /* Some elements were stored before feature level 4. */
 };
 
 /* Collects the elements that stay visible after a mass write (crdt_mass.h). */
 struct survivor_scan {
     enum item_type type;
-    struct mass_write write;
+    struct bulk_write write;
     struct crdt_collection_tree survivors;
     struct buf cursor; /* The next tree key to check in the ordinary collection. */
     bool is_done;
 };
 
 /* The state of a key's mass writes. crdt_mass.h defines the terms. */
-struct crdt_mass {
+struct crdt_bulk_state {
     /* The record may use feature level 4. A caller sets this before writing. */
     bool is_allowed;
     bool has_resets; /* The index B5 has entries. */
     /* For each type, a version vector that includes all hidden parts. */
-    struct vector hidden[CRDT_COLLECTION_TYPES];
-    uint64_t count; /* The number of the last mass write. */
-    struct pending_mass {
+    struct version_vector hidden[CRDT_COLLECTION_TYPES];
+    uint64_t last_write_number; /* The number of the last mass write. */
+    struct pending_bulk_write {
         enum item_type type;
-        struct mass_write write;
+        struct bulk_write write;
     } * pending;
     uint32_t n_pending, pending_cap;
     /* The log index and time at which this replica applied the last mass write. */
     struct log_index index;
-    struct wall arrived;
-    /* The value of `count` when the pass began, and the next key in the tree of cells. */
+    struct wall_time applied_at;
+    /* The value of `last_write_number` when the pass began, and the next key in the tree of
+     * cells. */
     uint64_t pass_upto;
     struct buf pass_cursor;
     struct survivor_scan *scan; /* NULL if there is no scan. */
 };
 
-enum crdt_collection_string { STRING_NONE = 0, STRING_MARK, STRING_VALUE };
+enum crdt_string_state { STRING_NONE = 0, STRING_TOMBSTONE, STRING_VALUE };
 
 /* An open CRDT collection. The struct contains pointers into itself, so it must not be
  * moved. */
 struct crdt_collection {
     struct mem *mem;
     struct crdt_collection_pages pages;
-    enum crdt_collection_string string;
+    enum crdt_string_state string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
-    struct crdt_mass mass;
-    struct buf key;
+    struct crdt_bulk_state bulk;
+    struct buf key_buf;
     /* The time and log index of the write being applied. Both are needed to schedule
      * later cleanup, such as tombstone removal (the index B3 in the header of this file).
      * The caller sets both before writing. */
-    struct wall now;
+    struct wall_time now;
     struct log_index index;
 };
 
@@ -225,85 +226,86 @@ void crdt_collection_close(struct crdt_collection *b);
  * item's type, value and expiry time with those of the collection that clients see: the
  * most recently created one that is neither empty nor expired (B2 in the header of this
  * file). Returns false if there is no such collection. */
-bool crdt_collection_show(struct item *item, int64_t now_ms);
-/* Returns whether crdt_collection_show() can decode a value of unknown origin. */
+bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms);
+/* Returns whether crdt_collection_to_visible_item() can decode a value of unknown origin. */
 bool crdt_collection_is_decodable(struct bytes value);
 /* Returns whether the key has any element or a string value, and so counts in the shard's
  * number of keys. The key's TTL is ignored, so the result does not depend on the clock.
- * cell_is_key() is the same test for a plain string. */
-bool crdt_collection_is_key(const struct crdt_collection *b);
+ * cell_counts_as_key() is the same test for a plain string. */
+bool crdt_collection_counts_as_key(const struct crdt_collection *b);
 /* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
 /* Returns the ordinary collection of this type, which holds the elements' current values
  * for commands to read. */
-static inline const struct crdt_collection_tree *crdt_collection_tree(
+static inline const struct crdt_collection_tree *crdt_collection_visible_tree(
     const struct crdt_collection *b, enum item_type type)
 {
     return &b->types[type - ITEM_HASH];
 }
 
 /* Reads the cell (the CRDT state of one element or string) with this name into the buffer
- * `room`, and points *out at it. If there is none, sets *out to an empty cell and returns
+ * `scratch`, and points *out at it. If there is none, sets *out to an empty cell and returns
  * false. */
-bool crdt_collection_get(struct crdt_collection *b, struct cell_name name, struct buf *room,
-                         struct cell_bytes *out);
+bool crdt_collection_get_cell(struct crdt_collection *b, struct cell_name name, struct buf *scratch,
+                              struct encoded_cell *out);
 /* Reads the name and CRDT state of one element or string (a cell). `rank` is the cell's
  * index in order of cell names, starting at 0. Returns false if `rank` is past the last
  * cell. */
-bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct buf *room,
-                        struct cell_name *name, struct cell_bytes *out);
+bool crdt_collection_cell_at_rank(const struct crdt_collection *b, uint64_t rank,
+                                  struct buf *scratch, struct cell_name *name,
+                                  struct encoded_cell *out);
 /* Returns the index that the CRDT state (cell) with this name has, or would have, in
- * order of cell names. The result can be passed to crdt_collection_at(). */
-uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
+ * order of cell names. The result can be passed to crdt_collection_cell_at_rank(). */
+uint64_t crdt_collection_cell_rank(struct crdt_collection *b, struct cell_name name);
 /* Finds the first element whose key in the collection's tree is in the range [from, to),
  * and writes that key to `field`. An empty `to` means no upper limit. Returns false if
- * the range has no element. Used to remove a range of elements (EFFECT_CUT). */
-bool crdt_collection_first(const struct crdt_collection *b, enum item_type type, struct bytes from,
-                           struct bytes to, struct buf *field);
+ * the range has no element. Used to remove a range of elements (EFFECT_REMOVE_RANGE). */
+bool crdt_collection_first_in_range(const struct crdt_collection *b, enum item_type type,
+                                    struct bytes from, struct bytes to, struct buf *field);
 
-struct crdt_collection_due {
+struct crdt_cleanup_entry {
     struct cell_name name;
-    int64_t ms;
+    int64_t cleanup_ms;
     struct log_index index;
 };
 /* Finds the CRDT state (cell) with the earliest time for cleanup, such as tombstone
  * removal, using the index by cleanup time (B3 in the header of this file). Returns false
  * if no cell needs cleanup. */
-bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
-                         struct crdt_collection_due *first);
+bool crdt_collection_next_cleanup(const struct crdt_collection *b, struct buf *scratch,
+                                  struct crdt_cleanup_entry *first);
 
 /* One version of a collection's creation time and TTL, decoded from the cell that holds
  * them (the head). */
 struct crdt_collection_head {
-    int64_t begun;    /* Creation time of the collection in microseconds. */
-    int64_t until_ms; /* Expiry time; INT64_MAX means no TTL. */
+    int64_t created_us;    /* Creation time of the collection in microseconds. */
+    int64_t expires_at_ms; /* Expiry time; INT64_MAX means no TTL. */
 };
 /* Returns the creation time and expiry time in one version of a collection's TTL cell
  * (the head). */
-struct crdt_collection_head crdt_collection_head_of(const struct version *v);
+struct crdt_collection_head crdt_collection_decode_head(const struct value_version *v);
 
 /* Describes a hidden element: one that expired with its collection, but that a concurrent
- * TTL extension may still restore. `until_ms` is the expiry time, and `hidden_ms` is the
+ * TTL extension may still restore. `expires_at_ms` is the expiry time, and `hidden_at_ms` is the
  * time at which the element was hidden. An element has one such record per expiry
  * time. */
-struct crdt_collection_hidden {
+struct crdt_hidden_element {
     struct cell_name name;
-    int64_t until_ms, hidden_ms;
+    int64_t expires_at_ms, hidden_at_ms;
 };
 /* Searches the hidden elements of this type, which have expired with their collection but
  * can still be restored (B4 in the header of this file). Finds the element with the
  * earliest expiry time at or after `from_ms`. Returns false if there is none. */
 bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
-                                  int64_t from_ms, struct buf *room,
-                                  struct crdt_collection_hidden *out);
+                                  int64_t from_ms, struct buf *scratch,
+                                  struct crdt_hidden_element *out);
 /* Returns the number of entries of this type in the index of hidden elements. */
 uint64_t crdt_collection_count_hidden(const struct crdt_collection *b, enum item_type type);
 /* Finds the earliest expiry time at or after `from_ms` in the cell `c` of a hidden
- * (expired but still restorable) element. Sets out->until_ms to that time, and
- * out->hidden_ms to the time at which the element was hidden. Returns false if there is
+ * (expired but still restorable) element. Sets out->expires_at_ms to that time, and
+ * out->hidden_at_ms to the time at which the element was hidden. Returns false if there is
  * no such expiry time. */
-bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
-                                 struct crdt_collection_hidden *out);
+bool crdt_cell_next_hidden_expiry(const struct cell *c, int64_t from_ms,
+                                  struct crdt_hidden_element *out);
 
 /* ---- Writing ---- */
 
@@ -312,23 +314,24 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
  * cleanup time, and the index of expired but restorable elements (B1, B3 and B4 in the
  * header of this file). All values in `c` must be in memory, and none may point into
  * `b`. */
-void crdt_collection_put(struct crdt_collection *b, struct cell_name name, const struct cell *c,
-                         struct writers *w);
+void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
+                              const struct cell *c, struct writer_table *w);
 /* Adds a stored element to the index of resets (B5 in the header of this file). */
-void crdt_collection_note_reset(struct crdt_collection *b, struct cell_name name);
+void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name name);
 /* Removes the first element from the index of resets, and sets *name to its name. Returns
  * false if the index is empty. */
-bool crdt_collection_take_reset(struct crdt_collection *b, struct buf *room,
-                                struct cell_name *name);
+bool crdt_collection_pop_reset(struct crdt_collection *b, struct buf *scratch,
+                               struct cell_name *name);
 /* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`.
  * The key keeps that state beside its elements, because replicas can concurrently give
  * one key different types. The item's whole value must be in memory. */
-void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
+void crdt_collection_import_string(struct crdt_collection *b, const struct item *item);
 
 /* Returns whether a write to a collection, received from another replica, is well-formed.
  * `name` identifies the element or TTL that the write changes, and must not be
  * CELL_STRING. */
-MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w, bool lww);
+MUST_USE bool crdt_collection_is_valid_write(struct cell_name name, const struct cell_write *w,
+                                             bool lww);
 /* Returns whether a collection's cell (CRDT state), received from another replica, is
  * well-formed. `name` must not be the cell that holds the key's string value. */
-MUST_USE bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c);
+MUST_USE bool crdt_collection_is_valid_cell(struct cell_name name, const struct cell *c);

@@ -15,14 +15,15 @@ static bool has_elements(const struct crdt_collection_tree *t)
 
 /* ---- spans ---- */
 
-static void span_add(struct crdt_collection_tree *t, struct dot first, uint64_t last)
+static void extend_writer_span(struct crdt_collection_tree *t, struct dot first, uint64_t last)
 {
     uint32_t i = 0;
 
     while (i < t->n_spans && t->spans[i].first.writer != first.writer)
         i++;
     if (i == t->n_spans) {
-        t->spans = rows_open(t->mem, t->spans, &t->n_spans, &t->spans_cap, i, sizeof *t->spans);
+        t->spans = array_insert_gap(t->mem, t->spans, &t->n_spans, &t->spans_cap, i,
+                                    sizeof *t->spans);
         t->spans[i] = (struct writer_span){first, last};
     }
     if (first.n < t->spans[i].first.n) t->spans[i].first = first;
@@ -31,222 +32,225 @@ static void span_add(struct crdt_collection_tree *t, struct dot first, uint64_t 
 
 /* Adds a visible part to the spans. The part's expiry times count too, because a write
  * that restored the part keeps it visible despite a concurrent write that hides it. */
-static void span_part(struct crdt_collection_tree *t, const struct deadlines *d, struct dot part,
-                      uint64_t last)
+static void add_part_to_spans(struct crdt_collection_tree *t, const struct expiry_set *d,
+                              struct dot part, uint64_t last)
 {
-    if (deadlines_longest(d, part) != INT64_MAX) return;
-    span_add(t, part, last);
+    if (expiry_set_latest_ms(d, part) != INT64_MAX) return;
+    extend_writer_span(t, part, last);
     for (uint32_t i = 0; i < d->n; i++)
-        if (dot_equal(d->at[i].of, part)) span_add(t, d->at[i].dot, d->at[i].dot.n);
+        if (dot_equal(d->at[i].part, part)) extend_writer_span(t, d->at[i].dot, d->at[i].dot.n);
 }
 
-static void span_cell(struct crdt_collection_tree *t, const struct cell *c)
+static void add_cell_to_spans(struct crdt_collection_tree *t, const struct cell *c)
 {
     for (uint32_t i = 0; i < c->reg.n; i++) {
-        const struct version *v = &c->reg.at[i];
+        const struct value_version *v = &c->reg.at[i];
 
-        if (!v->gone) span_part(t, &c->reg.deadlines, v->dot, v->dot.n);
+        if (!v->is_tombstone) add_part_to_spans(t, &c->reg.expiries, v->dot, v->dot.n);
     }
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
-        if (!counter_row_is_empty(row))
-            span_part(t, &c->row_times, counter_row_dot(row), row->all.n);
+        if (!counter_row_is_fully_reset(row))
+            add_part_to_spans(t, &c->row_expiries, counter_row_dot(row), row->total.n);
     }
     if (has_elements(t)) return;
     t->n_spans = 0;
-    t->lacks_spans = false;
+    t->has_missing_spans = false;
 }
 
-bool crdt_mass_covers(const struct crdt_collection *b, enum item_type type,
-                      const struct mass_write *w)
+bool crdt_bulk_covers_all_elements(const struct crdt_collection *b, enum item_type type,
+                                   const struct bulk_write *w)
 {
-    const struct crdt_collection_tree *t = crdt_collection_tree(b, type);
+    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, type);
 
     for (uint32_t i = 0; i < t->n_spans; i++)
-        if (!mass_covers(w, t->spans[i].first, t->spans[i].last)) return false;
-    return !t->lacks_spans;
+        if (!bulk_write_covers(w, t->spans[i].first, t->spans[i].last)) return false;
+    return !t->has_missing_spans;
 }
 
 /* ---- hidden elements ---- */
 
-static void raise_hidden(struct vector *hidden, const struct deadlines *d)
+static void extend_hidden_range(struct version_vector *hidden, const struct expiry_set *d)
 {
     for (uint32_t i = 0; i < d->n; i++)
-        if (deadlines_longest(d, d->at[i].of) != INT64_MAX) vector_raise(hidden, d->at[i].of);
+        if (expiry_set_latest_ms(d, d->at[i].part) != INT64_MAX)
+            version_vector_advance(hidden, d->at[i].part);
 }
 
 /* Empties the hidden range of a type whose last hidden element is gone. */
-static void trim_hidden(struct crdt_collection *b, enum item_type type)
+static void clear_unused_hidden_range(struct crdt_collection *b, enum item_type type)
 {
-    struct vector *hidden = &b->mass.hidden[type - ITEM_HASH];
+    struct version_vector *hidden = &b->bulk.hidden[type - ITEM_HASH];
 
-    if (hidden->n > 0 && b->mass.n_pending == 0 && crdt_collection_count_hidden(b, type) == 0)
+    if (hidden->n > 0 && b->bulk.n_pending == 0 && crdt_collection_count_hidden(b, type) == 0)
         hidden->n = 0;
 }
 
-bool crdt_mass_hides(const struct crdt_collection *b, enum item_type type, uint32_t nth,
-                     struct crdt_collection_hidden *out)
+bool crdt_bulk_find_pending_hide(const struct crdt_collection *b, enum item_type type, uint32_t nth,
+                                 struct crdt_hidden_element *out)
 {
-    for (uint32_t i = 0; i < b->mass.n_pending; i++) {
-        const struct pending_mass *p = &b->mass.pending[i];
+    for (uint32_t i = 0; i < b->bulk.n_pending; i++) {
+        const struct pending_bulk_write *p = &b->bulk.pending[i];
 
-        if (p->type != type || p->write.until_ms == 0 || nth-- > 0) continue;
-        out->until_ms = p->write.until_ms;
-        out->hidden_ms = p->write.time / 1000;
-        return b->mass.hidden[type - ITEM_HASH].n > 0;
+        if (p->type != type || p->write.expires_at_ms == 0 || nth-- > 0) continue;
+        out->expires_at_ms = p->write.expires_at_ms;
+        out->hidden_at_ms = p->write.time / 1000;
+        return b->bulk.hidden[type - ITEM_HASH].n > 0;
     }
     return false;
 }
 
 /* ---- pending writes ---- */
 
-bool crdt_mass_catch_up(const struct crdt_collection *b, struct cell_name name,
-                        const struct cell_bytes *bytes, struct cell *c)
+bool crdt_bulk_apply_pending(const struct crdt_collection *b, struct cell_name name,
+                             const struct encoded_cell *bytes, struct cell *c)
 {
-    const struct crdt_mass *all = &b->mass;
+    const struct crdt_bulk_state *bulk = &b->bulk;
     bool changed = false;
 
-    for (uint32_t i = all->n_pending - bytes->behind; i < all->n_pending; i++)
-        if (all->pending[i].type == name.type && name.field.len > 0)
-            changed |= mass_apply(&all->pending[i].write, c);
+    for (uint32_t i = bulk->n_pending - bytes->n_missing_writes; i < bulk->n_pending; i++)
+        if (bulk->pending[i].type == name.type && name.field.len > 0)
+            changed |= bulk_write_apply(&bulk->pending[i].write, c);
     return changed;
 }
 
-static struct pending_mass *add_pending(struct crdt_collection *b)
+static struct pending_bulk_write *add_pending_write(struct crdt_collection *b)
 {
-    struct crdt_mass *all = &b->mass;
+    struct crdt_bulk_state *bulk = &b->bulk;
 
-    all->pending = rows_open(b->mem, all->pending, &all->n_pending, &all->pending_cap,
-                             all->n_pending, sizeof *all->pending);
-    return &all->pending[all->n_pending - 1];
+    bulk->pending = array_insert_gap(b->mem, bulk->pending, &bulk->n_pending, &bulk->pending_cap,
+                                     bulk->n_pending, sizeof *bulk->pending);
+    return &bulk->pending[bulk->n_pending - 1];
 }
 
-static void drop_pending(struct crdt_mass *all, uint32_t n)
+static void drop_pending_writes(struct crdt_bulk_state *bulk, uint32_t n)
 {
-    for (uint32_t i = 0; i < all->n_pending; i++) {
+    for (uint32_t i = 0; i < bulk->n_pending; i++) {
         if (i < n)
-            mass_free(&all->pending[i].write);
+            bulk_write_free(&bulk->pending[i].write);
         else
-            all->pending[i - n] = all->pending[i];
+            bulk->pending[i - n] = bulk->pending[i];
     }
-    all->n_pending -= n;
+    bulk->n_pending -= n;
 }
 
 /* ---- the scan for survivors ---- */
 
-static struct survivor_scan *scan_new(struct crdt_collection *b, enum item_type type,
-                                      const struct mass_write *w)
+static struct survivor_scan *survivor_scan_new(struct crdt_collection *b, enum item_type type,
+                                               const struct bulk_write *w)
 {
-    struct survivor_scan *scan = mem_zero(b->mem, sizeof *scan);
+    struct survivor_scan *scan = mem_alloc_zeroed(b->mem, sizeof *scan);
 
     scan->type = type;
-    scan->write = mass_copy(b->mem, w);
+    scan->write = bulk_write_copy(b->mem, w);
     scan->cursor = buf_new(b->mem);
     crdt_tree_open(b, &scan->survivors, (struct bytes){NULL, 0});
     return scan;
 }
 
-static void scan_free(struct mem *mem, struct survivor_scan *scan)
+static void survivor_scan_free(struct mem *mem, struct survivor_scan *scan)
 {
-    mass_free(&scan->write);
+    bulk_write_free(&scan->write);
     buf_free(&scan->cursor);
     crdt_tree_close(&scan->survivors);
     mem_free(mem, scan, sizeof *scan);
 }
 
-static void bury(struct crdt_collection *b, const struct crdt_collection_tree *t)
+static void schedule_tree_free(struct crdt_collection *b, const struct crdt_collection_tree *t)
 {
-    if (t->c.id.entry != 0) b->pages.bury(b->pages.ctx, t->c.id);
+    if (t->c.id.entry != 0) b->pages.free_tree_later(b->pages.ctx, t->c.id);
 }
 
-static void abandon_scan(struct crdt_collection *b)
+static void abandon_survivor_scan(struct crdt_collection *b)
 {
-    if (b->mass.scan == NULL) return;
-    bury(b, &b->mass.scan->survivors);
-    scan_free(b->mem, b->mass.scan);
-    b->mass.scan = NULL;
+    if (b->bulk.scan == NULL) return;
+    schedule_tree_free(b, &b->bulk.scan->survivors);
+    survivor_scan_free(b->mem, b->bulk.scan);
+    b->bulk.scan = NULL;
 }
 
-void crdt_mass_begin_scan(struct crdt_collection *b, enum item_type type,
-                          const struct mass_write *w)
+void crdt_bulk_begin_scan(struct crdt_collection *b, enum item_type type,
+                          const struct bulk_write *w)
 {
-    abandon_scan(b);
-    b->mass.scan = scan_new(b, type, w);
+    abandon_survivor_scan(b);
+    b->bulk.scan = survivor_scan_new(b, type, w);
 }
 
 /* Updates the survivors for an element whose current cell is `c`. This changes `c`. */
-static void sift(struct survivor_scan *scan, struct cell_name name, struct cell *c)
+static void update_survivor(struct survivor_scan *scan, struct cell_name name, struct cell *c)
 {
-    (void)mass_apply(&scan->write, c);
-    crdt_tree_show(&scan->survivors, name, c);
-    span_cell(&scan->survivors, c);
+    (void)bulk_write_apply(&scan->write, c);
+    crdt_tree_update_element(&scan->survivors, name, c);
+    add_cell_to_spans(&scan->survivors, c);
 }
 
-static uint64_t cost_of(const struct cell_bytes *bytes)
+static uint64_t cell_work_cost(const struct encoded_cell *bytes)
 {
     return 1 + bytes->value.len / CELL_COST_BYTES;
 }
 
 /* Checks the next visible elements. A sorted set lists each member under its score first,
  * so the scan ends before the index by name. */
-static void scan_step(struct crdt_collection *b, struct survivor_scan *scan, uint64_t cells,
-                      struct cell_format format)
+static void advance_survivor_scan(struct crdt_collection *b, struct survivor_scan *scan,
+                                  uint64_t n_cells, struct cell_format format)
 {
     const bool by_score = scan->type == ITEM_ZSET;
-    struct buf room = buf_new(b->mem), field = buf_new(b->mem);
+    struct buf scratch = buf_new(b->mem), field = buf_new(b->mem);
     struct cell c = cell_new(b->mem, format.lww);
-    struct cell_bytes bytes;
-    struct tree_walk w;
-    struct element e;
+    struct encoded_cell bytes;
+    struct tree_iter w;
+    struct tree_element e;
 
-    tree_seek(&w, &crdt_collection_tree(b, scan->type)->c.tree, buf_bytes(&scan->cursor));
-    for (uint64_t spent = 0;; spent += cost_of(&bytes)) {
+    tree_seek(&w, &crdt_collection_visible_tree(b, scan->type)->c.tree, buf_bytes(&scan->cursor));
+    for (uint64_t spent = 0;; spent += cell_work_cost(&bytes)) {
         scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES);
-        if (scan->is_done || spent >= cells) break;
+        if (scan->is_done || spent >= n_cells) break;
         field.len = 0;
-        if (by_score) part_put_field(&field, part_member(e.key));
+        if (by_score) tree_key_append_field(&field, tree_key_member(e.key));
         const struct cell_name name = {scan->type, by_score ? buf_bytes(&field) : e.key};
-        check(crdt_collection_get(b, name, &room, &bytes));
+        check(crdt_collection_get_cell(b, name, &scratch, &bytes));
         check(cell_decode(bytes.meta, bytes.value, format.writers, &c));
-        (void)crdt_mass_catch_up(b, name, &bytes, &c);
-        sift(scan, name, &c);
+        (void)crdt_bulk_apply_pending(b, name, &bytes, &c);
+        update_survivor(scan, name, &c);
     }
     scan->cursor.len = 0;
     if (!scan->is_done) buf_put(&scan->cursor, e.key.at, e.key.len);
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     cell_free(&c);
-    buf_free(&room);
+    buf_free(&scratch);
     buf_free(&field);
 }
 
-void crdt_mass_scan(struct crdt_collection *b, uint64_t cells, struct cell_format format)
+void crdt_bulk_continue_scan(struct crdt_collection *b, uint64_t n_cells, struct cell_format format)
 {
-    if (b->mass.scan != NULL && !b->mass.scan->is_done) scan_step(b, b->mass.scan, cells, format);
+    if (b->bulk.scan != NULL && !b->bulk.scan->is_done)
+        advance_survivor_scan(b, b->bulk.scan, n_cells, format);
 }
 
-void crdt_mass_note(struct crdt_collection *b, struct cell_name name, const struct cell *c)
+void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
+                              const struct cell *c)
 {
-    struct vector *hidden = &b->mass.hidden[name.type - ITEM_HASH];
-    struct survivor_scan *scan = b->mass.scan;
+    struct version_vector *hidden = &b->bulk.hidden[name.type - ITEM_HASH];
+    struct survivor_scan *scan = b->bulk.scan;
 
-    span_cell(&b->types[name.type - ITEM_HASH], c);
-    raise_hidden(hidden, &c->reg.deadlines);
-    raise_hidden(hidden, &c->row_times);
-    trim_hidden(b, name.type);
+    add_cell_to_spans(&b->types[name.type - ITEM_HASH], c);
+    extend_hidden_range(hidden, &c->reg.expiries);
+    extend_hidden_range(hidden, &c->row_expiries);
+    clear_unused_hidden_range(b, name.type);
     if (LIKELY(scan == NULL) || scan->type != name.type) return;
 
-    const struct vector nothing = vector_new(b->mem);
+    const struct version_vector nothing = version_vector_new(b->mem);
     struct cell copy = cell_new(b->mem, c->reg.lww);
-    cell_join(&copy, c, &nothing, c, &nothing); /* Merging a cell with itself copies it. */
-    sift(scan, name, &copy);
+    cell_merge(&copy, c, &nothing, c, &nothing); /* Merging a cell with itself copies it. */
+    update_survivor(scan, name, &copy);
     cell_free(&copy);
 }
 
 /* ---- applying a mass write ---- */
 
 /* Makes the survivors the ordinary collection. The scan is left with the old one. */
-static void swap_in(struct crdt_collection *b, struct survivor_scan *scan)
+static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)
 {
     struct crdt_collection_tree *t = &b->types[scan->type - ITEM_HASH];
     struct crdt_collection_tree *other = &scan->survivors;
@@ -254,52 +258,52 @@ static void swap_in(struct crdt_collection *b, struct survivor_scan *scan)
 
     *t = *other;
     *other = old;
-    t->begun = old.begun;
-    t->until_ms = old.until_ms;
+    t->created_us = old.created_us;
+    t->expires_at_ms = old.expires_at_ms;
     t->pages.ctx = t;
     t->c.tree.pages = &t->pages;
-    crdt_collection_reschedule(b, scan->type, has_elements(&old));
+    crdt_collection_reschedule_cleanup(b, scan->type, has_elements(&old));
 }
 
-void crdt_mass_apply(struct crdt_collection *b, enum item_type type, const struct mass_write *w,
+void crdt_bulk_apply(struct crdt_collection *b, enum item_type type, const struct bulk_write *w,
                      bool is_local, struct cell_format format)
 {
-    struct crdt_mass *all = &b->mass;
-    struct vector *hidden = &all->hidden[type - ITEM_HASH];
-    struct survivor_scan *scan = all->scan;
+    struct crdt_bulk_state *bulk = &b->bulk;
+    struct version_vector *hidden = &bulk->hidden[type - ITEM_HASH];
+    struct survivor_scan *scan = bulk->scan;
 
-    if (scan != NULL && scan->type == type && mass_equal(&scan->write, w)) {
-        all->scan = NULL;
+    if (scan != NULL && scan->type == type && bulk_write_equal(&scan->write, w)) {
+        bulk->scan = NULL;
     } else {
-        if (scan != NULL && scan->type == type) abandon_scan(b);
-        scan = scan_new(b, type, w);
+        if (scan != NULL && scan->type == type) abandon_survivor_scan(b);
+        scan = survivor_scan_new(b, type, w);
     }
-    if (!scan->is_done && !is_local && !crdt_mass_covers(b, type, w))
-        scan_step(b, scan, UINT64_MAX, format);
-    swap_in(b, scan);
-    bury(b, &scan->survivors);
-    scan_free(b->mem, scan);
+    if (!scan->is_done && !is_local && !crdt_bulk_covers_all_elements(b, type, w))
+        advance_survivor_scan(b, scan, UINT64_MAX, format);
+    install_survivors(b, scan);
+    schedule_tree_free(b, &scan->survivors);
+    survivor_scan_free(b->mem, scan);
 
-    if (w->until_ms != 0)
-        vector_join(hidden, &w->upto);
-    else if (w->after.n == 0 && vector_covers(&w->upto, hidden))
+    if (w->expires_at_ms != 0)
+        version_vector_merge(hidden, &w->upto);
+    else if (w->after.n == 0 && version_vector_covers(&w->upto, hidden))
         hidden->n = 0;
-    *add_pending(b) = (struct pending_mass){type, mass_copy(b->mem, w)};
-    all->count++;
-    all->index = b->index;
-    all->arrived = b->now;
+    *add_pending_write(b) = (struct pending_bulk_write){type, bulk_write_copy(b->mem, w)};
+    bulk->last_write_number++;
+    bulk->index = b->index;
+    bulk->applied_at = b->now;
 }
 
 /* ---- the pass over all cells ---- */
 
 /* Consecutive cells that have become empty and have no index entries. Removing them
  * together is much faster than removing each. */
-struct empty_run {
+struct empty_cell_run {
     struct buf from;
     uint64_t n;
 };
 
-static void put_cell_key(struct buf *out, struct cell_name name)
+static void encode_cell_key(struct buf *out, struct cell_name name)
 {
     out->len = 0;
     buf_put_u8(out, (uint8_t)name.type);
@@ -307,67 +311,69 @@ static void put_cell_key(struct buf *out, struct cell_name name)
 }
 
 /* Removes the cells of the run, and returns their number. */
-static uint64_t cut_run(struct crdt_collection *b, struct empty_run *run)
+static uint64_t remove_empty_cells(struct crdt_collection *b, struct empty_cell_run *run)
 {
     const uint64_t n = run->n;
 
     run->n = 0;
     if (n == 0) return 0;
-    return tree_cut(&b->cells.c.tree, buf_bytes(&run->from), (struct bytes){NULL, 0}, n);
+    return tree_remove_range(&b->cells.c.tree, buf_bytes(&run->from), (struct bytes){NULL, 0}, n);
 }
 
-static void end_pass(struct crdt_collection *b)
+static void finish_cell_pass(struct crdt_collection *b)
 {
-    struct crdt_mass *all = &b->mass;
+    struct crdt_bulk_state *bulk = &b->bulk;
 
-    drop_pending(all, all->n_pending - (uint32_t)(all->count - all->pass_upto));
-    all->pass_cursor.len = 0;
+    drop_pending_writes(bulk,
+                        bulk->n_pending - (uint32_t)(bulk->last_write_number - bulk->pass_upto));
+    bulk->pass_cursor.len = 0;
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        trim_hidden(b, type);
+        clear_unused_hidden_range(b, type);
 }
 
-void crdt_mass_pass(struct crdt_collection *b, uint64_t cells, int64_t stable_ms,
-                    struct cell_format format)
+void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_t stable_ms,
+                             struct cell_format format)
 {
-    if (b->mass.n_pending == 0) return;
+    if (b->bulk.n_pending == 0) return;
 
-    struct buf *cursor = &b->mass.pass_cursor, room = buf_new(b->mem);
-    struct empty_run run = {.from = buf_new(b->mem)};
+    struct buf *cursor = &b->bulk.pass_cursor, scratch = buf_new(b->mem);
+    struct empty_cell_run run = {.from = buf_new(b->mem)};
     struct cell c = cell_new(b->mem, format.lww);
-    struct cell_bytes bytes;
+    struct encoded_cell bytes;
     struct cell_name name;
     uint64_t spent = 0, rank = tree_rank(&b->cells.c.tree, buf_bytes(cursor));
 
-    if (cursor->len == 0) b->mass.pass_upto = b->mass.count;
-    for (; spent < cells && crdt_collection_at(b, rank, &room, &name, &bytes);
-         spent += cost_of(&bytes)) {
-        const bool is_behind = name.field.len > 0 && bytes.behind > 0;
+    if (cursor->len == 0) b->bulk.pass_upto = b->bulk.last_write_number;
+    for (; spent < n_cells && crdt_collection_cell_at_rank(b, rank, &scratch, &name, &bytes);
+         spent += cell_work_cost(&bytes)) {
+        const bool is_behind = name.field.len > 0 && bytes.n_missing_writes > 0;
 
         check(!is_behind || cell_decode(bytes.meta, bytes.value, format.writers, &c));
-        const bool changed = is_behind && crdt_mass_catch_up(b, name, &bytes, &c);
-        if (changed && stable_ms != 0 && !cell_is_key(&c)) cell_forget(&c, stable_ms);
-        if (changed && cell_is_empty(&c) && bytes.due_ms == 0 && !b->mass.has_resets) {
-            if (run.n++ == 0) put_cell_key(&run.from, name);
+        const bool changed = is_behind && crdt_bulk_apply_pending(b, name, &bytes, &c);
+        if (changed && stable_ms != 0 && !cell_counts_as_key(&c))
+            cell_remove_garbage(&c, stable_ms);
+        if (changed && cell_is_empty(&c) && bytes.cleanup_ms == 0 && !b->bulk.has_resets) {
+            if (run.n++ == 0) encode_cell_key(&run.from, name);
         } else {
-            rank -= cut_run(b, &run);
-            if (changed) crdt_collection_put(b, name, &c, format.writers);
+            rank -= remove_empty_cells(b, &run);
+            if (changed) crdt_collection_put_cell(b, name, &c, format.writers);
             if (changed && cell_is_empty(&c)) rank--;
         }
         rank++;
-        put_cell_key(cursor, name);
+        encode_cell_key(cursor, name);
         buf_put_u8(cursor, 0); /* This gives the next possible name in sort order. */
     }
-    (void)cut_run(b, &run);
-    if (spent < cells) end_pass(b);
+    (void)remove_empty_cells(b, &run);
+    if (spent < n_cells) finish_cell_pass(b);
     cell_free(&c);
-    buf_free(&room);
+    buf_free(&scratch);
     buf_free(&run.from);
 }
 
-enum crdt_work crdt_mass_work(const struct crdt_collection *b)
+enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b)
 {
-    if (b->mass.has_resets) return CRDT_WORK_RESETS;
-    return b->mass.n_pending > 0 ? CRDT_WORK_PASS : CRDT_WORK_NONE;
+    if (b->bulk.has_resets) return CRDT_WORK_RESETS;
+    return b->bulk.n_pending > 0 ? CRDT_WORK_PASS : CRDT_WORK_NONE;
 }
 
 /* ---- encoding ---- */
@@ -389,17 +395,17 @@ static struct bytes read_blob(struct cursor *in)
     return blob;
 }
 
-static void read_cursor(struct cursor *in, struct buf *out)
+static void read_blob_into_buf(struct cursor *in, struct buf *out)
 {
     const struct bytes blob = read_blob(in);
 
     buf_put(out, blob.at, blob.len);
 }
 
-static void put_spans(struct buf *out, const struct crdt_collection_tree *t)
+static void encode_spans(struct buf *out, const struct crdt_collection_tree *t)
 {
     if (!has_elements(t)) return;
-    buf_put_u8(out, t->lacks_spans);
+    buf_put_u8(out, t->has_missing_spans);
     buf_put_varint(out, t->n_spans);
     for (uint32_t i = 0; i < t->n_spans; i++) {
         buf_put_u64(out, t->spans[i].first.writer);
@@ -408,121 +414,121 @@ static void put_spans(struct buf *out, const struct crdt_collection_tree *t)
     }
 }
 
-static void read_spans(struct cursor *in, struct crdt_collection_tree *t)
+static void decode_spans(struct cursor *in, struct crdt_collection_tree *t)
 {
     struct dot first;
 
     if (!has_elements(t)) return;
-    t->lacks_spans = cursor_left(in) == 0 || read_varint(in) != 0;
-    for (uint64_t n = cursor_left(in) > 0 ? read_varint(in) : 0; n > 0; n--) {
+    t->has_missing_spans = cursor_remaining(in) == 0 || read_varint(in) != 0;
+    for (uint64_t n = cursor_remaining(in) > 0 ? read_varint(in) : 0; n > 0; n--) {
         check(get_u64(in, &first.writer));
         first.n = read_varint(in);
-        span_add(t, first, first.n + read_varint(in));
+        extend_writer_span(t, first, first.n + read_varint(in));
     }
 }
 
-static void put_pending(struct buf *out, const struct crdt_mass *all)
+static void encode_pending_writes(struct buf *out, const struct crdt_bulk_state *bulk)
 {
-    buf_put_varint(out, all->count);
-    buf_put_varint(out, all->n_pending);
-    if (all->n_pending == 0) return;
-    for (uint32_t i = 0; i < all->n_pending; i++) {
-        buf_put_u8(out, (uint8_t)all->pending[i].type);
-        mass_encode(out, &all->pending[i].write);
+    buf_put_varint(out, bulk->last_write_number);
+    buf_put_varint(out, bulk->n_pending);
+    if (bulk->n_pending == 0) return;
+    for (uint32_t i = 0; i < bulk->n_pending; i++) {
+        buf_put_u8(out, (uint8_t)bulk->pending[i].type);
+        bulk_write_encode(out, &bulk->pending[i].write);
     }
-    buf_put_varint(out, all->index.v);
-    buf_put_varint(out, (uint64_t)all->arrived.ms);
-    buf_put_varint(out, all->pass_upto);
-    buf_put_blob(out, buf_bytes(&all->pass_cursor));
+    buf_put_varint(out, bulk->index.v);
+    buf_put_varint(out, (uint64_t)bulk->applied_at.ms);
+    buf_put_varint(out, bulk->pass_upto);
+    buf_put_blob(out, buf_bytes(&bulk->pass_cursor));
 }
 
-static void read_pending(struct cursor *in, struct crdt_collection *b)
+static void decode_pending_writes(struct cursor *in, struct crdt_collection *b)
 {
-    struct crdt_mass *all = &b->mass;
+    struct crdt_bulk_state *bulk = &b->bulk;
 
-    all->count = read_varint(in);
+    bulk->last_write_number = read_varint(in);
     for (uint64_t n = read_varint(in); n > 0; n--) {
-        struct pending_mass *p = add_pending(b);
+        struct pending_bulk_write *p = add_pending_write(b);
 
-        *p = (struct pending_mass){(enum item_type)read_varint(in), mass_new(b->mem)};
-        check(mass_decode(in, &p->write));
+        *p = (struct pending_bulk_write){(enum item_type)read_varint(in), bulk_write_new(b->mem)};
+        check(bulk_write_decode(in, &p->write));
     }
-    if (all->n_pending == 0) return;
-    all->index.v = read_varint(in);
-    all->arrived.ms = (int64_t)read_varint(in);
-    all->pass_upto = read_varint(in);
-    read_cursor(in, &all->pass_cursor);
+    if (bulk->n_pending == 0) return;
+    bulk->index.v = read_varint(in);
+    bulk->applied_at.ms = (int64_t)read_varint(in);
+    bulk->pass_upto = read_varint(in);
+    read_blob_into_buf(in, &bulk->pass_cursor);
 }
 
-static void put_scan(struct buf *out, const struct survivor_scan *scan)
+static void encode_survivor_scan(struct buf *out, const struct survivor_scan *scan)
 {
     buf_put_u8(out, scan != NULL ? (uint8_t)scan->type : 0);
     if (scan == NULL) return;
     buf_put_u8(out, scan->is_done);
-    mass_encode(out, &scan->write);
+    bulk_write_encode(out, &scan->write);
     buf_put_blob(out, buf_bytes(&scan->cursor));
     crdt_tree_encode(&scan->survivors, out);
-    put_spans(out, &scan->survivors);
+    encode_spans(out, &scan->survivors);
 }
 
-static void read_scan(struct cursor *in, struct crdt_collection *b)
+static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
 {
     const enum item_type type = (enum item_type)read_varint(in);
-    const struct mass_write none = mass_new(b->mem);
+    const struct bulk_write none = bulk_write_new(b->mem);
 
     if (type == ITEM_NONE) return;
-    struct survivor_scan *scan = b->mass.scan = scan_new(b, type, &none);
+    struct survivor_scan *scan = b->bulk.scan = survivor_scan_new(b, type, &none);
     scan->is_done = read_varint(in) != 0;
-    check(mass_decode(in, &scan->write));
-    read_cursor(in, &scan->cursor);
+    check(bulk_write_decode(in, &scan->write));
+    read_blob_into_buf(in, &scan->cursor);
     crdt_tree_close(&scan->survivors);
     crdt_tree_open(b, &scan->survivors, read_blob(in));
-    read_spans(in, &scan->survivors);
+    decode_spans(in, &scan->survivors);
 }
 
-void crdt_mass_encode(const struct crdt_collection *b, struct buf *out)
+void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out)
 {
-    const struct crdt_mass *all = &b->mass;
-    bool has_state = all->count > 0 || all->scan != NULL || all->has_resets;
+    const struct crdt_bulk_state *bulk = &b->bulk;
+    bool has_state = bulk->last_write_number > 0 || bulk->scan != NULL || bulk->has_resets;
 
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        has_state = has_state || all->hidden[i].n > 0;
+        has_state = has_state || bulk->hidden[i].n > 0;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (has_state || all->is_allowed) put_spans(out, &b->types[i]);
+        if (has_state || bulk->is_allowed) encode_spans(out, &b->types[i]);
     if (LIKELY(!has_state)) return;
-    buf_put_u8(out, all->has_resets);
+    buf_put_u8(out, bulk->has_resets);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        vector_encode(out, &all->hidden[i]);
-    put_pending(out, all);
-    put_scan(out, all->scan);
+        version_vector_encode(out, &bulk->hidden[i]);
+    encode_pending_writes(out, bulk);
+    encode_survivor_scan(out, bulk->scan);
 }
 
-void crdt_mass_open(struct crdt_collection *b, struct cursor in)
+void crdt_bulk_open(struct crdt_collection *b, struct cursor in)
 {
-    struct crdt_mass *all = &b->mass;
+    struct crdt_bulk_state *bulk = &b->bulk;
 
-    all->is_allowed = cursor_left(&in) > 0;
-    all->pass_cursor = buf_new(b->mem);
+    bulk->is_allowed = cursor_remaining(&in) > 0;
+    bulk->pass_cursor = buf_new(b->mem);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
-        all->hidden[i] = vector_new(b->mem);
-        read_spans(&in, &b->types[i]);
+        bulk->hidden[i] = version_vector_new(b->mem);
+        decode_spans(&in, &b->types[i]);
     }
-    if (LIKELY(cursor_left(&in) == 0)) return;
-    all->has_resets = read_varint(&in) != 0;
+    if (LIKELY(cursor_remaining(&in) == 0)) return;
+    bulk->has_resets = read_varint(&in) != 0;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        check(vector_decode(&in, &all->hidden[i]));
-    read_pending(&in, b);
-    read_scan(&in, b);
+        check(version_vector_decode(&in, &bulk->hidden[i]));
+    decode_pending_writes(&in, b);
+    decode_survivor_scan(&in, b);
 }
 
-void crdt_mass_close(struct crdt_collection *b)
+void crdt_bulk_close(struct crdt_collection *b)
 {
-    struct crdt_mass *all = &b->mass;
+    struct crdt_bulk_state *bulk = &b->bulk;
 
-    drop_pending(all, all->n_pending);
-    mem_free(b->mem, all->pending, all->pending_cap * sizeof *all->pending);
-    buf_free(&all->pass_cursor);
+    drop_pending_writes(bulk, bulk->n_pending);
+    mem_free(b->mem, bulk->pending, bulk->pending_cap * sizeof *bulk->pending);
+    buf_free(&bulk->pass_cursor);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        vector_free(&all->hidden[i]);
-    if (all->scan != NULL) scan_free(b->mem, all->scan);
+        version_vector_free(&bulk->hidden[i]);
+    if (bulk->scan != NULL) survivor_scan_free(b->mem, bulk->scan);
 }

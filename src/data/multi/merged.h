@@ -14,11 +14,11 @@
 #include "data/effect.h"
 
 /* Returns the value that clients see for the string or element whose CRDT state is `c`.
- * The caller must have filled in `shown` with cell_shown(). The result points into `c` or
- * into the scratch buffer `room`, whose contents are replaced. */
-struct bytes merged_value(const struct cell *c, const struct shown *shown, enum item_type type,
-                          int64_t now_ms, struct buf *room);
+ * The caller must have filled in `visible` with cell_visible_state(). The result points into `c` or
+ * into the scratch buffer `scratch`, whose contents are replaced. */
+struct bytes merged_cell_value(const struct cell *c, const struct visible_state *visible,
+                               enum item_type type, int64_t now_ms, struct buf *scratch);
 /* Returns whether merging the concurrent versions in `r` loses no write. That requires
  * the latest version to have a merge rule (crdt/rule.h), and the merged value to include
  * the changes of every unexpired version. */
-bool merged_loses_nothing(const struct reg *r, int64_t now_ms);
+bool merged_value_is_lossless(const struct reg *r, int64_t now_ms);

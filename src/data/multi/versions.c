@@ -1,37 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements VGET, VSET, VDEL and CONFLICTS, which expose concurrently written values
- * (siblings) in MODE multi. The shard does most of the work through struct view_many. */
+ * (siblings) in MODE multi. The shard does most of the work through struct multi_master_view. */
 #include "data/eval.h"
 
-static const struct view_many *many_of(const struct command_call *call)
+static const struct multi_master_view *require_multi_master(const struct command_call *call)
 {
-    if (call->view->many == NULL) eval_refuse(call, ERROR_NEEDS_MULTI);
-    return call->view->many;
+    if (call->view->multi_master == NULL) eval_reply_error(call, ERROR_NEEDS_MULTI);
+    return call->view->multi_master;
 }
 
 void eval_vget(const struct command_call *call)
 {
-    const struct view_many *many = many_of(call);
+    const struct multi_master_view *multi_master = require_multi_master(call);
 
-    if (many != NULL) many->versions(call->view->ctx, call->args[1], call->reply);
+    if (multi_master != NULL)
+        multi_master->reply_siblings(call->view->ctx, call->args[1], call->reply);
 }
 
 /* Implements "VSET key context value" and "VDEL key context". */
 void eval_vset(const struct command_call *call)
 {
-    const struct view_many *many = many_of(call);
+    const struct multi_master_view *multi_master = require_multi_master(call);
     const bool adds = call->command->id == COMMAND_VSET;
     const struct effect e = {
-        .kind = adds ? EFFECT_PUT : EFFECT_CLEAR,
+        .kind = adds ? EFFECT_PUT : EFFECT_DELETE,
         .type = adds ? ITEM_STRING : ITEM_NONE,
         .key = call->args[1],
-        .by_context = true,
+        .has_context = true,
         .context = call->args[2],
         .value = adds ? call->args[3] : (struct bytes){NULL, 0},
     };
 
-    if (many == NULL) return;
-    if (!many->may_replace(call->view->ctx, e.key, e.context, adds, call->reply)) return;
+    if (multi_master == NULL) return;
+    if (!multi_master->may_replace(call->view->ctx, e.key, e.context, adds, call->reply)) return;
     call->view->emit(call->view->ctx, &e);
     reply_ok(call->reply);
 }
@@ -41,12 +42,13 @@ void eval_vset(const struct command_call *call)
  * only argument. */
 void eval_conflicts(const struct command_call *call)
 {
-    const struct view_many *many = call->view->many;
+    const struct multi_master_view *multi_master = call->view->multi_master;
     int64_t count;
 
-    if (!eval_arg_i64(call, 1, &count)) return;
-    if (many == NULL)
+    if (!eval_parse_int_arg(call, 1, &count)) return;
+    if (multi_master == NULL)
         reply_array(call->reply, 0);
     else
-        many->conflicts(call->view->ctx, count > 0 ? (uint64_t)count : 0, call->reply);
+        multi_master->reply_conflicts(call->view->ctx, count > 0 ? (uint64_t)count : 0,
+                                      call->reply);
 }

@@ -20,7 +20,7 @@
 #define BITS_8(x, a, b, c, d, e, f, g, h)                                                          \
     BITS_7(x, a, b, c, d, e, f, g), BITS_7((x) ^ UINT64_C(h), a, b, c, d, e, f, g)
 
-static const uint64_t table[8][256] = {
+static const uint64_t crc64_table[8][256] = {
     {BITS_8(0, 0x7ad870c830358979, 0xf5b0e190606b12f2, 0xc038e5739841b68f, 0xab28ecb46814fe75,
             0x7d08ff3b88be6f81, 0xfa11fe77117cdf02, 0xdf7adabd7a6e2d6f, 0x95ac9329ac4bc9b5)},
     {BITS_8(0, 0x89e99ffd73bddf69, 0x388a19a9bfec2db9, 0x711433537fd85b72, 0xe22866a6ffb0b6e4,
@@ -45,11 +45,12 @@ uint64_t crc64(uint64_t crc, struct bytes b)
 
     for (; b.len - i >= sizeof crc; i += sizeof crc) {
         const uint64_t w = crc ^ load_u64le(b.at + i);
-        crc = table[7][w & 255] ^ table[6][w >> 8 & 255] ^ table[5][w >> 16 & 255] ^
-              table[4][w >> 24 & 255] ^ table[3][w >> 32 & 255] ^ table[2][w >> 40 & 255] ^
-              table[1][w >> 48 & 255] ^ table[0][w >> 56];
+        crc = crc64_table[7][w & 255] ^ crc64_table[6][w >> 8 & 255] ^
+              crc64_table[5][w >> 16 & 255] ^ crc64_table[4][w >> 24 & 255] ^
+              crc64_table[3][w >> 32 & 255] ^ crc64_table[2][w >> 40 & 255] ^
+              crc64_table[1][w >> 48 & 255] ^ crc64_table[0][w >> 56];
     }
     for (; i < b.len; i++)
-        crc = table[0][(crc ^ b.at[i]) & 255] ^ crc >> 8;
+        crc = crc64_table[0][(crc ^ b.at[i]) & 255] ^ crc >> 8;
     return crc;
 }

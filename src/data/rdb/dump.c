@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "data/collection/field_ttl.h"
 
-enum { LENGTH_6 = 64, LENGTH_14 = 16384 };
+enum { LENGTH_6_BIT_LIMIT = 64, LENGTH_14_BIT_LIMIT = 16384 };
 
 void dump_put_type(struct buf *out, enum item_type type)
 {
@@ -21,9 +21,9 @@ void dump_put_length(struct buf *out, uint64_t len)
 {
     uint8_t bytes[sizeof len];
 
-    if (len < LENGTH_6) {
+    if (len < LENGTH_6_BIT_LIMIT) {
         buf_put_u8(out, (uint8_t)len);
-    } else if (len < LENGTH_14) {
+    } else if (len < LENGTH_14_BIT_LIMIT) {
         buf_put_u8(out, (uint8_t)(0x40 | len >> 8));
         buf_put_u8(out, (uint8_t)len);
     } else if (len <= UINT32_MAX) {
@@ -43,17 +43,17 @@ void dump_put_string(struct buf *out, struct bytes s)
     buf_put(out, s.at, s.len);
 }
 
-void dump_put_counted(struct buf *out, struct dump_counted *items)
+void dump_put_list(struct buf *out, struct dump_list *items)
 {
     dump_put_length(out, items->n);
-    buf_put(out, items->all.at, items->all.len);
-    buf_free(&items->all);
+    buf_put(out, items->encoded.at, items->encoded.len);
+    buf_free(&items->encoded);
     items->n = 0;
 }
 
-static uint64_t length_length(uint64_t len)
+static uint64_t encoded_length_bytes(uint64_t len)
 {
-    return len < LENGTH_6 ? 1 : len < LENGTH_14 ? 2 : len <= UINT32_MAX ? 5 : 9;
+    return len < LENGTH_6_BIT_LIMIT ? 1 : len < LENGTH_14_BIT_LIMIT ? 2 : len <= UINT32_MAX ? 5 : 9;
 }
 
 void dump_put_score(struct buf *out, double score)
@@ -61,37 +61,38 @@ void dump_put_score(struct buf *out, double score)
     buf_put(out, &score, sizeof score);
 }
 
-bool dump_has_field_ttls(enum dump_kind kind)
+bool rdb_kind_has_field_ttls(enum rdb_kind kind)
 {
-    return (kind >= KIND_HASH_TIMED_EARLY && kind <= KIND_HASH_TIMED_PACK) ||
-           kind == KIND_VALKEY_HASH_TIMED;
+    return (kind >= KIND_HASH_TTL_PRE_GA && kind <= KIND_HASH_TTL_LISTPACK) ||
+           kind == KIND_VALKEY_HASH_TTL;
 }
 
-static uint16_t oldest_version(enum dump_kind kind)
+static uint16_t oldest_version_for_kind(enum rdb_kind kind)
 {
     if (kind == KIND_STREAM_AMBIGUOUS) return 0;
     if (kind >= KIND_VALKEY) return DUMP_VERSION_VALKEY;
     if (kind >= KIND_STREAM_NACK) return 14;
     if (kind >= KIND_STREAM_IDMP) return 13;
-    if (kind >= KIND_HASH_TIMED_EARLY) return 12;
-    if (kind >= KIND_SET_PACK) return 11;
-    if (kind >= KIND_HASH_PACK) return 10;
+    if (kind >= KIND_HASH_TTL_PRE_GA) return 12;
+    if (kind >= KIND_SET_LISTPACK) return 11;
+    if (kind >= KIND_HASH_LISTPACK) return 10;
     return kind == KIND_STREAM ? 9 : 8;
 }
 
-void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc)
+void dump_put_footer(struct buf *out, enum rdb_kind kind, uint64_t crc)
 {
     const size_t at = out->len;
 
-    buf_put_u16(out, oldest_version(kind));
+    buf_put_u16(out, oldest_version_for_kind(kind));
     buf_put_u64(out, crc64(crc, (struct bytes){out->at + at, out->len - at}));
 }
 
-void dump_put_head(struct buf *out, const struct collection *c, enum item_type type, uint64_t count)
+void dump_put_collection_header(struct buf *out, const struct collection *c, enum item_type type,
+                                uint64_t count)
 {
-    if (c->timed.count > 0) {
-        buf_put_u8(out, KIND_HASH_TIMED);
-        buf_put_u64(out, (uint64_t)c->timed.first_ms);
+    if (c->ttls.count > 0) {
+        buf_put_u8(out, KIND_HASH_TTL);
+        buf_put_u64(out, (uint64_t)c->ttls.first_expiry_ms);
     } else {
         dump_put_type(out, type);
     }
@@ -103,32 +104,33 @@ void dump_walk_begin(struct ordered_walk *w, const struct collection *c, enum it
     ordered_walk_begin(w, c, type == ITEM_HASH ? type : ITEM_NONE, 0);
 }
 
-static uint64_t deadline_of(const struct collection *c, const struct element *element)
+static uint64_t relative_field_expiry(const struct collection *c,
+                                      const struct tree_element *element)
 {
-    const int64_t ms = field_ttl_deadline_ms(c, element->key);
+    const int64_t ms = field_ttl_expiry_ms(c, element->key);
 
-    return ms == 0 ? 0 : (uint64_t)(ms - c->timed.first_ms + 1);
+    return ms == 0 ? 0 : (uint64_t)(ms - c->ttls.first_expiry_ms + 1);
 }
 
 void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,
-                      const struct element *element)
+                      const struct tree_element *element)
 {
-    if (c->timed.count > 0) dump_put_length(out, deadline_of(c, element));
-    if (type != ITEM_LIST) dump_put_string(out, part_member(element->key));
-    if (type == ITEM_ZSET) dump_put_score(out, part_score(element->key));
+    if (c->ttls.count > 0) dump_put_length(out, relative_field_expiry(c, element));
+    if (type != ITEM_LIST) dump_put_string(out, tree_key_member(element->key));
+    if (type == ITEM_ZSET) dump_put_score(out, tree_key_score(element->key));
     if (type == ITEM_HASH || type == ITEM_LIST) dump_put_length(out, element->value.len);
 }
 
-uint64_t dump_element_length(const struct collection *c, enum item_type type,
-                             const struct element *element)
+uint64_t dump_element_bytes(const struct collection *c, enum item_type type,
+                            const struct tree_element *element)
 {
     const bool has_value = type == ITEM_HASH || type == ITEM_LIST;
-    uint64_t len = has_value ? length_length(element->value.len) + element->value.len : 0;
+    uint64_t len = has_value ? encoded_length_bytes(element->value.len) + element->value.len : 0;
 
-    if (c->timed.count > 0) len += length_length(deadline_of(c, element));
+    if (c->ttls.count > 0) len += encoded_length_bytes(relative_field_expiry(c, element));
     if (type != ITEM_LIST) {
-        const uint64_t name = part_member(element->key).len;
-        len += length_length(name) + name;
+        const uint64_t name = tree_key_member(element->key).len;
+        len += encoded_length_bytes(name) + name;
     }
     return type == ITEM_ZSET ? len + sizeof(double) : len;
 }

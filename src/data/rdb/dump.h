@@ -27,38 +27,38 @@ enum {
      * 80. */
     DUMP_VERSION_REDIS = 14,
     DUMP_VERSION_VALKEY = 80,
-    DUMP_TAIL = 2 + 8,
-    UNDUMP_CAUSE_MAX = 320,
+    DUMP_FOOTER_BYTES = 2 + 8,
+    RDB_ERROR_TEXT_MAX = 320,
 };
 
 /* The first byte of a payload, or of a record in a file. The numbers are Redis' RDB types
  * and opcodes. */
-enum dump_kind {
+enum rdb_kind {
     KIND_STRING = 0,
     KIND_LIST = 1,
     KIND_SET = 2,
     KIND_ZSET_TEXT = 3,
     KIND_HASH = 4,
     KIND_ZSET = 5,
-    KIND_MODULE_EARLY = 6,
+    KIND_MODULE_PRE_GA = 6,
     KIND_MODULE = 7,
     KIND_HASH_ZIPMAP = 9,
-    KIND_LIST_ZIP = 10,
-    KIND_SET_INTS = 11,
-    KIND_ZSET_ZIP = 12,
-    KIND_HASH_ZIP = 13,
-    KIND_LIST_ZIPS = 14,
+    KIND_LIST_ZIPLIST = 10,
+    KIND_SET_INTSET = 11,
+    KIND_ZSET_ZIPLIST = 12,
+    KIND_HASH_ZIPLIST = 13,
+    KIND_LIST_QUICKLIST = 14,
     KIND_STREAM = 15,
-    KIND_HASH_PACK = 16,
-    KIND_ZSET_PACK = 17,
-    KIND_LIST_PACKS = 18,
-    KIND_STREAM_COUNTED = 19,
-    KIND_SET_PACK = 20,
-    KIND_STREAM_ACTIVE = 21,
-    KIND_HASH_TIMED_EARLY = 22, /* Of the release candidates of Redis 7.4. */
-    KIND_HASH_TIMED_PACK_EARLY = 23,
-    KIND_HASH_TIMED = 24,
-    KIND_HASH_TIMED_PACK = 25,
+    KIND_HASH_LISTPACK = 16,
+    KIND_ZSET_LISTPACK = 17,
+    KIND_LIST_QUICKLIST_2 = 18,
+    KIND_STREAM_COUNTERS = 19,
+    KIND_SET_LISTPACK = 20,
+    KIND_STREAM_ACTIVE_TIME = 21,
+    KIND_HASH_TTL_PRE_GA = 22, /* Of the release candidates of Redis 7.4. */
+    KIND_HASH_TTL_LISTPACK_PRE_GA = 23,
+    KIND_HASH_TTL = 24,
+    KIND_HASH_TTL_LISTPACK = 25,
     KIND_STREAM_IDMP = 26,
     KIND_STREAM_NACK = 27,
     KIND_ARRAY = 28,
@@ -66,7 +66,7 @@ enum dump_kind {
     OPCODE_KEY_META = 243,
     OPCODE_SLOT_INFO = 244,
     OPCODE_FUNCTION = 245,
-    OPCODE_FUNCTION_EARLY = 246,
+    OPCODE_FUNCTION_PRE_GA = 246,
     OPCODE_MODULE_AUX = 247,
     OPCODE_IDLE = 248,
     OPCODE_FREQUENCY = 249,
@@ -79,14 +79,14 @@ enum dump_kind {
 
     /* Is added to a byte whose meaning in Valkey differs from that in Redis. */
     KIND_VALKEY = 256,
-    KIND_VALKEY_HASH_TIMED = KIND_VALKEY + 22,
+    KIND_VALKEY_HASH_TTL = KIND_VALKEY + 22,
     OPCODE_SLOT_IMPORT = KIND_VALKEY + 243,
-    /* Only for dump_put_tail(): a stream that Valkey must refuse (stream_dump.h). */
+    /* Only for dump_put_footer(): a stream that Valkey must refuse (stream_dump.h). */
     KIND_STREAM_AMBIGUOUS = 512,
 };
 
 /* Returns whether `kind` is a hash with field TTLs. */
-bool dump_has_field_ttls(enum dump_kind kind);
+bool rdb_kind_has_field_ttls(enum rdb_kind kind);
 
 /* Returns `crc` updated with the bytes `b`, using Redis' CRC64. */
 uint64_t crc64(uint64_t crc, struct bytes b);
@@ -96,27 +96,27 @@ uint64_t crc64(uint64_t crc, struct bytes b);
 void dump_put_type(struct buf *out, enum item_type type);
 /* Appends the start of a payload for a collection of `count` elements. Not for
  * streams. */
-void dump_put_head(struct buf *out, const struct collection *c, enum item_type type,
-                   uint64_t count);
+void dump_put_collection_header(struct buf *out, const struct collection *c, enum item_type type,
+                                uint64_t count);
 /* Appends a length, which may be a count or the length of a following string. */
 void dump_put_length(struct buf *out, uint64_t len);
 /* Appends a string without compression. */
 void dump_put_string(struct buf *out, struct bytes s);
 
 /* Buffers a list of items, because the payload needs their count before the items. */
-struct dump_counted {
-    struct buf all;
+struct dump_list {
+    struct buf encoded;
     uint64_t n;
 };
 /* Appends the count and the items. Frees the buffer, so that `items` is empty again. */
-void dump_put_counted(struct buf *out, struct dump_counted *items);
+void dump_put_list(struct buf *out, struct dump_list *items);
 
 /* Appends a score as a binary double. */
 void dump_put_score(struct buf *out, double score);
 /* Appends the RDB version and the checksum that end a DUMP payload. `crc` is the checksum
  * of the payload so far. The version is the oldest one that supports the RDB type
  * `kind`. */
-void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
+void dump_put_footer(struct buf *out, enum rdb_kind kind, uint64_t crc);
 
 /* Starts iterating over a collection's elements in the order in which DUMP writes them. A
  * small hash that stores its insertion order is written in that order. A set is written
@@ -127,34 +127,34 @@ void dump_walk_begin(struct ordered_walk *w, const struct collection *c, enum it
 /* Appends an element. For a hash or list, the caller must then append the bytes of the
  * element's value. */
 void dump_put_element(struct buf *out, const struct collection *c, enum item_type type,
-                      const struct element *element);
+                      const struct tree_element *element);
 /* Returns the size of an element in a payload, including its value. */
-uint64_t dump_element_length(const struct collection *c, enum item_type type,
-                             const struct element *element);
+uint64_t dump_element_bytes(const struct collection *c, enum item_type type,
+                            const struct tree_element *element);
 
 /* Reads one string of a payload. A compressed or integer-encoded string is decoded into
- * `room`. Returns false if the string is invalid. */
-MUST_USE bool undump_string(struct cursor *in, struct buf *room, struct bytes *out);
+ * `scratch`. Returns false if the string is invalid. */
+MUST_USE bool dump_read_string(struct cursor *in, struct buf *scratch, struct bytes *out);
 
-/* The input and result of undump(). */
-struct undumped {
+/* The input and result of dump_decode_payload(). */
+struct decoded_payload {
     /* Set by the caller. Hash fields that expired before this time are dropped, which can
      * leave no fields. */
-    struct wall now;
-    bool timed; /* The payload is a hash with field TTLs. */
+    struct wall_time now;
+    bool has_field_ttls; /* The payload is a hash with field TTLs. */
     enum item_type type;
-    uint64_t elements;
+    uint64_t n_elements;
     /* The decoded value. For a string, the string itself. For a collection, each
      * element's key in the collection's tree and then its value, both length-prefixed.
      * The caller creates and frees this buffer. */
     struct buf value;
     /* Empty, unless the payload is valid but sennit cannot store it. The text then names
      * the type or feature. */
-    char unsupported[UNDUMP_CAUSE_MAX];
+    char unsupported[RDB_ERROR_TEXT_MAX];
 };
 
-/* Decodes a payload that has passed undump_is_whole(). Returns an error code if the
+/* Decodes a payload that has passed dump_footer_is_valid(). Returns an error code if the
  * payload is corrupt, has an unknown kind, is too large or contains an element twice. */
-MUST_USE enum error_code undump(struct bytes payload, struct undumped *out);
+MUST_USE enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload *out);
 /* Returns whether the payload has a correct checksum and a supported version. */
-MUST_USE bool undump_is_whole(struct bytes payload);
+MUST_USE bool dump_footer_is_valid(struct bytes payload);

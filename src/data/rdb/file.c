@@ -17,35 +17,35 @@ enum {
 };
 
 /* The state for reading one record. */
-struct scan {
+struct record_scan {
     struct rdb_file *f;
     struct rdb_record *record;
-    uint64_t before_node; /* record->length before the current stream node. */
+    uint64_t bytes_before_node; /* record->decoded_bytes before the current stream node. */
 };
 
 /* ---- Progress and checksum ---- */
 
-static uint64_t offset_of(const struct rdb_file *f, const uint8_t *at)
+static uint64_t file_offset_of(const struct rdb_file *f, const uint8_t *at)
 {
-    return (uint64_t)(at - f->all.at);
+    return (uint64_t)(at - f->contents.at);
 }
 
-static void sum_upto(struct rdb_file *f, uint64_t offset)
+static void update_checksum(struct rdb_file *f, uint64_t offset)
 {
-    if (f->validated || offset <= f->summed) return;
-    f->crc = crc64(f->crc, (struct bytes){f->all.at + f->summed, offset - f->summed});
-    f->summed = offset;
+    if (f->is_validated || offset <= f->crc_offset) return;
+    f->crc = crc64(f->crc, (struct bytes){f->contents.at + f->crc_offset, offset - f->crc_offset});
+    f->crc_offset = offset;
 }
 
-void rdb_file_advance(struct rdb_file *f, const uint8_t *read)
+void rdb_file_report_progress(struct rdb_file *f, const uint8_t *read)
 {
-    const uint64_t offset = offset_of(f, read);
+    const uint64_t offset = file_offset_of(f, read);
 
-    if (offset < f->reported) f->reported = offset;
-    while (offset - f->reported >= PROGRESS_BYTES) {
-        f->reported += PROGRESS_BYTES;
-        sum_upto(f, f->reported);
-        if (f->progress != NULL) f->progress(f->ctx, f->reported);
+    if (offset < f->reported_offset) f->reported_offset = offset;
+    while (offset - f->reported_offset >= PROGRESS_BYTES) {
+        f->reported_offset += PROGRESS_BYTES;
+        update_checksum(f, f->reported_offset);
+        if (f->progress != NULL) f->progress(f->ctx, f->reported_offset);
     }
 }
 
@@ -53,19 +53,19 @@ void rdb_file_advance(struct rdb_file *f, const uint8_t *read)
 
 /* Remembers a name that must be unique in the current collection. Only a hash of the name
  * is kept, which has too many bits to collide by chance. */
-static void note_name(struct rdb_file *f, struct bytes name)
+static void remember_name(struct rdb_file *f, struct bytes name)
 {
-    if (f->validated || f->names.len == RDB_NAMES_MAX * sizeof(struct hash128)) return;
+    if (f->is_validated || f->name_hashes.len == RDB_NAMES_MAX * sizeof(struct hash128)) return;
     const struct hash128 hash = hash128(name);
-    memcpy(buf_extend(&f->names, sizeof hash), &hash, sizeof hash);
+    memcpy(buf_extend(&f->name_hashes, sizeof hash), &hash, sizeof hash);
 }
 
 /* Returns whether the remembered names are distinct. Inserts their numbers, plus 1, into
  * a hash table with linear probing. */
 static bool names_are_distinct(struct rdb_file *f)
 {
-    const struct hash128 *hashes = (const void *)f->names.at;
-    const size_t n = f->names.len / sizeof *hashes;
+    const struct hash128 *hashes = (const void *)f->name_hashes.at;
+    const size_t n = f->name_hashes.len / sizeof *hashes;
     size_t slots = 4;
 
     if (n < 2) return true;
@@ -84,30 +84,31 @@ static bool names_are_distinct(struct rdb_file *f)
 
 /* ---- Values ---- */
 
-static void measure(struct reading *r, uint64_t elements, size_t name, size_t value)
+static void add_to_key_size(struct rdb_decoder *r, uint64_t elements, size_t name, size_t value)
 {
-    const struct scan *s = r->ctx;
+    const struct record_scan *s = r->ctx;
     struct rdb_record *key = s->record;
 
-    key->elements += elements;
-    key->length += name + value;
-    if (name > key->longest) key->longest = name;
-    if (value > key->longest) key->longest = value;
-    rdb_file_advance(s->f, r->in.at);
+    key->n_elements += elements;
+    key->decoded_bytes += name + value;
+    if (name > key->longest_element_bytes) key->longest_element_bytes = name;
+    if (value > key->longest_element_bytes) key->longest_element_bytes = value;
+    rdb_file_report_progress(s->f, r->in.at);
 }
 
-static bool scan_element(struct reading *r, const struct undump_element *e)
+static bool validate_element(struct rdb_decoder *r, const struct rdb_element *e)
 {
-    const struct scan *s = r->ctx;
+    const struct record_scan *s = r->ctx;
 
-    if (r->type != ITEM_LIST) note_name(s->f, e->name);
-    measure(r, 1, e->name.len, e->value.len);
+    if (r->type != ITEM_LIST) remember_name(s->f, e->name);
+    add_to_key_size(r, 1, e->name.len, e->value.len);
     return true;
 }
 
-static bool scan_stream(struct reading *r, const struct stream_key *key, struct bytes value)
+static bool validate_stream_element(struct rdb_decoder *r, const struct stream_key *key,
+                                    struct bytes value)
 {
-    const struct scan *s = r->ctx;
+    const struct record_scan *s = r->ctx;
 
     if (key->part == PART_HEAD) {
         s->record->head = stream_head_decode(value);
@@ -115,143 +116,149 @@ static bool scan_stream(struct reading *r, const struct stream_key *key, struct 
         return true;
     }
     if (key->part == PART_GROUPS || key->part == PART_CONSUMERS)
-        note_name(s->f, stream_key_encode(&s->f->text, key));
-    measure(r, key->part == PART_PENDING ? 2 : 1, key->group.len + key->consumer.len, value.len);
+        remember_name(s->f, stream_key_encode(&s->f->text, key));
+    add_to_key_size(r, key->part == PART_PENDING ? 2 : 1, key->group.len + key->consumer.len,
+                    value.len);
     /* A node is never split, so its entries must fit into one part. */
     return key->part != PART_ENTRIES ||
-           undump_fits(r, "a stream node", s->record->length - s->before_node, ELEMENT_MAX,
-                       ERROR_STRING_LONG);
+           rdb_check_size(r, "a stream node", s->record->decoded_bytes - s->bytes_before_node,
+                          ELEMENT_VALUE_MAX, ERROR_STRING_LONG);
 }
 
-static bool scan_node(struct reading *r, struct bytes node)
+static bool validate_stream_node(struct rdb_decoder *r, struct bytes node)
 {
-    struct scan *s = r->ctx;
+    struct record_scan *s = r->ctx;
 
-    s->before_node = s->record->length;
-    return undump_fits(r, "a stream node", node.len, ELEMENT_MAX + RDB_PART_BYTES,
-                       ERROR_STRING_LONG);
+    s->bytes_before_node = s->record->decoded_bytes;
+    return rdb_check_size(r, "a stream node", node.len, ELEMENT_VALUE_MAX + RDB_PART_BYTES,
+                          ERROR_STRING_LONG);
 }
 
-static const struct undump_sink sink = {
-    .element = scan_element, .stream = scan_stream, .node = scan_node};
+static const struct rdb_sink validating_sink = {.on_element = validate_element,
+                                                .on_stream_element = validate_stream_element,
+                                                .on_stream_node = validate_stream_node};
 
-static bool scan_piece(void *ctx, struct bytes piece, const uint8_t *read)
+static bool on_string_piece(void *ctx, struct bytes piece, const uint8_t *read)
 {
     (void)piece;
-    rdb_file_advance(ctx, read);
+    rdb_file_report_progress(ctx, read);
     return true;
 }
 
-static bool scan_value(struct reading *r, struct rdb_file *f, struct rdb_record *key)
+static bool validate_value(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *key)
 {
     const uint8_t *start = r->in.at;
-    struct undump_text text;
+    struct rdb_raw_string text;
 
     if (key->type == ITEM_STRING) {
-        if (!undump_locate(r, &text)) return false;
-        key->length = text.len;
-        return f->validated || undump_pieces(r, &text, RDB_PART_BYTES, &f->text, scan_piece, f);
+        if (!rdb_read_raw_string(r, &text)) return false;
+        key->decoded_bytes = text.len;
+        return f->is_validated ||
+               rdb_decode_string_in_pieces(r, &text, RDB_PART_BYTES, &f->text, on_string_piece, f);
     }
-    f->names.len = 0;
-    if (!undump_collection(r, key->encoding)) return false;
-    r->item = start;
-    return names_are_distinct(f) || undump_corrupt(r, "a collection contains the same name twice");
+    f->name_hashes.len = 0;
+    if (!rdb_decode_collection(r, key->encoding)) return false;
+    r->item_start = start;
+    return names_are_distinct(f) ||
+           rdb_fail_corrupt(r, "a collection contains the same name twice");
 }
 
 /* ---- Records ---- */
 
-/* Reads a string of at most `most` bytes. */
-static bool get_text(struct reading *r, const char *what, uint64_t most, struct buf *room,
-                     struct bytes *out)
+/* Reads a string of at most `max_bytes` bytes. */
+static bool read_limited_string(struct rdb_decoder *r, const char *what, uint64_t max_bytes,
+                                struct buf *scratch, struct bytes *out)
 {
-    struct undump_text text;
+    struct rdb_raw_string text;
 
-    return undump_locate(r, &text) && undump_fits(r, what, text.len, most, ERROR_DUMP_DATA) &&
-           undump_decode(r, &text, room, out);
+    return rdb_read_raw_string(r, &text) &&
+           rdb_check_size(r, what, text.len, max_bytes, ERROR_DUMP_DATA) &&
+           rdb_decode_raw_string(r, &text, scratch, out);
 }
 
 /* Fails for a type or opcode that sennit cannot store, and names the key if the record is
  * known to have one. */
-static bool refuse(struct reading *r, struct rdb_file *f, struct rdb_record *record,
-                   enum dump_kind kind)
+static bool fail_unsupported_record(struct rdb_decoder *r, struct rdb_file *f,
+                                    struct rdb_record *record, enum rdb_kind kind)
 {
     /* Types count up from 0, and opcodes count down from 255. */
     const bool is_type = (kind & 255) < 128;
-    struct reading ahead = {.in = r->in, .mem = r->mem, .sink = r->sink};
+    struct rdb_decoder ahead = {.in = r->in, .mem = r->mem, .sink = r->sink};
 
-    if (is_type && get_text(&ahead, "a key", KEY_MAX, &f->key, &record->key)) {
+    if (is_type && read_limited_string(&ahead, "a key", KEY_MAX, &f->key, &record->key)) {
         record->kind = RDB_KEY;
         r->in = ahead.in;
     }
-    return undump_refuse_kind(r, kind, f->version);
+    return rdb_fail_unsupported_kind(r, kind, f->version);
 }
 
-static bool read_key(struct reading *r, struct rdb_file *f, struct rdb_record *key,
-                     enum dump_kind kind)
+static bool read_key_record(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *key,
+                            enum rdb_kind kind)
 {
     key->database = f->database;
     key->encoding = kind;
-    key->type = undump_type(kind);
-    key->has_field_ttls = dump_has_field_ttls(kind);
-    if (key->type == ITEM_NONE) return refuse(r, f, key, kind);
-    if (!get_text(r, "a key", KEY_MAX, &f->key, &key->key)) return false;
+    key->type = rdb_kind_to_item_type(kind);
+    key->has_field_ttls = rdb_kind_has_field_ttls(kind);
+    if (key->type == ITEM_NONE) return fail_unsupported_record(r, f, key, kind);
+    if (!read_limited_string(r, "a key", KEY_MAX, &f->key, &key->key)) return false;
     key->kind = RDB_KEY;
     key->value.at = r->in.at;
-    if (!scan_value(r, f, key)) return false;
+    if (!validate_value(r, f, key)) return false;
     key->value.len = (size_t)(r->in.at - key->value.at);
     return true;
 }
 
-static bool read_function(struct reading *r, struct rdb_file *f, struct rdb_record *record)
+static bool read_function_record(struct rdb_decoder *r, struct rdb_file *f,
+                                 struct rdb_record *record)
 {
-    if (!get_text(r, "a function library", LIBRARY_BYTES_MAX, &f->text, &record->value))
+    if (!read_limited_string(r, "a function library", LIBRARY_BYTES_MAX, &f->text, &record->value))
         return false;
     f->library_bytes += record->value.len;
-    if (++f->libraries > LIBRARIES_MAX || f->library_bytes > LIBRARIES_BYTES_MAX)
-        return undump_unsupported(r,
-                                  "too many function libraries: at most %d, with at most "
-                                  "%d bytes in total; delete some, then save again",
-                                  LIBRARIES_MAX, LIBRARIES_BYTES_MAX);
+    if (++f->n_libraries > LIBRARIES_MAX || f->library_bytes > LIBRARIES_BYTES_MAX)
+        return rdb_fail_unsupported(r,
+                                    "too many function libraries: at most %d, with at most "
+                                    "%d bytes in total; delete some, then save again",
+                                    LIBRARIES_MAX, LIBRARIES_BYTES_MAX);
     record->kind = RDB_FUNCTION;
     return true;
 }
 
-static bool read_aux(struct reading *r, struct rdb_file *f, struct rdb_record *record)
+static bool read_aux_record(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *record)
 {
-    if (!get_text(r, "the name of an auxiliary field", KEY_MAX, &f->key, &record->key) ||
-        !undump_next(r, &f->text, &record->value))
+    if (!read_limited_string(r, "the name of an auxiliary field", KEY_MAX, &f->key, &record->key) ||
+        !rdb_read_string(r, &f->text, &record->value))
         return false;
     record->kind = RDB_AUX;
     return true;
 }
 
-static bool read_end(struct reading *r, struct rdb_file *f, struct rdb_record *record)
+static bool read_end_record(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *record)
 {
     struct bytes sum;
 
-    sum_upto(f, offset_of(f, r->in.at));
+    update_checksum(f, file_offset_of(f, r->in.at));
     if (f->version >= FIRST_VERSION_WITH_CHECKSUM) {
-        if (!undump_bytes(r, sizeof f->crc, &sum)) return false;
+        if (!rdb_read_bytes(r, sizeof f->crc, &sum)) return false;
         f->has_checksum = load_u64le(sum.at) != 0;
-        if (f->has_checksum && !f->validated && load_u64le(sum.at) != f->crc)
-            return undump_corrupt(r, "the checksum does not match the contents");
+        if (f->has_checksum && !f->is_validated && load_u64le(sum.at) != f->crc)
+            return rdb_fail_corrupt(r, "the checksum does not match the contents");
     }
     record->kind = RDB_END;
     return true;
 }
 
 /* Reads `n` lengths that only help Redis to size its tables. */
-static bool skip_sizes(struct reading *r, uint32_t n)
+static bool skip_size_hints(struct rdb_decoder *r, uint32_t n)
 {
     uint64_t size;
 
     for (; n > 0; n--)
-        if (!undump_length(r, &size)) return false;
+        if (!rdb_read_length(r, &size)) return false;
     return true;
 }
 
 /* Reads the data of an opcode that describes the next key. */
-static bool read_attribute(struct reading *r, struct rdb_record *key, enum dump_kind kind)
+static bool read_key_attribute(struct rdb_decoder *r, struct rdb_record *key, enum rdb_kind kind)
 {
     struct bytes b;
     uint64_t idle_s;
@@ -259,19 +266,19 @@ static bool read_attribute(struct reading *r, struct rdb_record *key, enum dump_
 
     switch ((int)kind) {
     case OPCODE_IDLE:
-        if (!undump_length(r, &idle_s)) return false;
+        if (!rdb_read_length(r, &idle_s)) return false;
         key->idle_s = idle_s < INT32_MAX ? (int64_t)idle_s : INT32_MAX;
         return true;
     case OPCODE_FREQUENCY:
-        if (!undump_bytes(r, 1, &b)) return false;
+        if (!rdb_read_bytes(r, 1, &b)) return false;
         key->frequency = b.at[0];
         return true;
     case OPCODE_EXPIRY_S:
-        if (!undump_bytes(r, sizeof(uint32_t), &b)) return false;
+        if (!rdb_read_bytes(r, sizeof(uint32_t), &b)) return false;
         ms = (int64_t)(int32_t)load_u32le(b.at) * 1000;
         break;
     default:
-        if (!undump_time(r, &ms)) return false;
+        if (!rdb_read_time_ms(r, &ms)) return false;
     }
     /* For Redis, -1 means no TTL, and any other time up to 0 has passed. */
     key->expiry_ms = ms == -1 ? 0 : ms < 1 ? 1 : ms;
@@ -279,33 +286,33 @@ static bool read_attribute(struct reading *r, struct rdb_record *key, enum dump_
 }
 
 /* Reads one opcode or key. Leaves record->kind at 0 if the record is not complete. */
-static bool read_item(struct reading *r, struct rdb_file *f, struct rdb_record *record)
+static bool read_opcode_or_key(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *record)
 {
     struct bytes first;
 
-    rdb_file_advance(f, r->in.at);
-    record->offset = offset_of(f, r->in.at);
-    if (!undump_bytes(r, 1, &first)) return false;
-    const enum dump_kind kind = undump_kind(first.at[0], f->version);
+    rdb_file_report_progress(f, r->in.at);
+    record->offset = file_offset_of(f, r->in.at);
+    if (!rdb_read_bytes(r, 1, &first)) return false;
+    const enum rdb_kind kind = rdb_kind_of_byte(first.at[0], f->version);
     switch ((int)kind) {
-    case OPCODE_SLOT_INFO: return skip_sizes(r, 3);
-    case OPCODE_TABLE_SIZES: return skip_sizes(r, 2);
-    case OPCODE_DATABASE: return undump_length(r, &f->database);
+    case OPCODE_SLOT_INFO: return skip_size_hints(r, 3);
+    case OPCODE_TABLE_SIZES: return skip_size_hints(r, 2);
+    case OPCODE_DATABASE: return rdb_read_length(r, &f->database);
     case OPCODE_IDLE:
     case OPCODE_FREQUENCY:
     case OPCODE_EXPIRY_S:
-    case OPCODE_EXPIRY_MS: return read_attribute(r, record, kind);
-    case OPCODE_FUNCTION: return read_function(r, f, record);
-    case OPCODE_AUX: return read_aux(r, f, record);
-    case OPCODE_END: return read_end(r, f, record);
-    default: return read_key(r, f, record, kind);
+    case OPCODE_EXPIRY_MS: return read_key_attribute(r, record, kind);
+    case OPCODE_FUNCTION: return read_function_record(r, f, record);
+    case OPCODE_AUX: return read_aux_record(r, f, record);
+    case OPCODE_END: return read_end_record(r, f, record);
+    default: return read_key_record(r, f, record, kind);
     }
 }
 
 /* ---- Files ---- */
 
 /* Parses a header that consists of `magic` and the digits of the version. */
-static bool parse_header(struct bytes header, const char *magic, uint32_t *version)
+static bool parse_magic_and_version(struct bytes header, const char *magic, uint32_t *version)
 {
     const size_t len = strlen(magic);
 
@@ -318,61 +325,61 @@ static bool parse_header(struct bytes header, const char *magic, uint32_t *versi
     return true;
 }
 
-static bool read_header(struct reading *r, struct rdb_file *f)
+static bool read_file_header(struct rdb_decoder *r, struct rdb_file *f)
 {
     struct bytes header;
 
-    if (!undump_bytes(r, HEADER_BYTES, &header)) return false;
-    const bool is_valkey = parse_header(header, "VALKEY", &f->version);
-    if (!is_valkey && !parse_header(header, "REDIS", &f->version))
-        return undump_unsupported(r, "not an RDB file: it does not start with REDIS or "
-                                     "VALKEY and a version; create one with SAVE");
-    if (f->version > 0 && undump_knows_version(f->version) &&
+    if (!rdb_read_bytes(r, HEADER_BYTES, &header)) return false;
+    const bool is_valkey = parse_magic_and_version(header, "VALKEY", &f->version);
+    if (!is_valkey && !parse_magic_and_version(header, "REDIS", &f->version))
+        return rdb_fail_unsupported(r, "not an RDB file: it does not start with REDIS or "
+                                       "VALKEY and a version; create one with SAVE");
+    if (f->version > 0 && rdb_is_version_supported(f->version) &&
         is_valkey == (f->version >= DUMP_VERSION_VALKEY))
         return true;
-    return undump_unsupported(r,
-                              "unknown RDB version %" PRIu32 " of %s: sennit knows the "
-                              "versions up to %d of Redis and %d of Valkey; upgrade sennit",
-                              f->version, is_valkey ? "Valkey" : "Redis", DUMP_VERSION_REDIS,
-                              DUMP_VERSION_VALKEY);
+    return rdb_fail_unsupported(r,
+                                "unknown RDB version %" PRIu32 " of %s: sennit knows the "
+                                "versions up to %d of Redis and %d of Valkey; upgrade sennit",
+                                f->version, is_valkey ? "Valkey" : "Redis", DUMP_VERSION_REDIS,
+                                DUMP_VERSION_VALKEY);
 }
 
 /* Old releases of Redis could save an empty collection, and Redis skips one on load. */
 static bool is_empty_collection(const struct rdb_record *record)
 {
-    return record->kind == RDB_KEY && record->elements == 0 && record->type != ITEM_STRING &&
+    return record->kind == RDB_KEY && record->n_elements == 0 && record->type != ITEM_STRING &&
            record->type != ITEM_STREAM;
 }
 
-void rdb_file_open(struct rdb_file *f, struct bytes all, struct mem *mem)
+void rdb_file_open(struct rdb_file *f, struct bytes contents, struct mem *mem)
 {
-    *f = (struct rdb_file){.all = all.len > 0 ? all : BYTES_OF(""), .mem = mem};
-    f->key = f->text = f->names = buf_new(mem);
+    *f = (struct rdb_file){.contents = contents.len > 0 ? contents : BYTES_OF(""), .mem = mem};
+    f->key = f->text = f->name_hashes = buf_new(mem);
 }
 
 bool rdb_file_next(struct rdb_file *f, struct rdb_record *record)
 {
-    struct scan s = {.f = f, .record = record};
-    struct reading r = {.in = {f->all.at + f->offset, f->all.at + f->all.len},
-                        .mem = f->mem,
-                        .sink = &sink,
-                        .ctx = &s,
-                        .cause = f->error.text};
-    bool good = f->offset > 0 || read_header(&r, f);
+    struct record_scan s = {.f = f, .record = record};
+    struct rdb_decoder r = {.in = {f->contents.at + f->offset, f->contents.at + f->contents.len},
+                            .mem = f->mem,
+                            .sink = &validating_sink,
+                            .ctx = &s,
+                            .error_text = f->error.text};
+    bool ok = f->offset > 0 || read_file_header(&r, f);
 
     do {
         *record = (struct rdb_record){.idle_s = -1, .frequency = -1};
-        while (good && record->kind == 0)
-            good = read_item(&r, f, record);
-    } while (good && is_empty_collection(record));
-    f->offset = offset_of(f, r.in.at);
-    if (!good) f->error.offset = offset_of(f, r.item);
-    return good;
+        while (ok && record->kind == 0)
+            ok = read_opcode_or_key(&r, f, record);
+    } while (ok && is_empty_collection(record));
+    f->offset = file_offset_of(f, r.in.at);
+    if (!ok) f->error.offset = file_offset_of(f, r.item_start);
+    return ok;
 }
 
 void rdb_file_close(struct rdb_file *f)
 {
     buf_free(&f->key);
     buf_free(&f->text);
-    buf_free(&f->names);
+    buf_free(&f->name_hashes);
 }

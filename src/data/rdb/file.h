@@ -25,7 +25,7 @@
 #include "data/stream/stream_tree.h"
 
 enum {
-    RDB_ERROR_TEXT = UNDUMP_CAUSE_MAX,
+    RDB_FILE_ERROR_MAX = RDB_ERROR_TEXT_MAX,
     /* A larger collection is restored in parts of about this size. A string is passed on
      * in pieces of about this size. */
     RDB_PART_BYTES = 256 << 10,
@@ -36,7 +36,7 @@ enum {
 struct rdb_error {
     uint64_t offset; /* The position in the file at which the problem was found. */
     /* The cause and the remedy. Contains only printable ASCII, and no key names. */
-    char text[RDB_ERROR_TEXT];
+    char text[RDB_FILE_ERROR_MAX];
 };
 
 enum rdb_record_kind {
@@ -65,11 +65,11 @@ struct rdb_record {
     bool has_field_ttls;
     /* The size of a collection, as RESTORE ... AT counts it. For a stream, that is its
      * entries, groups and consumers, and twice its pending entries. */
-    uint64_t elements;
-    uint64_t length;  /* The decoded size of the string, or of all elements, in bytes. */
-    uint64_t longest; /* The size of the longest name or value in a collection. */
+    uint64_t n_elements;
+    uint64_t decoded_bytes; /* The decoded size of the string, or of all elements, in bytes. */
+    uint64_t longest_element_bytes; /* The size of the longest name or value in a collection. */
     /* For key.h: the RDB type, and the counters of a stream. */
-    enum dump_kind encoding;
+    enum rdb_kind encoding;
     struct stream_head head;
 };
 
@@ -77,35 +77,35 @@ struct rdb_record {
  * pages and show progress. The bytes must stay readable, as they do in a mapped file
  * after MADV_DONTNEED. Called about once per megabyte, also within a large value. The
  * functions of key.h read a value again, so `offset` can be lower than before. */
-typedef void rdb_progress(void *ctx, uint64_t offset);
+typedef void rdb_progress_fn(void *ctx, uint64_t offset);
 
 struct rdb_file {
     /* The caller may set these fields after rdb_file_open(). */
-    rdb_progress *progress;
+    rdb_progress_fn *progress;
     void *ctx;
     /* Skips the checksum and the search for duplicates, for a file that was validated. */
-    bool validated;
+    bool is_validated;
 
     uint32_t version;  /* Set by the first rdb_file_next(). */
     bool has_checksum; /* Set with RDB_END. */
     struct rdb_error error;
 
     /* The remaining fields are private. */
-    struct bytes all;
+    struct bytes contents;
     struct mem *mem;
-    uint64_t offset, summed, reported, crc, database;
-    uint64_t libraries, library_bytes;
-    struct buf key, text, names;
+    uint64_t offset, crc_offset, reported_offset, crc, database;
+    uint64_t n_libraries, library_bytes;
+    struct buf key, text, name_hashes;
 };
 
-/* Starts reading the file with the contents `all`. */
-void rdb_file_open(struct rdb_file *f, struct bytes all, struct mem *mem);
+/* Starts reading the file with the contents `contents`. */
+void rdb_file_open(struct rdb_file *f, struct bytes contents, struct mem *mem);
 /* Reads the next record. Returns false and sets f->error if the file is truncated or
  * corrupt, or contains data that sennit cannot store. If the problem is in the value of a
  * key, record->kind is then RDB_KEY, and record->key and record->database are set.
  * Otherwise record->kind is 0. Do not call again after false or RDB_END. */
 MUST_USE bool rdb_file_next(struct rdb_file *f, struct rdb_record *record);
 /* Reports to f->progress that the bytes before `read` have been read. For key.h. */
-void rdb_file_advance(struct rdb_file *f, const uint8_t *read);
+void rdb_file_report_progress(struct rdb_file *f, const uint8_t *read);
 /* Frees the memory of the reader. */
 void rdb_file_close(struct rdb_file *f);

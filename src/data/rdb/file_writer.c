@@ -30,7 +30,7 @@ void rdb_put_database(struct buf *out, uint64_t database)
     dump_put_length(out, database);
 }
 
-void rdb_put_key(struct buf *out, uint8_t kind, struct bytes key, int64_t expiry_ms)
+void rdb_put_key_header(struct buf *out, uint8_t kind, struct bytes key, int64_t expiry_ms)
 {
     if (expiry_ms != 0) {
         buf_put_u8(out, OPCODE_EXPIRY_MS);

@@ -16,7 +16,7 @@ void rdb_put_function(struct buf *out, struct bytes code);
 void rdb_put_database(struct buf *out, uint64_t database);
 /* Appends the start of a key. `kind` is the first byte of the value's DUMP payload, and
  * `expiry_ms` is 0 for no TTL. The caller must then append the rest of the payload,
- * without the last DUMP_TAIL bytes. */
-void rdb_put_key(struct buf *out, uint8_t kind, struct bytes key, int64_t expiry_ms);
+ * without the last DUMP_FOOTER_BYTES bytes. */
+void rdb_put_key_header(struct buf *out, uint8_t kind, struct bytes key, int64_t expiry_ms);
 /* Appends the end of the file. `crc` is the CRC64 of all preceding bytes. */
 void rdb_put_end(struct buf *out, uint64_t crc);

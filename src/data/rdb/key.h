@@ -2,9 +2,9 @@
 /* Converts a key of an RDB file (file.h) into the arguments of SET or RESTORE, with
  * limited memory.
  *
- *   string            rdb_key_string() gives the bytes for SET
- *   small collection  rdb_key_payload() gives the payload for one RESTORE
- *   large collection  rdb_key_parts() gives payloads for RESTORE ... AT before
+ *   string            rdb_key_read_string() gives the bytes for SET
+ *   small collection  rdb_key_append_payload() gives the payload for one RESTORE
+ *   large collection  rdb_key_split_into_parts() gives payloads for RESTORE ... AT before
  *
  * `key` must be the record that rdb_file_next() has just returned from `f`. */
 #pragma once
@@ -12,23 +12,23 @@
 #include "data/rdb/file.h"
 
 /* Receives the next bytes of a string. Returns false to stop. */
-typedef bool rdb_take_piece(void *ctx, struct bytes piece);
-/* Passes the key->length bytes of a string to `take`, in pieces of at most about
- * RDB_PART_BYTES. May be called again for the same key. Returns false if `take` did. */
-bool rdb_key_string(struct rdb_file *f, const struct rdb_record *key, rdb_take_piece *take,
-                    void *ctx);
+typedef bool rdb_piece_fn(void *ctx, struct bytes piece);
+/* Passes the key->length bytes of a string to `on_piece`, in pieces of at most about
+ * RDB_PART_BYTES. May be called again for the same key. Returns false if `on_piece` did. */
+bool rdb_key_read_string(struct rdb_file *f, const struct rdb_record *key, rdb_piece_fn *on_piece,
+                         void *ctx);
 
-/* Returns whether a value is small enough for rdb_key_payload(). */
+/* Returns whether a value is small enough for rdb_key_append_payload(). */
 bool rdb_key_is_small(const struct rdb_record *key);
 /* Appends the RESTORE payload of a value of any type. The payload has key->value.len +
- * RDB_PAYLOAD_EXTRA bytes. */
-void rdb_key_payload(const struct rdb_record *key, struct buf *out);
-enum { RDB_PAYLOAD_EXTRA = 1 + 2 + 8 };
+ * RDB_PAYLOAD_OVERHEAD_BYTES bytes. */
+void rdb_key_append_payload(const struct rdb_record *key, struct buf *out);
+enum { RDB_PAYLOAD_OVERHEAD_BYTES = 1 + 2 + 8 };
 
 /* Receives the RESTORE payload of the next part. `before` is the argument of AT: the
  * number of elements in the earlier parts. Returns false to stop. */
-typedef bool rdb_take_part(void *ctx, struct bytes payload, uint64_t before);
-/* Passes a collection to `take` in one or more parts. Each call for the same key gives
- * the same parts. Returns false if `take` did. */
-bool rdb_key_parts(struct rdb_file *f, const struct rdb_record *key, rdb_take_part *take,
-                   void *ctx);
+typedef bool rdb_part_fn(void *ctx, struct bytes payload, uint64_t before);
+/* Passes a collection to `on_part` in one or more parts. Each call for the same key gives
+ * the same parts. Returns false if `on_part` did. */
+bool rdb_key_split_into_parts(struct rdb_file *f, const struct rdb_record *key,
+                              rdb_part_fn *on_part, void *ctx);

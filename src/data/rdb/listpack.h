@@ -20,23 +20,23 @@
 #include "base/buf.h"
 #include "base/text.h"
 
-enum { LISTPACK_HEAD = 4 + 2 };
+enum { LISTPACK_HEADER_BYTES = 4 + 2 };
 
 struct listpack {
     /* The encoded listpack. The caller of listpack_new() must free this buffer. */
     struct buf bytes;
-    uint64_t items;
+    uint64_t n_items;
     bool has_ambiguous_item;
 };
 
 /* Returns a new, empty listpack. */
 struct listpack listpack_new(struct mem *mem);
 /* Appends a string item. */
-void listpack_put(struct listpack *p, struct bytes s);
+void listpack_put_string(struct listpack *p, struct bytes s);
 /* Appends an integer item. */
 void listpack_put_number(struct listpack *p, int64_t v);
 /* Completes the listpack and returns its bytes. */
-struct bytes listpack_end(struct listpack *p);
+struct bytes listpack_finish(struct listpack *p);
 
 struct listpack_reader {
     struct cursor in;          /* The items that have not been read yet. */
@@ -46,9 +46,9 @@ struct listpack_reader {
 /* Starts reading a listpack. Returns false if its header or end marker is invalid. */
 MUST_USE bool listpack_open(struct listpack_reader *r, struct bytes pack);
 /* Reads the next item as text. Returns false at the end or if the item is corrupt. */
-MUST_USE bool listpack_get(struct listpack_reader *r, struct bytes *out);
-/* Works like listpack_get(), but also returns false if the item is not an integer. */
-MUST_USE bool listpack_get_number(struct listpack_reader *r, int64_t *out);
+MUST_USE bool listpack_next(struct listpack_reader *r, struct bytes *out);
+/* Works like listpack_next(), but also returns false if the item is not an integer. */
+MUST_USE bool listpack_next_number(struct listpack_reader *r, int64_t *out);
 /* Reads a signed little-endian integer of 1 to 8 bytes. Redis' other compact formats use
  * such integers too. Returns false if the input is too short. */
-MUST_USE bool listpack_get_signed(struct cursor *in, uint32_t bytes, int64_t *out);
+MUST_USE bool listpack_read_int_le(struct cursor *in, uint32_t bytes, int64_t *out);

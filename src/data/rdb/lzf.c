@@ -5,21 +5,21 @@
 enum { LITERAL_MAX = 32, COPY_MIN = 2, COPY_LONG = 7 };
 
 /* Appends the bytes of one copy, and returns their number, or 0 if it is invalid. */
-static size_t copy(struct lzf *z, uint8_t control, struct buf *out)
+static size_t copy_back_reference(struct lzf_decoder *z, uint8_t control, struct buf *out)
 {
     uint8_t more = 0, low;
 
     if (control >> 5 == COPY_LONG && !get_u8(&z->in, &more)) return 0;
     if (!get_u8(&z->in, &low)) return 0;
     const size_t n = (size_t)(control >> 5) + more + COPY_MIN;
-    const size_t back = ((size_t)(control & 31) << 8 | low) + 1;
-    if (back > out->len) return 0;
+    const size_t distance = ((size_t)(control & 31) << 8 | low) + 1;
+    if (distance > out->len) return 0;
 
     uint8_t *to = buf_extend(out, n);
-    const uint8_t *from = to - back;
-    if (back >= n)
+    const uint8_t *from = to - distance;
+    if (distance >= n)
         memcpy(to, from, n);
-    else if (back == 1)
+    else if (distance == 1)
         memset(to, *from, n);
     else
         for (size_t i = 0; i < n; i++)
@@ -27,11 +27,11 @@ static size_t copy(struct lzf *z, uint8_t control, struct buf *out)
     return n;
 }
 
-bool lzf_expand(struct lzf *z, size_t step, struct buf *out)
+bool lzf_decompress(struct lzf_decoder *z, size_t step, struct buf *out)
 {
     const size_t start = out->len;
 
-    while (z->left > 0 && out->len - start < step) {
+    while (z->bytes_left > 0 && out->len - start < step) {
         struct bytes literal;
         uint8_t control;
         size_t n;
@@ -42,10 +42,10 @@ bool lzf_expand(struct lzf *z, size_t step, struct buf *out)
             if (!get_bytes(&z->in, n, &literal)) return false;
             memcpy(buf_extend(out, n), literal.at, n);
         } else {
-            n = copy(z, control, out);
+            n = copy_back_reference(z, control, out);
         }
-        if (n == 0 || n > z->left) return false;
-        z->left -= n;
+        if (n == 0 || n > z->bytes_left) return false;
+        z->bytes_left -= n;
     }
-    return z->left > 0 || cursor_left(&z->in) == 0;
+    return z->bytes_left > 0 || cursor_remaining(&z->in) == 0;
 }

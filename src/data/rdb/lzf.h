@@ -9,12 +9,12 @@
 
 enum { LZF_WINDOW = 8192 };
 
-struct lzf {
+struct lzf_decoder {
     struct cursor in;
-    uint64_t left; /* The number of bytes that the remaining input must produce. */
+    uint64_t bytes_left; /* The number of bytes that the remaining input must produce. */
 };
 
 /* Appends at least `step` more bytes to `out`, or all remaining bytes. `out` must contain
  * the earlier output or its last LZF_WINDOW bytes, and nothing else. Returns false if the
  * input is corrupt. */
-MUST_USE bool lzf_expand(struct lzf *z, size_t step, struct buf *out);
+MUST_USE bool lzf_decompress(struct lzf_decoder *z, size_t step, struct buf *out);

@@ -1,183 +1,185 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes the payload of RESTORE into the elements of a collection's tree (undump() in
+/* Decodes the payload of RESTORE into the elements of a collection's tree (dump_decode_payload() in
  * dump.h), within the server's memory limit. */
 #include "base/hash.h"
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
 #include "data/rdb/undump.h"
 
-struct building {
-    struct undumped *u;
+struct payload_builder {
+    struct decoded_payload *result;
     struct buf key;
     bool any_expired;
-    uint64_t expanded;    /* Number of bytes produced by LZF decompression. */
-    uint64_t n_unordered; /* Number of elements that could be duplicates. */
+    uint64_t decompressed_bytes; /* Number of bytes produced by LZF decompression. */
+    uint64_t n_unordered;        /* Number of elements that could be duplicates. */
 };
 
-static bool has_memory(struct reading *r, uint64_t bytes)
+static bool check_free_memory(struct rdb_decoder *r, uint64_t bytes)
 {
-    return undump_fits(r, "the value", bytes, mem_left(r->mem), ERROR_WRITE_MEMORY);
+    return rdb_check_size(r, "the value", bytes, mem_available_bytes(r->mem), ERROR_WRITE_MEMORY);
 }
 
 /* Returns whether the output may grow by `more` bytes. A small compressed payload can
  * expand to a very large value. */
-static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
+static bool check_output_growth(struct rdb_decoder *r, uint64_t used_bytes, uint64_t more)
 {
     enum { SMALL_BYTES = 8 << 20 };
     /* Storing the value needs at least as much memory again. A large value that cannot be
      * stored therefore fails here, long before memory is full. */
-    const uint64_t need = so_far > SMALL_BYTES ? so_far + more : more;
+    const uint64_t need = used_bytes > SMALL_BYTES ? used_bytes + more : more;
 
-    return undump_fits(r, "the value", so_far + more, BULK_ENTRY_MAX, ERROR_WRITE_LARGE) &&
-           has_memory(r, need);
+    return rdb_check_size(r, "the value", used_bytes + more, BULK_ENTRY_MAX, ERROR_WRITE_LARGE) &&
+           check_free_memory(r, need);
 }
 
-static bool may_expand(struct reading *r, uint64_t len)
+static bool check_decompression(struct rdb_decoder *r, uint64_t len)
 {
-    struct building *b = r->ctx;
+    struct payload_builder *b = r->ctx;
 
-    if (!may_grow(r, b->expanded, len)) return false;
-    b->expanded += len;
+    if (!check_output_growth(r, b->decompressed_bytes, len)) return false;
+    b->decompressed_bytes += len;
     return true;
 }
 
 /* Returns whether an element with this tree key could occur twice in a payload. The
  * positions of a list and the IDs of a stream's entries always ascend. */
-static bool may_repeat(struct bytes key)
+static bool can_be_duplicate(struct bytes key)
 {
     return key.at[0] != PART_LIST && key.at[0] != PART_ENTRIES;
 }
 
 /* Returns whether the decoded elements have distinct tree keys. */
-static bool are_distinct(struct reading *r)
+static bool has_distinct_keys(struct rdb_decoder *r)
 {
-    const struct building *b = r->ctx;
-    struct cursor in = cursor_of(buf_bytes(&b->u->value));
+    const struct payload_builder *b = r->ctx;
+    struct cursor in = cursor_of(buf_bytes(&b->result->value));
     struct bytes key, value;
     bool distinct = true;
     size_t n = 0;
 
     if (b->n_unordered < 2) return true;
-    if (!has_memory(r, b->n_unordered * SORT_ITEM_BYTES)) return false;
+    if (!check_free_memory(r, b->n_unordered * SORT_ITEM_BYTES)) return false;
     struct sort_item *items = mem_alloc(r->mem, b->n_unordered * sizeof *items);
     for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value); at = in.at)
-        if (may_repeat(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
-    sort_items(items, n, gathered_compare, r->mem);
+        if (can_be_duplicate(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
+    sort_items(items, n, result_set_compare_keys, r->mem);
     for (size_t i = 1; i < n && distinct; i++)
-        distinct = items[i - 1].head != items[i].head ||
-                   gathered_compare(&items[i - 1], &items[i]) != 0;
+        distinct = items[i - 1].sort_key != items[i].sort_key ||
+                   result_set_compare_keys(&items[i - 1], &items[i]) != 0;
     mem_free(r->mem, items, n * sizeof *items);
     return distinct;
 }
 
 /* Appends an element with the tree key b->key and this value to the result. */
-static bool put(struct reading *r, struct bytes value)
+static bool append_decoded_element(struct rdb_decoder *r, struct bytes value)
 {
-    struct building *b = r->ctx;
-    struct buf *out = &b->u->value;
+    struct payload_builder *b = r->ctx;
+    struct buf *out = &b->result->value;
 
-    if (!may_grow(r, out->len, b->key.len + value.len)) return false;
-    b->u->elements++;
-    b->n_unordered += may_repeat(buf_bytes(&b->key));
+    if (!check_output_growth(r, out->len, b->key.len + value.len)) return false;
+    b->result->n_elements++;
+    b->n_unordered += can_be_duplicate(buf_bytes(&b->key));
     buf_put_blob(out, buf_bytes(&b->key));
     buf_put_blob(out, value);
     return true;
 }
 
-static bool put_element(struct reading *r, const struct undump_element *e)
+static bool on_collection_element(struct rdb_decoder *r, const struct rdb_element *e)
 {
     static_assert((int)SCORE_BYTES == (int)FIELD_TTL_BYTES, "one array holds either");
-    struct building *b = r->ctx;
+    struct payload_builder *b = r->ctx;
     uint8_t number[SCORE_BYTES];
 
-    if (e->expiry_ms != 0 && e->expiry_ms < b->u->now.ms) {
+    if (e->expiry_ms != 0 && e->expiry_ms < b->result->now.ms) {
         b->any_expired = true;
         return true;
     }
     b->key.len = 0;
     if (r->type == ITEM_LIST)
-        part_put_place(&b->key, PART_MIDDLE + b->u->elements);
+        tree_key_append_list_position(&b->key, LIST_POSITION_INITIAL + b->result->n_elements);
     else
-        part_put_field(&b->key, e->name);
+        tree_key_append_field(&b->key, e->name);
     if (r->type == ITEM_ZSET) {
-        score_store(number, e->score);
-        return put(r, (struct bytes){number, sizeof number});
+        score_encode(number, e->score);
+        return append_decoded_element(r, (struct bytes){number, sizeof number});
     }
-    if (!put(r, e->value)) return false;
+    if (!append_decoded_element(r, e->value)) return false;
     if (e->expiry_ms == 0) return true;
-    b->key.at[0] = PART_TIMES;
+    b->key.at[0] = PART_TTLS;
     store_u64be(number, (uint64_t)e->expiry_ms);
-    return put(r, (struct bytes){number, sizeof number});
+    return append_decoded_element(r, (struct bytes){number, sizeof number});
 }
 
-static bool put_stream(struct reading *r, const struct stream_key *key, struct bytes value)
+static bool on_stream_element(struct rdb_decoder *r, const struct stream_key *key,
+                              struct bytes value)
 {
-    struct building *b = r->ctx;
+    struct payload_builder *b = r->ctx;
 
     stream_key_encode(&b->key, key);
-    return put(r, value);
+    return append_decoded_element(r, value);
 }
 
-static const struct undump_sink sink = {
-    .element = put_element, .stream = put_stream, .may_expand = may_expand};
+static const struct rdb_sink payload_sink = {.on_element = on_collection_element,
+                                             .on_stream_element = on_stream_element,
+                                             .may_decompress = check_decompression};
 
-static bool put_string(struct reading *r, struct buf *out)
+static bool decode_string_value(struct rdb_decoder *r, struct buf *out)
 {
     struct bytes s;
 
-    if (!undump_next(r, out, &s)) return false;
+    if (!rdb_read_string(r, out, &s)) return false;
     if (s.at != out->at) buf_put(out, s.at, s.len);
     return true;
 }
 
-bool undump_string(struct cursor *in, struct buf *room, struct bytes *out)
+bool dump_read_string(struct cursor *in, struct buf *scratch, struct bytes *out)
 {
-    struct building b = {0};
-    struct reading r = {.in = *in, .mem = room->mem, .sink = &sink, .ctx = &b};
-    const bool good = undump_next(&r, room, out);
+    struct payload_builder b = {0};
+    struct rdb_decoder r = {.in = *in, .mem = scratch->mem, .sink = &payload_sink, .ctx = &b};
+    const bool ok = rdb_read_string(&r, scratch, out);
 
     *in = r.in;
-    return good;
+    return ok;
 }
 
-static uint16_t version_of(struct bytes payload)
+static uint16_t payload_version(struct bytes payload)
 {
-    return load_u16le(payload.at + payload.len - DUMP_TAIL);
+    return load_u16le(payload.at + payload.len - DUMP_FOOTER_BYTES);
 }
 
-bool undump_is_whole(struct bytes payload)
+bool dump_footer_is_valid(struct bytes payload)
 {
-    if (payload.len <= DUMP_TAIL) return false;
+    if (payload.len <= DUMP_FOOTER_BYTES) return false;
 
     const struct bytes before = {payload.at, payload.len - sizeof(uint64_t)};
-    return undump_knows_version(version_of(payload)) &&
+    return rdb_is_version_supported(payload_version(payload)) &&
            load_u64le(before.at + before.len) == crc64(0, before);
 }
 
-enum error_code undump(struct bytes payload, struct undumped *out)
+enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload *out)
 {
-    check(payload.len > DUMP_TAIL);
-    const enum dump_kind kind = undump_kind(payload.at[0], version_of(payload));
-    struct building b = {.u = out, .key = buf_new(out->value.mem)};
-    struct reading r = {.in = {payload.at + 1, payload.at + payload.len - DUMP_TAIL},
-                        .mem = out->value.mem,
-                        .sink = &sink,
-                        .ctx = &b,
-                        .cause = out->unsupported};
-    bool good;
+    check(payload.len > DUMP_FOOTER_BYTES);
+    const enum rdb_kind kind = rdb_kind_of_byte(payload.at[0], payload_version(payload));
+    struct payload_builder b = {.result = out, .key = buf_new(out->value.mem)};
+    struct rdb_decoder r = {.in = {payload.at + 1, payload.at + payload.len - DUMP_FOOTER_BYTES},
+                            .mem = out->value.mem,
+                            .sink = &payload_sink,
+                            .ctx = &b,
+                            .error_text = out->unsupported};
+    bool ok;
 
-    out->type = undump_type(kind);
-    out->timed = dump_has_field_ttls(kind);
-    out->elements = 0;
+    out->type = rdb_kind_to_item_type(kind);
+    out->has_field_ttls = rdb_kind_has_field_ttls(kind);
+    out->n_elements = 0;
     if (out->type == ITEM_NONE)
-        good = undump_refuse_kind(&r, kind, version_of(payload));
+        ok = rdb_fail_unsupported_kind(&r, kind, payload_version(payload));
     else if (out->type == ITEM_STRING)
-        good = put_string(&r, &out->value);
+        ok = decode_string_value(&r, &out->value);
     else
-        good = undump_collection(&r, kind) && (out->elements > 0 || b.any_expired) &&
-               are_distinct(&r);
+        ok = rdb_decode_collection(&r, kind) && (out->n_elements > 0 || b.any_expired) &&
+             has_distinct_keys(&r);
     buf_free(&b.key);
     if (!r.is_unsupported) out->unsupported[0] = 0;
-    if (good && cursor_left(&r.in) == 0) return ERROR_NONE;
-    return r.refusal != ERROR_NONE ? r.refusal : ERROR_DUMP_DATA;
+    if (ok && cursor_remaining(&r.in) == 0) return ERROR_NONE;
+    return r.error != ERROR_NONE ? r.error : ERROR_DUMP_DATA;
 }

@@ -10,91 +10,96 @@
 #include "data/rdb/stream_dump.h"
 #include "data/stream/stream.h"
 
-static void read_large(void *ctx, const struct element *element, struct buf *out)
+static void load_large_entry(void *ctx, const struct tree_element *element, struct buf *out)
 {
-    elements_read(ctx, element, out);
+    elements_read_value(ctx, element, out);
 }
 
-/* put_stream() and put_elements() append a collection's DUMP payload to `out`. They
- * return false if they stopped early because the payload exceeded `most` bytes. */
-static bool put_stream(struct elements *e, uint64_t most, struct buf *out, enum dump_kind *tail)
+/* dump_stream_payload() and dump_elements_payload() append a collection's DUMP payload to `out`.
+ * They return false if they stopped early because the payload exceeded `max_bytes` bytes. */
+static bool dump_stream_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
+                                enum rdb_kind *footer_kind)
 {
     struct stream_dump d;
 
-    stream_dump_open(&d, &e->c, read_large, e);
-    stream_dump_part(&d, most, UINT32_MAX, out);
+    stream_dump_open(&d, &e->c, load_large_entry, e);
+    stream_dump_next_part(&d, max_bytes, UINT32_MAX, out);
     stream_dump_close(&d);
-    *tail = d.tail;
-    return d.done == elements_count(e);
+    *footer_kind = d.footer_kind;
+    return d.n_dumped == elements_count(e);
 }
 
-static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
+static bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out)
 {
     uint64_t left = elements_count(e);
-    struct element element;
+    struct tree_element element;
     struct ordered_walk w;
 
-    dump_put_head(out, &e->c, e->type, left);
-    for (dump_walk_begin(&w, &e->c, e->type); left > 0 && out->len <= most; left--) {
+    dump_put_collection_header(out, &e->c, e->type, left);
+    for (dump_walk_begin(&w, &e->c, e->type); left > 0 && out->len <= max_bytes; left--) {
         do {
             check(ordered_walk_next(&w, &element));
-        } while (elements_is_past(e, element.key));
+        } while (elements_is_expired(e, element.key));
         dump_put_element(out, &e->c, e->type, &element);
-        if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read(e, &element, out);
+        if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read_value(e, &element, out);
     }
     ordered_walk_end(&w);
     return left == 0;
 }
 
 /* Appends the payload of the collection in args[1]. Sets *tail to the argument for
- * dump_put_tail(). Returns false after replying with an error. */
-static bool put_collection(const struct command_call *call, enum item_type type, struct buf *out,
-                           enum dump_kind *tail)
+ * dump_put_footer(). Returns false after replying with an error. */
+static bool dump_collection_payload(const struct command_call *call, enum item_type type,
+                                    struct buf *out, enum rdb_kind *footer_kind)
 {
     /* Use only half of the free memory, because the payload is copied into the reply. */
-    const uint64_t room = mem_left(out->mem) / 2 + REPLY_BYTES_FREE;
-    const uint64_t most = room < REPLY_BYTES_MAX ? room : REPLY_BYTES_MAX;
+    const uint64_t free_bytes = mem_available_bytes(out->mem) / 2 + REPLY_UNCHECKED_BYTES;
+    const uint64_t max_bytes = free_bytes < REPLY_BYTES_MAX ? free_bytes : REPLY_BYTES_MAX;
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return false;
-    const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out, tail)
-                                           : put_elements(&e, most, out);
-    if (type != ITEM_STREAM) *tail = out->at[0];
+    const bool is_complete = type == ITEM_STREAM
+                                 ? dump_stream_payload(&e, max_bytes, out, footer_kind)
+                                 : dump_elements_payload(&e, max_bytes, out);
+    if (type != ITEM_STREAM) *footer_kind = out->at[0];
     elements_close(&e);
-    if (!whole) eval_refuse(call, most == room ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
-    return whole;
+    if (!is_complete)
+        eval_reply_error(call, max_bytes == free_bytes ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
+    return is_complete;
 }
 
-static bool reply_has_room(const struct command_call *call, uint64_t bytes)
+static bool check_reply_space(const struct command_call *call, uint64_t bytes)
 {
-    const enum error_code o = eval_reply_room(call, bytes);
+    const enum error_code error = eval_check_reply_capacity(call, bytes);
 
-    if (o != ERROR_NONE) eval_refuse(call, o);
-    return o == ERROR_NONE;
+    if (error != ERROR_NONE) eval_reply_error(call, error);
+    return error == ERROR_NONE;
 }
 
-static bool put_value(const struct command_call *call, const struct item *item, struct buf *out,
-                      enum dump_kind *tail)
+static bool dump_value_payload(const struct command_call *call, const struct item *item,
+                               struct buf *out, enum rdb_kind *footer_kind)
 {
-    if (!item_is_string(item->type)) return put_collection(call, item->type, out, tail);
-    const uint64_t len = eval_value_len(call, item);
-    if (!reply_has_room(call, len)) return false;
+    if (!item_is_string(item->type))
+        return dump_collection_payload(call, item->type, out, footer_kind);
+    const uint64_t len = eval_string_len(call, item);
+    if (!check_reply_space(call, len)) return false;
     dump_put_type(out, ITEM_STRING);
     dump_put_length(out, len);
-    eval_value_put(call, call->args[1], item, 0, len, out);
+    eval_read_string_range(call, call->args[1], item, 0, len, out);
     return true;
 }
 
 void eval_dump(const struct command_call *call)
 {
-    struct buf out = scratch_new(call);
-    enum dump_kind tail = KIND_STRING;
+    struct buf out = eval_scratch_buf(call);
+    enum rdb_kind footer_kind = KIND_STRING;
     struct item item;
 
-    if (!eval_key_find(call, call->args[1], &item)) {
+    if (!eval_lookup_key(call, call->args[1], &item)) {
         reply_null(call->reply);
-    } else if (put_value(call, &item, &out, &tail) && reply_has_room(call, out.len + DUMP_TAIL)) {
-        dump_put_tail(&out, tail, crc64(0, buf_bytes(&out)));
+    } else if (dump_value_payload(call, &item, &out, &footer_kind) &&
+               check_reply_space(call, out.len + DUMP_FOOTER_BYTES)) {
+        dump_put_footer(&out, footer_kind, crc64(0, buf_bytes(&out)));
         reply_bulk(call->reply, buf_bytes(&out));
     }
     buf_free(&out);
@@ -102,8 +107,8 @@ void eval_dump(const struct command_call *call)
 
 /* ---- RESTORE ---- */
 
-struct options {
-    bool replace, absolute, idle, frequency;
+struct restore_options {
+    bool replace, absttl, has_idletime, has_freq;
     bool is_part; /* The AT option was given: the payload is part of a collection. */
     /* The argument of AT: the number of the collection's elements that earlier RESTORE
      * calls have added. */
@@ -111,11 +116,12 @@ struct options {
     uint64_t access; /* The argument of IDLETIME or FREQ. */
 };
 
-static enum error_code options_read(const struct command_call *call, struct options *o)
+static enum error_code parse_restore_options(const struct command_call *call,
+                                             struct restore_options *o)
 {
     int64_t v;
 
-    *o = (struct options){0};
+    *o = (struct restore_options){0};
     for (uint32_t i = 4; i < call->n_args; i++) {
         const struct bytes word = call->args[i];
         const bool has_value = i + 1 < call->n_args;
@@ -123,17 +129,17 @@ static enum error_code options_read(const struct command_call *call, struct opti
         if (bytes_equal_nocase(word, "replace")) {
             o->replace = true;
         } else if (bytes_equal_nocase(word, "absttl")) {
-            o->absolute = true;
+            o->absttl = true;
         } else if (has_value && bytes_equal_nocase(word, "at")) {
             if (!parse_i64(call->args[++i], &o->at) || o->at < 0) return ERROR_NOT_INT;
             o->is_part = true;
-        } else if (has_value && !o->frequency && bytes_equal_nocase(word, "idletime")) {
-            o->idle = true;
+        } else if (has_value && !o->has_freq && bytes_equal_nocase(word, "idletime")) {
+            o->has_idletime = true;
             if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
             if (v < 0) return ERROR_IDLE_BELOW;
             o->access = (uint64_t)v;
-        } else if (has_value && !o->idle && bytes_equal_nocase(word, "freq")) {
-            o->frequency = true;
+        } else if (has_value && !o->has_idletime && bytes_equal_nocase(word, "freq")) {
+            o->has_freq = true;
             if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
             if (v < 0 || v > 255) return ERROR_FREQ_RANGE;
             o->access = (uint64_t)v;
@@ -144,58 +150,60 @@ static enum error_code options_read(const struct command_call *call, struct opti
     return o->replace && o->is_part ? ERROR_SYNTAX : ERROR_NONE;
 }
 
-static enum error_code deadline_read(const struct command_call *call, bool absolute,
-                                     int64_t *deadline_ms)
+static enum error_code parse_restore_expiry(const struct command_call *call, bool absolute,
+                                            int64_t *expires_at_ms)
 {
-    if (!parse_i64(call->args[2], deadline_ms)) return ERROR_NOT_INT;
-    if (*deadline_ms < 0) return ERROR_TTL_BELOW;
-    if (*deadline_ms > 0 && !absolute &&
-        __builtin_add_overflow(*deadline_ms, call->now.ms, deadline_ms))
+    if (!parse_i64(call->args[2], expires_at_ms)) return ERROR_NOT_INT;
+    if (*expires_at_ms < 0) return ERROR_TTL_BELOW;
+    if (*expires_at_ms > 0 && !absolute &&
+        __builtin_add_overflow(*expires_at_ms, call->now.ms, expires_at_ms))
         return ERROR_TTL_BELOW;
     return ERROR_NONE;
 }
 
 /* Replaces the key with the decoded value. Returns an error if the value is too large. */
-static enum error_code put(const struct command_call *call, const struct undumped *u,
-                           int64_t deadline_ms)
+static enum error_code store_restored_value(const struct command_call *call,
+                                            const struct decoded_payload *u, int64_t expires_at_ms)
 {
-    const bool past = deadline_ms != 0 && deadline_ms < call_expiry_time(call).ms;
+    const bool is_expired = expires_at_ms != 0 && expires_at_ms < call_now_for_expiry(call).ms;
     const struct bytes key = call->args[1];
-    struct gathered g = gathered_new(call);
+    struct result_set g = result_set_new(call);
     struct item old;
 
-    if (u->type == ITEM_STRING && !past) {
-        eval_key_find(call, key, &old);
-        eval_key_put(call, key, &old, buf_bytes(&u->value), deadline_ms);
+    if (u->type == ITEM_STRING && !is_expired) {
+        eval_lookup_key(call, key, &old);
+        eval_set_string(call, key, &old, buf_bytes(&u->value), expires_at_ms);
         return ERROR_NONE;
     }
-    if (!past) g = (struct gathered){.call = call, .all = u->value, .n = u->elements};
-    const enum error_code o = bulk_store(&g, key, u->type);
-    if (o == ERROR_NONE && g.n > 0 && deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
-    return o;
+    if (!is_expired) g = (struct result_set){.call = call, .encoded = u->value, .n = u->n_elements};
+    const enum error_code error = bulk_store(&g, key, u->type);
+    if (error == ERROR_NONE && g.n > 0 && expires_at_ms != 0)
+        eval_set_expiry(call, key, expires_at_ms);
+    return error;
 }
 
-static bool has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value)
+static bool has_restored_element(struct elements *e, uint64_t rank, struct bytes field,
+                                 struct bytes value)
 {
-    struct element element;
-    struct tree_walk w;
+    struct tree_element element;
+    struct tree_iter w;
     double score;
     bool found;
 
-    if (e->type == ITEM_STREAM) return stream_has(e, field, value);
+    if (e->type == ITEM_STREAM) return stream_has_element(e, field, value);
     if (e->type == ITEM_ZSET)
-        return collection_score(&e->c, field, &score) && score == score_load(value.at);
+        return collection_find_score(&e->c, field, &score) && score == score_decode(value.at);
     if (e->type == ITEM_LIST) {
         if (rank >= elements_count(e)) return false;
         tree_seek_rank(&w, &e->c.tree, rank);
         found = tree_next(&w, &element);
-        tree_walk_end(&w);
+        tree_iter_close(&w);
     } else {
         found = tree_find(&e->c.tree, field, &element);
     }
     if (!found || element.value.len != value.len) return false;
     e->field.len = 0;
-    elements_read(e, &element, &e->field);
+    elements_read_value(e, &element, &e->field);
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
@@ -204,13 +212,13 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field, s
  * `e` must normally have exactly that many. A hash with field TTLs may have fewer,
  * because fields may have expired. For such a hash, the first field of `part` must
  * instead be absent. */
-static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
+static bool is_next_part(const struct elements *e, const struct decoded_payload *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
-    struct element element;
+    struct tree_element element;
     struct bytes first;
 
-    if (!part->timed) return elements_count(e) == at;
+    if (!part->has_field_ttls) return elements_count(e) == at;
     return elements_count(e) <= at && get_blob(&in, &first) &&
            !tree_find(&e->c.tree, first, &element);
 }
@@ -219,7 +227,8 @@ static bool follows(const struct elements *e, const struct undumped *part, uint6
  * calls, and replies OK. A part may be sent twice. If the collection already has the
  * part's elements, nothing changes, and the reply is the collection's number of
  * elements. */
-static void put_part(const struct command_call *call, const struct undumped *part, uint64_t at)
+static void restore_part(const struct command_call *call, const struct decoded_payload *part,
+                         uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
     struct bytes field, value;
@@ -227,25 +236,25 @@ static void put_part(const struct command_call *call, const struct undumped *par
     bool same = true;
 
     if (!elements_open(&e, call, call->args[1], part->type)) return;
-    const bool is_next = at > 0 && follows(&e, part, at);
+    const bool is_next = at > 0 && is_next_part(&e, part, at);
     while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
         if (!is_next)
-            same = has_element(&e, at++, field, value);
+            same = has_restored_element(&e, at++, field, value);
         else if (e.type == ITEM_LIST)
             list_push(&e, false, value);
         else
-            elements_put_key(&e, field, value);
+            elements_put_tree_key(&e, field, value);
     }
     if (is_next)
         reply_ok(call->reply);
     else if (same)
         reply_int(call->reply, (int64_t)elements_count(&e));
     else
-        eval_refuse(call, ERROR_BUSYKEY);
+        eval_reply_error(call, ERROR_BUSYKEY);
     elements_close(&e);
 }
 
-static bool fits_crdt_collection(const struct undumped *u)
+static bool fits_crdt_collection(const struct decoded_payload *u)
 {
     struct bytes blob;
 
@@ -254,67 +263,70 @@ static bool fits_crdt_collection(const struct undumped *u)
     return true;
 }
 
-static enum error_code payload_read(const struct command_call *call, struct undumped *u)
+static enum error_code decode_restore_payload(const struct command_call *call,
+                                              struct decoded_payload *u)
 {
-    if (!undump_is_whole(call->args[3])) return ERROR_DUMP_SUM;
-    const enum error_code o = undump(call->args[3], u);
-    if (o != ERROR_NONE || u->type == ITEM_STRING) return o;
-    /* u->elements counts some elements twice. The shard checks the exact size later. */
-    const enum error_code refusal = eval_may_store(call, u->type, u->elements / 2);
-    if (refusal != ERROR_NONE) return refusal;
-    if (call->many_write && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
-    if (call->many_write && u->timed) return ERROR_MANY_FIELD_TTL;
-    if (call->many_write && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
+    if (!dump_footer_is_valid(call->args[3])) return ERROR_DUMP_SUM;
+    const enum error_code error = dump_decode_payload(call->args[3], u);
+    if (error != ERROR_NONE || u->type == ITEM_STRING) return error;
+    /* u->n_elements counts some elements twice. The shard checks the exact size later. */
+    const enum error_code store_error = eval_check_collection_allowed(call, u->type,
+                                                                      u->n_elements / 2);
+    if (store_error != ERROR_NONE) return store_error;
+    if (call->is_multi_master && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
+    if (call->is_multi_master && u->has_field_ttls) return ERROR_MANY_FIELD_TTL;
+    if (call->is_multi_master && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
     return ERROR_NONE;
 }
 
 /* Applies IDLETIME or FREQ. As in Redis, an option that does not match the eviction policy
  * is ignored. */
-static void restore_access(const struct command_call *call, struct options *o)
+static void restore_idletime_or_freq(const struct command_call *call, struct restore_options *o)
 {
     const struct view *view = call->view;
 
-    if ((o->idle || o->frequency) && view->access != NULL)
-        (void)view->access(view->ctx, call->args[1], o->frequency, true, &o->access);
+    if ((o->has_idletime || o->has_freq) && view->access_stats != NULL)
+        (void)view->access_stats(view->ctx, call->args[1], o->has_freq, true, &o->access);
 }
 
 /* Executes RESTORE. Returns ERROR_NONE after replying, or else the error that the caller
  * must reply with. */
-static enum error_code restore(const struct command_call *call, struct undumped *u)
+static enum error_code execute_restore(const struct command_call *call, struct decoded_payload *u)
 {
-    int64_t deadline_ms = 0;
-    struct options options;
+    int64_t expires_at_ms = 0;
+    struct restore_options options;
     struct item old;
 
-    enum error_code o = options_read(call, &options);
-    if (o != ERROR_NONE) return o;
-    const bool found = eval_key_find(call, call->args[1], &old);
+    enum error_code error = parse_restore_options(call, &options);
+    if (error != ERROR_NONE) return error;
+    const bool found = eval_lookup_key(call, call->args[1], &old);
     if (found && !options.replace && !options.is_part) return ERROR_BUSYKEY;
-    o = deadline_read(call, options.absolute, &deadline_ms);
-    if (o == ERROR_NONE) o = payload_read(call, u);
-    if (o != ERROR_NONE) return o;
+    error = parse_restore_expiry(call, options.absttl, &expires_at_ms);
+    if (error == ERROR_NONE) error = decode_restore_payload(call, u);
+    if (error != ERROR_NONE) return error;
 
     if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
-    if (options.is_part && (found || (options.at > 0 && !u->timed))) {
-        if (old.type != u->type || old.deadline_ms != deadline_ms) return ERROR_BUSYKEY;
-        o = bulk_refusal(call, call->args[1], (struct bulk_size){u->elements, u->value.len, false});
-        if (o == ERROR_NONE) put_part(call, u, (uint64_t)options.at);
+    if (options.is_part && (found || (options.at > 0 && !u->has_field_ttls))) {
+        if (old.type != u->type || old.expires_at_ms != expires_at_ms) return ERROR_BUSYKEY;
+        error = bulk_check_limits(call, call->args[1],
+                                  (struct bulk_size){u->n_elements, u->value.len, false});
+        if (error == ERROR_NONE) restore_part(call, u, (uint64_t)options.at);
     } else {
-        o = put(call, u, deadline_ms);
-        if (o == ERROR_NONE) reply_ok(call->reply);
+        error = store_restored_value(call, u, expires_at_ms);
+        if (error == ERROR_NONE) reply_ok(call->reply);
     }
-    if (o == ERROR_NONE) restore_access(call, &options);
-    return o;
+    if (error == ERROR_NONE) restore_idletime_or_freq(call, &options);
+    return error;
 }
 
 void eval_restore(const struct command_call *call)
 {
-    struct undumped u = {.now = call_expiry_time(call), .value = scratch_new(call)};
-    const enum error_code o = restore(call, &u);
+    struct decoded_payload u = {.now = call_now_for_expiry(call), .value = eval_scratch_buf(call)};
+    const enum error_code error = execute_restore(call, &u);
 
     if (u.unsupported[0] != 0)
         reply_errorf(call->reply, "ERR Bad data format: %s", u.unsupported);
-    else if (o != ERROR_NONE)
-        eval_refuse(call, o);
+    else if (error != ERROR_NONE)
+        eval_reply_error(call, error);
     buf_free(&u.value);
 }

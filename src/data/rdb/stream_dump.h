@@ -31,29 +31,29 @@
 #include "data/rdb/dump.h"
 #include "data/stream/stream_tree.h"
 
-enum { STREAM_RAW_ID = 16, STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_NAMES = 2 };
+enum { STREAM_RAW_ID_BYTES = 16, STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_NAMES = 2 };
 
 /* Appends to `out` the value of a stream entry that is so large that it is stored outside
  * the stream's tree and was not loaded. */
-typedef void stream_dump_read(void *ctx, const struct element *element, struct buf *out);
+typedef void stream_dump_load_fn(void *ctx, const struct tree_element *element, struct buf *out);
 
 struct stream_dump {
     const struct collection *c;
-    stream_dump_read *read;
+    stream_dump_load_fn *load_value;
     void *ctx;
-    enum dump_kind kind;
-    enum dump_kind tail; /* The argument of dump_put_tail() for the latest part. */
+    enum rdb_kind kind;
+    enum rdb_kind footer_kind; /* The argument of dump_put_footer() for the latest part. */
     /* Number of elements of the stream's tree (entries, groups, consumers and pending
      * entries) that have been dumped so far. */
-    uint64_t done;
+    uint64_t n_dumped;
     struct stream_walk entries, groups, consumers, owned;
     /* `in_group`: the iterator `consumers` is open on a consumer group. `in_consumer`:
      * the iterator `owned` is open on a consumer's pending entries. */
     bool in_group, in_consumer;
     /* A large stream is dumped in parts. `bytes` is the size of the part being written.
      * The part ends when `bytes` reaches `bytes_max`, or when the count of dumped
-     * elements (`done`) reaches `done_max`. */
-    uint64_t bytes, bytes_max, done_max;
+     * elements (`n_dumped`) reaches `dumped_max`. */
+    uint64_t bytes, bytes_max, dumped_max;
 };
 
 /* These two functions append an ID, or a raw ID. */
@@ -61,12 +61,12 @@ void stream_dump_id(struct buf *out, struct stream_id id);
 void stream_dump_raw_id(struct buf *out, struct stream_id id);
 
 /* Starts dumping the stream `c`. */
-void stream_dump_open(struct stream_dump *d, const struct collection *c, stream_dump_read *read,
-                      void *ctx);
+void stream_dump_open(struct stream_dump *d, const struct collection *c,
+                      stream_dump_load_fn *load_value, void *ctx);
 /* Frees the memory of a dump. */
 void stream_dump_close(struct stream_dump *d);
 /* Appends a DUMP payload with the next part of the stream, without the trailing RDB
  * version and checksum. The part ends shortly after it exceeds `bytes_max` bytes or
  * `elements_max` elements. */
-void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
-                      struct buf *out);
+void stream_dump_next_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
+                           struct buf *out);

@@ -8,21 +8,21 @@
 /* ---- TXDUMP ---- */
 
 /* Estimates the size of the effects that would create the collection. Counting stops once
- * the size exceeds `most`. */
-static uint64_t bytes_of_elements(const struct elements *e, uint64_t most)
+ * the size exceeds `max_bytes`. */
+static uint64_t estimate_effect_bytes(const struct elements *e, uint64_t max_bytes)
 {
     /* Overhead of an effect besides its key, field and value. */
     enum { EFFECT_BYTES = 8 };
     /* A sorted set stores each member twice, but needs only one effect per member. */
     uint64_t left = e->type == ITEM_ZSET ? elements_count(e) : e->c.tree.count;
     uint64_t bytes = 0;
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     tree_seek_rank(&w, &e->c.tree, 0);
-    for (; left > 0 && bytes <= most && tree_next(&w, &element); left--)
+    for (; left > 0 && bytes <= max_bytes && tree_next(&w, &element); left--)
         bytes += EFFECT_BYTES + element.key.len + element.value.len;
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     return bytes;
 }
 
@@ -33,30 +33,32 @@ void eval_txdump(const struct command_call *call)
     struct item item;
     bool fits = true;
 
-    if (!eval_arg_i64(call, 2, &bytes_max) || !eval_arg_i64(call, 3, &elements_max)) return;
+    if (!eval_parse_int_arg(call, 2, &bytes_max) || !eval_parse_int_arg(call, 3, &elements_max))
+        return;
     if (bytes_max < 0 || elements_max < 0) {
-        eval_refuse(call, ERROR_NOT_POSITIVE);
+        eval_reply_error(call, ERROR_NOT_POSITIVE);
         return;
     }
-    const bool found = eval_key_find(call, call->args[1], &item);
+    const bool found = eval_lookup_key(call, call->args[1], &item);
     if (item_is_string(item.type)) {
-        fits = eval_value_len(call, &item) <= (uint64_t)bytes_max;
+        fits = eval_string_len(call, &item) <= (uint64_t)bytes_max;
     } else if (found) {
         if (!elements_open(&e, call, call->args[1], item.type)) return;
         fits = elements_count(&e) <= (uint64_t)elements_max &&
-               bytes_of_elements(&e, (uint64_t)bytes_max) <= (uint64_t)bytes_max;
+               estimate_effect_bytes(&e, (uint64_t)bytes_max) <= (uint64_t)bytes_max;
         elements_close(&e);
     }
     if (fits)
         eval_dump(call);
     else
         /* A server of feature level 3 recognizes only ERROR_TXN_LARGE. */
-        eval_refuse(call, bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
+        eval_reply_error(call,
+                         bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
 }
 
 /* ---- TXSIZE and TXFILTER ---- */
 
-static bool has_members(enum item_type type)
+static bool is_set_or_zset(enum item_type type)
 {
     return type == ITEM_SET || type == ITEM_ZSET;
 }
@@ -67,71 +69,72 @@ void eval_txsize(const struct command_call *call)
     struct item item;
     int64_t size_class = 0;
 
-    if (!eval_key_find(call, call->args[1], &item) || !has_members(item.type)) {
-        reply_int(call->reply, item.type == ITEM_NONE ? 0 : TXSIZE_OTHER);
+    if (!eval_lookup_key(call, call->args[1], &item) || !is_set_or_zset(item.type)) {
+        reply_int(call->reply, item.type == ITEM_NONE ? 0 : TXSIZE_OTHER_TYPE);
         return;
     }
     if (!elements_open(&e, call, call->args[1], item.type)) return;
-    for (uint64_t most = TXSIZE_SMALL; elements_count(&e) > most; most *= 2)
+    for (uint64_t class_limit = TXSIZE_SMALL; elements_count(&e) > class_limit; class_limit *= 2)
         size_class++;
     elements_close(&e);
     reply_int(call->reply, size_class);
 }
 
 /* Ends `payload`, sends it as the reply and frees it. */
-static void reply_payload(const struct command_call *call, struct buf *payload)
+static void finish_and_reply_payload(const struct command_call *call, struct buf *payload)
 {
-    dump_put_tail(payload, (enum dump_kind)payload->at[0], crc64(0, buf_bytes(payload)));
-    const enum error_code o = eval_reply_room(call, payload->len);
+    dump_put_footer(payload, (enum rdb_kind)payload->at[0], crc64(0, buf_bytes(payload)));
+    const enum error_code error = eval_check_reply_capacity(call, payload->len);
 
-    if (o == ERROR_NONE)
+    if (error == ERROR_NONE)
         reply_bulk(call->reply, buf_bytes(payload));
     else
-        eval_refuse(call, o);
+        eval_reply_error(call, error);
     buf_free(payload);
 }
 
 /* Appends `member` to `all`, in the format of txresult_reply(), if `e` has the member. */
-static void keep_member(struct elements *e, struct bytes member, struct buf *all)
+static void append_member_if_present(struct elements *e, struct bytes member, struct buf *all)
 {
-    struct element element;
+    struct tree_element element;
     double score;
 
-    if (member.len > NAME_MAX) return;
+    if (member.len > ELEMENT_NAME_MAX) return;
     if (e->type == ITEM_SET && elements_find(e, member, &element)) buf_put_blob(all, member);
-    if (e->type == ITEM_ZSET && elements_score(e, member, &score)) zset_gather(all, member, score);
+    if (e->type == ITEM_ZSET && elements_find_score(e, member, &score))
+        zset_append_txresult_member(all, member, score);
 }
 
-/* Calls keep_member() for each member in the payload of a set or sorted set. A payload of
- * another type has no members. */
-static void keep_members(struct elements *e, struct bytes payload, struct buf *all)
+/* Calls append_member_if_present() for each member in the payload of a set or sorted set. A payload
+ * of another type has no members. */
+static void append_common_members(struct elements *e, struct bytes payload, struct buf *all)
 {
     struct cursor in = cursor_of(payload);
-    struct buf unpacked = scratch_new(e->call);
+    struct buf unpacked = eval_scratch_buf(e->call);
     struct bytes member, score;
     uint64_t n;
     uint8_t kind;
 
     if (!get_u8(&in, &kind) || (kind != KIND_SET && kind != KIND_ZSET)) return;
-    if (!undump_count(&in, &n)) return;
-    while (n-- > 0 && undump_string(&in, &unpacked, &member) &&
+    if (!rdb_parse_length(&in, &n)) return;
+    while (n-- > 0 && dump_read_string(&in, &unpacked, &member) &&
            (kind == KIND_SET || get_bytes(&in, sizeof(double), &score)))
-        keep_member(e, member, all);
+        append_member_if_present(e, member, all);
     buf_free(&unpacked);
 }
 
-static void keep_first_member(const struct elements *e, struct buf *all)
+static void append_first_member(const struct elements *e, struct buf *all)
 {
-    struct tree_walk w;
-    struct element element;
+    struct tree_iter w;
+    struct tree_element element;
 
     tree_seek_rank(&w, &e->c.tree, 0);
     check(tree_next(&w, &element));
     if (e->type == ITEM_SET)
-        buf_put_blob(all, part_member(element.key));
+        buf_put_blob(all, tree_key_member(element.key));
     else
-        zset_gather(all, part_member(element.key), part_score(element.key));
-    tree_walk_end(&w);
+        zset_append_txresult_member(all, tree_key_member(element.key), tree_key_score(element.key));
+    tree_iter_close(&w);
 }
 
 /* The reply must cause the same WRONGTYPE errors as the whole value would. So an empty
@@ -139,19 +142,19 @@ static void keep_first_member(const struct elements *e, struct buf *all)
  * a matching member is represented by its first member. */
 void eval_txfilter(const struct command_call *call)
 {
-    struct buf all = scratch_new(call);
+    struct buf all = eval_scratch_buf(call);
     struct elements e;
     struct item item;
 
-    if (!eval_key_find(call, call->args[1], &item)) {
+    if (!eval_lookup_key(call, call->args[1], &item)) {
         reply_null(call->reply);
-    } else if (!has_members(item.type)) {
+    } else if (!is_set_or_zset(item.type)) {
         dump_put_type(&all, ITEM_STRING);
         dump_put_length(&all, 0);
-        reply_payload(call, &all);
+        finish_and_reply_payload(call, &all);
     } else if (elements_open(&e, call, call->args[1], item.type)) {
-        keep_members(&e, call->args[2], &all);
-        if (all.len == 0) keep_first_member(&e, &all);
+        append_common_members(&e, call->args[2], &all);
+        if (all.len == 0) append_first_member(&e, &all);
         elements_close(&e);
         txresult_reply(call, item.type, buf_bytes(&all));
         buf_free(&all);
@@ -160,15 +163,15 @@ void eval_txfilter(const struct command_call *call)
 
 /* ---- TXRESULT ---- */
 
-static bool next_element(struct cursor *in, enum item_type type, struct bytes *element,
-                         struct bytes *score)
+static bool next_result_element(struct cursor *in, enum item_type type, struct bytes *element,
+                                struct bytes *score)
 {
     return get_blob(in, element) && get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
 }
 
 void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all)
 {
-    struct buf payload = scratch_new(call);
+    struct buf payload = eval_scratch_buf(call);
     struct bytes element, score;
     uint64_t n = 0;
 
@@ -176,19 +179,19 @@ void txresult_reply(const struct command_call *call, enum item_type type, struct
         reply_null(call->reply);
         return;
     }
-    for (struct cursor in = cursor_of(all); next_element(&in, type, &element, &score);)
+    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);)
         n++;
     dump_put_type(&payload, type);
     dump_put_length(&payload, n);
-    for (struct cursor in = cursor_of(all); next_element(&in, type, &element, &score);) {
+    for (struct cursor in = cursor_of(all); next_result_element(&in, type, &element, &score);) {
         dump_put_length(&payload, element.len);
         buf_put(&payload, element.at, element.len);
         buf_put(&payload, score.at, score.len);
     }
-    reply_payload(call, &payload);
+    finish_and_reply_payload(call, &payload);
 }
 
-bool txresult_runs(const struct command *c)
+bool txresult_supports(const struct command *c)
 {
     switch ((int)c->id) {
     case COMMAND_GEORADIUS:
@@ -206,7 +209,8 @@ bool txresult_runs(const struct command *c)
     return false;
 }
 
-uint32_t txresult_destination(const struct command *c, const struct bytes *args, uint32_t n_args)
+uint32_t txresult_destination_arg(const struct command *c, const struct bytes *args,
+                                  uint32_t n_args)
 {
     const uint32_t first = command_next_key(c, 0, args, n_args);
 
@@ -215,10 +219,11 @@ uint32_t txresult_destination(const struct command *c, const struct bytes *args,
 
 /* Returns whether the command has a destination, and its other keys are the `n` keys in
  * `keys`. Only those keys were used to choose the shard and to check key locks. */
-static bool reads_only(const struct command_call *call, const struct bytes *keys, uint32_t n)
+static bool reads_only_declared_keys(const struct command_call *call, const struct bytes *keys,
+                                     uint32_t n)
 {
     const struct command *c = call->command;
-    const uint32_t to = txresult_destination(c, call->args, call->n_args);
+    const uint32_t to = txresult_destination_arg(c, call->args, call->n_args);
     uint32_t at = 0, i = 0;
 
     while ((at = command_next_key(c, at, call->args, call->n_args)) != 0)
@@ -227,7 +232,7 @@ static bool reads_only(const struct command_call *call, const struct bytes *keys
 }
 
 /* Refuses the keys that the BY and GET patterns of SORT name. */
-static enum error_code refuse_key(void *ctx, struct bytes key, bool writes)
+static enum error_code reject_pattern_key(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx;
     (void)key;
@@ -242,19 +247,19 @@ void eval_txresult(const struct command_call *call)
     const struct command *container;
     uint32_t n;
 
-    if (!eval_numkeys(call, 1, &n)) return;
+    if (!eval_parse_numkeys(call, 1, &n)) return;
     inner.args += 2 + n;
     inner.n_args -= 2 + n;
     inner.command = inner.n_args > 0 ? command_find(inner.args, inner.n_args, &container) : NULL;
     inner.view = &view;
     inner.dumps_result = true;
-    view.touch = refuse_key;
-    if (call->many_write)
-        eval_refuse(call, ERROR_MANY_REFUSED);
-    else if (inner.command == NULL || !txresult_runs(inner.command) ||
+    view.check_undeclared_key = reject_pattern_key;
+    if (call->is_multi_master)
+        eval_reply_error(call, ERROR_MANY_REFUSED);
+    else if (inner.command == NULL || !txresult_supports(inner.command) ||
              !command_arity_ok(inner.command, inner.n_args) ||
-             !reads_only(&inner, call->args + 2, n))
-        eval_refuse(call, ERROR_SYNTAX);
+             !reads_only_declared_keys(&inner, call->args + 2, n))
+        eval_reply_error(call, ERROR_SYNTAX);
     else
         inner.command->eval(&inner);
 }

@@ -16,17 +16,18 @@
 
 enum {
     TXSIZE_SMALL = 1024,
-    TXSIZE_OTHER = 64, /* The size class of a key that has any other type. */
+    TXSIZE_OTHER_TYPE = 64, /* The size class of a key that has any other type. */
     /* Limit on the data that a transaction moves below feature level 4. */
     TXDUMP_LEVEL_3_BYTES = 16 << 20,
 };
 
 /* Returns whether TXRESULT can run the command. */
-bool txresult_runs(const struct command *c);
+bool txresult_supports(const struct command *c);
 /* Returns the argument index of the key to which a command such as SINTERSTORE writes, or
  * 0 if there is none. That is the first key, or the second key if the first is only read,
  * as in SORT. */
-uint32_t txresult_destination(const struct command *c, const struct bytes *args, uint32_t n_args);
+uint32_t txresult_destination_arg(const struct command *c, const struct bytes *args,
+                                  uint32_t n_args);
 /* Replies with a payload of a list, set or sorted set, or with null if `all` is empty.
  * `all` holds each element as a length-prefixed string. In a sorted set, the score
  * follows each member as a double. */

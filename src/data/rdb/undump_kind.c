@@ -16,53 +16,53 @@ enum {
 
 #define REMEDY "delete such keys, then save again"
 
-static uint32_t newest_version(uint32_t version)
+static uint32_t newest_known_version(uint32_t version)
 {
     return version >= DUMP_VERSION_VALKEY ? DUMP_VERSION_VALKEY : DUMP_VERSION_REDIS;
 }
 
-bool undump_knows_version(uint32_t version)
+bool rdb_is_version_supported(uint32_t version)
 {
-    return version <= newest_version(version) + VERSIONS_AHEAD;
+    return version <= newest_known_version(version) + VERSIONS_AHEAD;
 }
 
-enum dump_kind undump_kind(uint8_t byte, uint32_t version)
+enum rdb_kind rdb_kind_of_byte(uint8_t byte, uint32_t version)
 {
-    const bool is_shared = byte <= KIND_STREAM_ACTIVE || byte >= OPCODE_SLOT_INFO;
+    const bool is_shared = byte <= KIND_STREAM_ACTIVE_TIME || byte >= OPCODE_SLOT_INFO;
 
     return is_shared || version < DUMP_VERSION_VALKEY ? byte : KIND_VALKEY + byte;
 }
 
-enum item_type undump_type(enum dump_kind kind)
+enum item_type rdb_kind_to_item_type(enum rdb_kind kind)
 {
     switch ((int)kind) {
     case KIND_STRING: return ITEM_STRING;
     case KIND_LIST:
-    case KIND_LIST_ZIP:
-    case KIND_LIST_ZIPS:
-    case KIND_LIST_PACKS: return ITEM_LIST;
+    case KIND_LIST_ZIPLIST:
+    case KIND_LIST_QUICKLIST:
+    case KIND_LIST_QUICKLIST_2: return ITEM_LIST;
     case KIND_SET:
-    case KIND_SET_INTS:
-    case KIND_SET_PACK: return ITEM_SET;
+    case KIND_SET_INTSET:
+    case KIND_SET_LISTPACK: return ITEM_SET;
     case KIND_ZSET:
     case KIND_ZSET_TEXT:
-    case KIND_ZSET_ZIP:
-    case KIND_ZSET_PACK: return ITEM_ZSET;
+    case KIND_ZSET_ZIPLIST:
+    case KIND_ZSET_LISTPACK: return ITEM_ZSET;
     case KIND_HASH:
-    case KIND_HASH_ZIP:
-    case KIND_HASH_PACK: return ITEM_HASH;
+    case KIND_HASH_ZIPLIST:
+    case KIND_HASH_LISTPACK: return ITEM_HASH;
     case KIND_STREAM:
-    case KIND_STREAM_COUNTED:
-    case KIND_STREAM_ACTIVE:
+    case KIND_STREAM_COUNTERS:
+    case KIND_STREAM_ACTIVE_TIME:
     case KIND_STREAM_IDMP:
     case KIND_STREAM_NACK: return ITEM_STREAM;
-    default: return dump_has_field_ttls(kind) ? ITEM_HASH : ITEM_NONE;
+    default: return rdb_kind_has_field_ttls(kind) ? ITEM_HASH : ITEM_NONE;
     }
 }
 
 /* The data of a module starts with a 64-bit ID. The ID holds the name of the module's
  * type, with six bits per character, and then a version in ten bits. */
-static bool refuse_module(struct reading *r, const char *what, const char *remedy)
+static bool fail_module_data(struct rdb_decoder *r, const char *what, const char *remedy)
 {
     static const char alphabet[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -70,16 +70,16 @@ static bool refuse_module(struct reading *r, const char *what, const char *remed
     struct cursor in = r->in;
     uint64_t id;
 
-    if (!undump_count(&in, &id) || id <= UINT32_MAX)
-        return undump_corrupt(r, "the ID of a module is invalid");
+    if (!rdb_parse_length(&in, &id) || id <= UINT32_MAX)
+        return rdb_fail_corrupt(r, "the ID of a module is invalid");
     for (uint32_t i = 0; i < MODULE_NAME_CHARS; i++)
         name[i] = alphabet[id >> (58 - 6 * i) & 63];
-    return undump_unsupported(r, "%s '%s' is not supported, because sennit has no modules; %s",
-                              what, name, remedy);
+    return rdb_fail_unsupported(r, "%s '%s' is not supported, because sennit has no modules; %s",
+                                what, name, remedy);
 }
 
 /* Returns the name and remedy for a kind that Redis or Valkey defines, or else NULL. */
-static const char *refusal_of(enum dump_kind kind)
+static const char *unsupported_kind_message(enum rdb_kind kind)
 {
     switch ((int)kind) {
     case KIND_HASH_ZIPMAP:
@@ -92,26 +92,26 @@ static const char *refusal_of(enum dump_kind kind)
     case OPCODE_SLOT_IMPORT:
         return "an unfinished slot migration of Valkey is not supported; finish or "
                "cancel the migration, then save again";
-    case OPCODE_FUNCTION_EARLY:
+    case OPCODE_FUNCTION_PRE_GA:
         return "the function format of the Redis 7.0 release candidates is not "
                "supported; run FUNCTION FLUSH, then save again";
     default: return NULL;
     }
 }
 
-bool undump_refuse_kind(struct reading *r, enum dump_kind kind, uint32_t version)
+bool rdb_fail_unsupported_kind(struct rdb_decoder *r, enum rdb_kind kind, uint32_t version)
 {
-    const char *known = refusal_of(kind);
+    const char *known = unsupported_kind_message(kind);
 
-    if (kind == KIND_MODULE || kind == KIND_MODULE_EARLY)
-        return refuse_module(r, "the module type", REMEDY);
+    if (kind == KIND_MODULE || kind == KIND_MODULE_PRE_GA)
+        return fail_module_data(r, "the module type", REMEDY);
     if (kind == OPCODE_MODULE_AUX)
-        return refuse_module(r, "the data of the module type",
-                             "unload the module, then save again");
-    if (known != NULL) return undump_unsupported(r, "%s", known);
-    return undump_unsupported(r, "unknown type %u in RDB version %" PRIu32 " of %s; %s",
-                              (unsigned)kind & 255, version,
-                              version >= DUMP_VERSION_VALKEY ? "Valkey" : "Redis",
-                              version > newest_version(version) ? "upgrade sennit, or " REMEDY
-                                                                : "the data is probably corrupt");
+        return fail_module_data(r, "the data of the module type",
+                                "unload the module, then save again");
+    if (known != NULL) return rdb_fail_unsupported(r, "%s", known);
+    return rdb_fail_unsupported(
+        r, "unknown type %u in RDB version %" PRIu32 " of %s; %s", (unsigned)kind & 255, version,
+        version >= DUMP_VERSION_VALKEY ? "Valkey" : "Redis",
+        version > newest_known_version(version) ? "upgrade sennit, or " REMEDY
+                                                : "the data is probably corrupt");
 }

@@ -12,64 +12,64 @@ enum { CODE_LZF = 3 };
 
 /* ---- Failures ---- */
 
-static PRINTF_LIKE(3, 4) bool fail(struct reading *r, enum error_code refusal, const char *format,
-                                   ...)
+static PRINTF_LIKE(3, 4) bool record_decode_failure(struct rdb_decoder *r, enum error_code error,
+                                                    const char *format, ...)
 {
     va_list args;
 
-    if (r->refusal != ERROR_NONE) return false;
-    r->refusal = refusal;
+    if (r->error != ERROR_NONE) return false;
+    r->error = error;
     va_start(args, format);
-    if (r->cause != NULL) vsnprintf(r->cause, UNDUMP_CAUSE_MAX, format, args);
+    if (r->error_text != NULL) vsnprintf(r->error_text, RDB_ERROR_TEXT_MAX, format, args);
     va_end(args);
     return false;
 }
 
-bool undump_corrupt(struct reading *r, const char *what)
+bool rdb_fail_corrupt(struct rdb_decoder *r, const char *what)
 {
-    return fail(r, ERROR_DUMP_DATA, "the file is corrupt: %s", what);
+    return record_decode_failure(r, ERROR_DUMP_DATA, "the file is corrupt: %s", what);
 }
 
-bool undump_unsupported(struct reading *r, const char *format, ...)
+bool rdb_fail_unsupported(struct rdb_decoder *r, const char *format, ...)
 {
-    char text[UNDUMP_CAUSE_MAX];
+    char text[RDB_ERROR_TEXT_MAX];
     va_list args;
 
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    if (r->refusal == ERROR_NONE) r->is_unsupported = true;
-    return fail(r, ERROR_DUMP_DATA, "%s", text);
+    if (r->error == ERROR_NONE) r->is_unsupported = true;
+    return record_decode_failure(r, ERROR_DUMP_DATA, "%s", text);
 }
 
-bool undump_too_long(struct reading *r, const char *what, uint64_t size, uint64_t most,
-                     enum error_code refusal)
+bool rdb_fail_too_long(struct rdb_decoder *r, const char *what, uint64_t size, uint64_t max_bytes,
+                       enum error_code error)
 {
-    return fail(r, refusal,
-                "%s has %" PRIu64 " bytes, and sennit allows at most %" PRIu64
-                "; shorten or remove it, then save again",
-                what, size, most);
+    return record_decode_failure(r, error,
+                                 "%s has %" PRIu64 " bytes, and sennit allows at most %" PRIu64
+                                 "; shorten or remove it, then save again",
+                                 what, size, max_bytes);
 }
 
-static bool truncated(struct reading *r, uint64_t claimed, const char *unit)
+static bool fail_truncated(struct rdb_decoder *r, uint64_t claimed, const char *unit)
 {
-    return fail(r, ERROR_DUMP_DATA,
-                "the file is truncated or corrupt: expected %" PRIu64
-                " more %s, but only %zu bytes remain",
-                claimed, unit, cursor_left(&r->in));
+    return record_decode_failure(r, ERROR_DUMP_DATA,
+                                 "the file is truncated or corrupt: expected %" PRIu64
+                                 " more %s, but only %zu bytes remain",
+                                 claimed, unit, cursor_remaining(&r->in));
 }
 
 /* ---- Lengths ---- */
 
 /* Reads a length. If *coded is set, *len is not a length but the code of a special string
  * encoding. */
-static bool get_length(struct cursor *in, uint64_t *len, bool *coded)
+static bool parse_length_or_code(struct cursor *in, uint64_t *len, bool *is_special)
 {
     struct bytes more;
     uint8_t first, second;
 
     if (!get_u8(in, &first)) return false;
-    *coded = first >= 0xC0;
+    *is_special = first >= 0xC0;
     *len = first & 0x3F;
     switch (first >> 6) {
     case 1:
@@ -86,141 +86,147 @@ static bool get_length(struct cursor *in, uint64_t *len, bool *coded)
     return true;
 }
 
-/* Records why the bytes at r->item are not a length, and returns false. */
-static bool not_a_length(struct reading *r)
+/* Records why the bytes at r->item_start are not a length, and returns false. */
+static bool fail_invalid_length(struct rdb_decoder *r)
 {
-    r->in.at = r->item;
-    if (cursor_left(&r->in) == 0) return truncated(r, 1, "byte");
+    r->in.at = r->item_start;
+    if (cursor_remaining(&r->in) == 0) return fail_truncated(r, 1, "byte");
     const uint8_t first = r->in.at[0];
-    if (first > 0x81) return undump_corrupt(r, "a length has an invalid encoding");
-    return truncated(r, first == 0x81 ? 9 : first == 0x80 ? 5 : 2, "bytes");
+    if (first > 0x81) return rdb_fail_corrupt(r, "a length has an invalid encoding");
+    return fail_truncated(r, first == 0x81 ? 9 : first == 0x80 ? 5 : 2, "bytes");
 }
 
-bool undump_count(struct cursor *in, uint64_t *n)
+bool rdb_parse_length(struct cursor *in, uint64_t *n)
 {
-    bool coded;
+    bool is_special;
 
-    return get_length(in, n, &coded) && !coded;
+    return parse_length_or_code(in, n, &is_special) && !is_special;
 }
 
-bool undump_length(struct reading *r, uint64_t *n)
+bool rdb_read_length(struct rdb_decoder *r, uint64_t *n)
 {
-    r->item = r->in.at;
+    r->item_start = r->in.at;
     *n = 0;
-    return undump_count(&r->in, n) || not_a_length(r);
+    return rdb_parse_length(&r->in, n) || fail_invalid_length(r);
 }
 
-bool undump_items(struct reading *r, uint64_t *n)
+bool rdb_read_item_count(struct rdb_decoder *r, uint64_t *n)
 {
-    return undump_length(r, n) && (*n <= cursor_left(&r->in) || truncated(r, *n, "elements"));
+    return rdb_read_length(r, n) &&
+           (*n <= cursor_remaining(&r->in) || fail_truncated(r, *n, "elements"));
 }
 
-static bool take_bytes(struct reading *r, uint64_t len, struct bytes *out)
+static bool consume_bytes(struct rdb_decoder *r, uint64_t len, struct bytes *out)
 {
     *out = (struct bytes){r->in.at, 0};
-    return get_bytes(&r->in, len, out) || truncated(r, len, len == 1 ? "byte" : "bytes");
+    return get_bytes(&r->in, len, out) || fail_truncated(r, len, len == 1 ? "byte" : "bytes");
 }
 
-bool undump_bytes(struct reading *r, uint64_t len, struct bytes *out)
+bool rdb_read_bytes(struct rdb_decoder *r, uint64_t len, struct bytes *out)
 {
-    r->item = r->in.at;
-    return take_bytes(r, len, out);
+    r->item_start = r->in.at;
+    return consume_bytes(r, len, out);
 }
 
-bool undump_time(struct reading *r, int64_t *ms)
+bool rdb_read_time_ms(struct rdb_decoder *r, int64_t *ms)
 {
     struct bytes b;
 
-    if (!undump_bytes(r, sizeof *ms, &b)) return false;
+    if (!rdb_read_bytes(r, sizeof *ms, &b)) return false;
     *ms = (int64_t)load_u64le(b.at);
     return true;
 }
 
 /* ---- Strings ---- */
 
-static bool locate_number(struct reading *r, uint32_t size, struct undump_text *out)
+static bool read_integer_string(struct rdb_decoder *r, uint32_t size, struct rdb_raw_string *out)
 {
     int64_t v;
 
-    if (!listpack_get_signed(&r->in, size, &v)) return truncated(r, size, "bytes");
+    if (!listpack_read_int_le(&r->in, size, &v)) return fail_truncated(r, size, "bytes");
     out->len = format_i64(out->number, v);
     out->bytes = (struct bytes){(const uint8_t *)out->number, out->len};
     return true;
 }
 
-bool undump_locate(struct reading *r, struct undump_text *out)
+bool rdb_read_raw_string(struct rdb_decoder *r, struct rdb_raw_string *out)
 {
-    const uint8_t *start = r->item = r->in.at;
+    const uint8_t *start = r->item_start = r->in.at;
     uint64_t stored;
-    bool coded;
+    bool is_special;
 
-    if (!get_length(&r->in, &stored, &coded)) return not_a_length(r);
+    if (!parse_length_or_code(&r->in, &stored, &is_special)) return fail_invalid_length(r);
     out->len = stored;
-    out->is_compressed = coded && stored == CODE_LZF;
-    if (coded && stored < CODE_LZF) return locate_number(r, 1U << stored, out);
-    if (coded && stored > CODE_LZF) return undump_corrupt(r, "a string has an invalid encoding");
-    if (coded && (!undump_length(r, &stored) || !undump_length(r, &out->len))) return false;
-    r->item = start;
-    return take_bytes(r, stored, &out->bytes) &&
-           undump_fits(r, "a string", out->len, VALUE_MAX, ERROR_DUMP_DATA);
+    out->is_compressed = is_special && stored == CODE_LZF;
+    if (is_special && stored < CODE_LZF) return read_integer_string(r, 1U << stored, out);
+    if (is_special && stored > CODE_LZF)
+        return rdb_fail_corrupt(r, "a string has an invalid encoding");
+    if (is_special && (!rdb_read_length(r, &stored) || !rdb_read_length(r, &out->len)))
+        return false;
+    r->item_start = start;
+    return consume_bytes(r, stored, &out->bytes) &&
+           rdb_check_size(r, "a string", out->len, VALUE_MAX, ERROR_DUMP_DATA);
 }
 
-bool undump_expand(struct reading *r, struct lzf *z, size_t step, struct buf *out)
+bool rdb_decompress(struct rdb_decoder *r, struct lzf_decoder *z, size_t step, struct buf *out)
 {
-    return lzf_expand(z, step, out) ||
-           undump_corrupt(r, "a compressed string does not expand to its stated length");
+    return lzf_decompress(z, step, out) ||
+           rdb_fail_corrupt(r, "a compressed string does not expand to its stated length");
 }
 
-bool undump_decode(struct reading *r, const struct undump_text *text, struct buf *room,
-                   struct bytes *out)
+bool rdb_decode_raw_string(struct rdb_decoder *r, const struct rdb_raw_string *text,
+                           struct buf *scratch, struct bytes *out)
 {
     *out = text->bytes;
     if (!text->is_compressed && text->bytes.at != (const uint8_t *)text->number) return true;
-    room->len = 0;
+    scratch->len = 0;
     if (text->is_compressed) {
-        struct lzf z = {cursor_of(text->bytes), text->len};
-        if (r->sink->may_expand != NULL && !r->sink->may_expand(r, text->len)) return false;
-        if (!undump_expand(r, &z, SIZE_MAX, room)) return false;
+        struct lzf_decoder z = {cursor_of(text->bytes), text->len};
+        if (r->sink->may_decompress != NULL && !r->sink->may_decompress(r, text->len)) return false;
+        if (!rdb_decompress(r, &z, SIZE_MAX, scratch)) return false;
     } else {
-        buf_put(room, text->bytes.at, text->bytes.len);
+        buf_put(scratch, text->bytes.at, text->bytes.len);
     }
-    *out = buf_bytes(room);
+    *out = buf_bytes(scratch);
     return true;
 }
 
-bool undump_next(struct reading *r, struct buf *room, struct bytes *out)
+bool rdb_read_string(struct rdb_decoder *r, struct buf *scratch, struct bytes *out)
 {
-    struct undump_text text = {0};
+    struct rdb_raw_string text = {0};
 
-    return undump_locate(r, &text) && undump_decode(r, &text, room, out);
+    return rdb_read_raw_string(r, &text) && rdb_decode_raw_string(r, &text, scratch, out);
 }
 
-static bool expand_pieces(struct reading *r, const struct undump_text *text, size_t step,
-                          struct buf *room, undump_take_piece *take, void *ctx)
+static bool decompress_in_pieces(struct rdb_decoder *r, const struct rdb_raw_string *text,
+                                 size_t step, struct buf *scratch, rdb_string_piece_fn *on_piece,
+                                 void *ctx)
 {
-    struct lzf z = {cursor_of(text->bytes), text->len};
+    struct lzf_decoder z = {cursor_of(text->bytes), text->len};
 
-    room->len = 0;
+    scratch->len = 0;
     do {
-        if (room->len > LZF_WINDOW) buf_cut_front(room, room->len - LZF_WINDOW);
-        const size_t kept = room->len;
-        if (!undump_expand(r, &z, step, room)) return false;
-        if (room->len > kept &&
-            !take(ctx, (struct bytes){room->at + kept, room->len - kept}, z.in.at))
+        if (scratch->len > LZF_WINDOW) buf_remove_prefix(scratch, scratch->len - LZF_WINDOW);
+        const size_t window_len = scratch->len;
+        if (!rdb_decompress(r, &z, step, scratch)) return false;
+        if (scratch->len > window_len &&
+            !on_piece(ctx, (struct bytes){scratch->at + window_len, scratch->len - window_len},
+                      z.in.at))
             return false;
-    } while (z.left > 0);
+    } while (z.bytes_left > 0);
     return true;
 }
 
-bool undump_pieces(struct reading *r, const struct undump_text *text, size_t step, struct buf *room,
-                   undump_take_piece *take, void *ctx)
+bool rdb_decode_string_in_pieces(struct rdb_decoder *r, const struct rdb_raw_string *text,
+                                 size_t step, struct buf *scratch, rdb_string_piece_fn *on_piece,
+                                 void *ctx)
 {
-    if (text->is_compressed) return expand_pieces(r, text, step, room, take, ctx);
+    if (text->is_compressed) return decompress_in_pieces(r, text, step, scratch, on_piece, ctx);
     for (size_t done = 0; done < text->len;) {
         const size_t len = text->len - done < step ? text->len - done : step;
         const struct bytes piece = {text->bytes.at + done, len};
         done += len;
-        if (!take(ctx, piece, done < text->len ? piece.at + len : r->in.at)) return false;
+        if (!on_piece(ctx, piece, done < text->len ? piece.at + len : r->in.at)) return false;
     }
     return true;
 }

@@ -9,16 +9,17 @@
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
 
-enum { SHOWN_MAX = 128 };
+enum { QUOTED_ARG_MAX = 128 };
 
 /* ---- LIST, STATS ---- */
 
-struct listing {
+struct function_list_options {
     bool with_code;
     const struct bytes *pattern; /* The LIBRARYNAME pattern, or NULL for all libraries. */
 };
 
-static bool listing_read(const struct command_call *call, struct listing *o)
+static bool parse_function_list_options(const struct command_call *call,
+                                        struct function_list_options *o)
 {
     for (uint32_t i = 2; i < call->n_args; i++) {
         const struct bytes arg = call->args[i];
@@ -26,7 +27,8 @@ static bool listing_read(const struct command_call *call, struct listing *o)
             o->with_code = true;
         } else if (o->pattern != NULL || !bytes_equal_nocase(arg, "libraryname")) {
             reply_errorf(call->reply, "ERR Unknown argument %.*s",
-                         arg.len < SHOWN_MAX ? (int)arg.len : SHOWN_MAX, (const char *)arg.at);
+                         arg.len < QUOTED_ARG_MAX ? (int)arg.len : QUOTED_ARG_MAX,
+                         (const char *)arg.at);
             return false;
         } else if (++i == call->n_args) {
             reply_error(call->reply, "ERR library name argument was not given");
@@ -38,15 +40,16 @@ static bool listing_read(const struct command_call *call, struct listing *o)
     return true;
 }
 
-static struct bytes lower_case(struct buf *room, struct bytes text)
+static struct bytes copy_lowercase(struct buf *scratch, struct bytes text)
 {
-    room->len = 0;
+    scratch->len = 0;
     for (size_t i = 0; i < text.len; i++)
-        buf_put_u8(room, text.at[i] >= 'A' && text.at[i] <= 'Z' ? text.at[i] | 0x20 : text.at[i]);
-    return buf_bytes(room);
+        buf_put_u8(scratch,
+                   text.at[i] >= 'A' && text.at[i] <= 'Z' ? text.at[i] | 0x20 : text.at[i]);
+    return buf_bytes(scratch);
 }
 
-static void reply_function(struct reply *r, const struct function *f)
+static void reply_function(struct reply *r, const struct library_function *f)
 {
     const uint32_t flags = f->flags & ((1U << SCRIPT_FLAGS_NAMED) - 1);
 
@@ -64,17 +67,17 @@ static void reply_function(struct reply *r, const struct function *f)
         if (flags >> bit & 1) reply_simple(r, script_flag_name(bit));
 }
 
-static void reply_library(struct reply *r, const struct library *l, bool with_code)
+static void reply_library(struct reply *r, const struct function_library *l, bool with_code)
 {
-    struct function f;
+    struct library_function f;
 
     reply_map(r, with_code ? 4 : 3);
     reply_bulk_str(r, "library_name");
     reply_bulk(r, l->name);
-    reply_pair_str(r, "engine", "LUA");
+    reply_map_field_str(r, "engine", "LUA");
     reply_bulk_str(r, "functions");
     reply_array(r, l->by_name.count);
-    for (struct cursor in = l->functions; function_next(&in, &f);)
+    for (struct cursor in = l->functions; function_decode_next(&in, &f);)
         reply_function(r, &f);
     if (!with_code) return;
     reply_bulk_str(r, "library_code");
@@ -84,40 +87,40 @@ static void reply_library(struct reply *r, const struct library *l, bool with_co
 /* Returns whether all libraries fit in the reply, and replies with an error if not.
  * Without this check, one MULTI could build a huge reply by requesting all the code many
  * times. */
-static bool has_room(const struct command_call *call)
+static bool check_libraries_fit_reply(const struct command_call *call)
 {
-    const enum error_code o = eval_reply_room(call, call->scripts->functions.bytes);
+    const enum error_code error = eval_check_reply_capacity(call, call->scripts->functions.bytes);
 
-    if (o != ERROR_NONE) eval_refuse(call, o);
-    return o == ERROR_NONE;
+    if (error != ERROR_NONE) eval_reply_error(call, error);
+    return error == ERROR_NONE;
 }
 
 void eval_function_list(const struct command_call *call)
 {
-    const struct functions *set = &call->scripts->functions;
-    const struct library *found[LIBRARIES_MAX];
-    struct buf pattern_room = scratch_new(call), name_room = scratch_new(call);
-    struct listing o = {0};
+    const struct library_set *set = &call->scripts->functions;
+    const struct function_library *found[LIBRARIES_MAX];
+    struct buf pattern_buf = eval_scratch_buf(call), name_buf = eval_scratch_buf(call);
+    struct function_list_options o = {0};
     uint32_t n = 0;
 
-    if (!listing_read(call, &o) || !has_room(call)) return;
-    const struct bytes pattern = lower_case(&pattern_room,
-                                            o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
-    struct glob glob = glob_open(pattern_room.mem, pattern);
+    if (!parse_function_list_options(call, &o) || !check_libraries_fit_reply(call)) return;
+    const struct bytes pattern = copy_lowercase(&pattern_buf,
+                                                o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
+    struct glob glob = glob_compile(pattern_buf.mem, pattern);
     for (uint32_t i = 0; i < set->n; i++)
-        if (glob_test(&glob, lower_case(&name_room, set->libraries[i]->name)))
+        if (glob_matches_text(&glob, copy_lowercase(&name_buf, set->libraries[i]->name)))
             found[n++] = set->libraries[i];
     reply_array(call->reply, n);
     for (uint32_t i = 0; i < n; i++)
         reply_library(call->reply, found[i], o.with_code);
-    glob_close(&glob);
-    buf_free(&pattern_room);
-    buf_free(&name_room);
+    glob_free(&glob);
+    buf_free(&pattern_buf);
+    buf_free(&name_buf);
 }
 
 void eval_function_stats(const struct command_call *call)
 {
-    const struct functions *set = &call->scripts->functions;
+    const struct library_set *set = &call->scripts->functions;
     struct reply *r = call->reply;
     uint64_t functions = 0;
 
@@ -130,59 +133,62 @@ void eval_function_stats(const struct command_call *call)
     reply_map(r, 1);
     reply_bulk_str(r, "LUA");
     reply_map(r, 2);
-    reply_pair_uint(r, "libraries_count", set->n);
-    reply_pair_uint(r, "functions_count", functions);
+    reply_map_field_uint(r, "libraries_count", set->n);
+    reply_map_field_uint(r, "functions_count", functions);
 }
 
 /* ---- Dumps ---- */
 
 void eval_function_dump(const struct command_call *call)
 {
-    const struct functions *set = &call->scripts->functions;
-    struct buf out = scratch_new(call);
+    const struct library_set *set = &call->scripts->functions;
+    struct buf out = eval_scratch_buf(call);
 
-    if (!has_room(call)) return;
+    if (!check_libraries_fit_reply(call)) return;
     for (uint32_t i = 0; i < set->n; i++) {
         rdb_put_function(&out, set->libraries[i]->code);
     }
-    dump_put_tail(&out, KIND_STRING, crc64(0, buf_bytes(&out)));
+    dump_put_footer(&out, KIND_STRING, crc64(0, buf_bytes(&out)));
     reply_bulk(call->reply, buf_bytes(&out));
     buf_free(&out);
 }
 
 /* Checks the version and checksum of a dump. Unlike the dump of a key, a dump without
  * libraries consists of only those two fields. */
-static bool is_whole(struct bytes payload)
+static bool has_valid_dump_footer(struct bytes payload)
 {
-    if (payload.len != DUMP_TAIL) return undump_is_whole(payload);
+    if (payload.len != DUMP_FOOTER_BYTES) return dump_footer_is_valid(payload);
     return load_u64le(payload.at + 2) == crc64(0, (struct bytes){payload.at, 2});
 }
 
-static bool refuse(struct buf *why, const char *text)
+static bool fail_with_error(struct buf *why, const char *text)
 {
     buf_putf(why, "%s", text);
     return false;
 }
 
-bool function_undump(struct scripts *s, struct bytes payload, struct functions *set,
-                     struct buf *why)
+bool function_restore_libraries(struct script_cache *s, struct bytes payload,
+                                struct library_set *set, struct buf *why)
 {
-    if (payload.len > DUMP_TAIL && !function_room(0, payload.len - DUMP_TAIL, why)) return false;
-    if (!is_whole(payload)) return refuse(why, "DUMP payload version or checksum are wrong");
+    if (payload.len > DUMP_FOOTER_BYTES &&
+        !function_check_library_limits(0, payload.len - DUMP_FOOTER_BYTES, why))
+        return false;
+    if (!has_valid_dump_footer(payload))
+        return fail_with_error(why, "DUMP payload version or checksum are wrong");
 
-    struct cursor in = cursor_of((struct bytes){payload.at, payload.len - DUMP_TAIL});
-    struct buf room = buf_new(s->mem);
+    struct cursor in = cursor_of((struct bytes){payload.at, payload.len - DUMP_FOOTER_BYTES});
+    struct buf scratch = buf_new(s->mem);
     struct bytes code;
     uint8_t kind;
-    bool good = true;
-    while (good && get_u8(&in, &kind)) {
+    bool ok = true;
+    while (ok && get_u8(&in, &kind)) {
         if (kind != OPCODE_FUNCTION)
-            good = refuse(why, "given type is not a function");
-        else if (!undump_string(&in, &room, &code))
-            good = refuse(why, "Failed loading library payload");
+            ok = fail_with_error(why, "given type is not a function");
+        else if (!dump_read_string(&in, &scratch, &code))
+            ok = fail_with_error(why, "Failed loading library payload");
         else
-            good = function_load(s, code, set, why);
+            ok = function_load_library(s, code, set, why);
     }
-    buf_free(&room);
-    return good;
+    buf_free(&scratch);
+    return ok;
 }

@@ -16,25 +16,26 @@
 
 #include "script/cache.h"
 
-#define FUNCTION_SOURCE "user_function" /* The source name in Lua error messages. */
+#define FUNCTION_CHUNK_NAME "user_function" /* The source name in Lua error messages. */
 
 /* Runs a library's code and adds the library to `set`. Fails if `set` already has a
  * library or a function of the same name. */
-MUST_USE bool function_load(struct scripts *s, struct bytes code, struct functions *set,
-                            struct buf *why);
-/* Works like function_load() for every library in a dump. */
-MUST_USE bool function_undump(struct scripts *s, struct bytes payload, struct functions *set,
-                              struct buf *why);
+MUST_USE bool function_load_library(struct script_cache *s, struct bytes code,
+                                    struct library_set *set, struct buf *why);
+/* Works like function_load_library() for every library in a dump. */
+MUST_USE bool function_restore_libraries(struct script_cache *s, struct bytes payload,
+                                         struct library_set *set, struct buf *why);
 /* Returns whether `set` has no function with the same name as any of the encoded
  * `functions`. */
-MUST_USE bool function_names_free(struct cursor functions, const struct functions *set,
-                                  struct buf *why);
+MUST_USE bool function_names_are_unused(struct cursor functions, const struct library_set *set,
+                                        struct buf *why);
 /* Returns whether a server may hold this many function libraries with a total size of
  * `bytes`. If not, appends the error text to `why`. */
-MUST_USE bool function_room(uint32_t libraries, size_t bytes, struct buf *why);
+MUST_USE bool function_check_library_limits(uint32_t libraries, size_t bytes, struct buf *why);
 
 /* Returns the Lua sandbox in which the library's code has run, creating it on first use.
  * Returns NULL on failure. */
-struct sandbox *function_sandbox(struct scripts *s, struct library *library, struct buf *why);
+struct sandbox *function_library_sandbox(struct script_cache *s, struct function_library *library,
+                                         struct buf *why);
 /* Pushes the registered function with this name onto the stack of a library's sandbox. */
-void function_push(lua_State *L, struct bytes name);
+void function_push_callback(lua_State *L, struct bytes name);

@@ -6,14 +6,14 @@
 #include "data/script/function.h"
 
 struct library_check {
-    struct scripts *scripts;
+    struct script_cache *scripts;
 };
 
 struct library_check *library_check_new(struct mem *mem)
 {
     struct library_check *c = mem_alloc(mem, sizeof *c);
 
-    c->scripts = command_scripts(mem);
+    c->scripts = command_new_script_cache(mem);
     return c;
 }
 
@@ -21,19 +21,19 @@ void library_check_free(struct library_check *c)
 {
     struct mem *mem = c->scripts->mem;
 
-    scripts_free(c->scripts);
+    script_cache_free(c->scripts);
     mem_free(mem, c, sizeof *c);
 }
 
 bool library_check_add(struct library_check *c, struct bytes code, struct buf *why)
 {
-    return function_load(c->scripts, code, &c->scripts->functions, why);
+    return function_load_library(c->scripts, code, &c->scripts->functions, why);
 }
 
-static bool fits_beside(struct library_check *c, const struct library *old, bool replaces,
-                        struct buf *why)
+static bool check_existing_library(struct library_check *c, const struct function_library *old,
+                                   bool replaces, struct buf *why)
 {
-    const struct library *same_name = functions_library(&c->scripts->functions, old->name);
+    const struct function_library *same_name = library_set_find(&c->scripts->functions, old->name);
 
     if (same_name == NULL) return library_check_add(c, old->code, why);
     if (replaces || bytes_equal(same_name->code, old->code)) return true;
@@ -42,14 +42,14 @@ static bool fits_beside(struct library_check *c, const struct library *old, bool
     return false;
 }
 
-bool library_check_beside(struct library_check *c, struct bytes dump, bool replaces,
-                          struct buf *why)
+bool library_check_against_existing(struct library_check *c, struct bytes dump, bool replaces,
+                                    struct buf *why)
 {
-    struct functions existing = {.mem = c->scripts->mem};
-    bool fits = function_undump(c->scripts, dump, &existing, why);
+    struct library_set existing = {.mem = c->scripts->mem};
+    bool fits = function_restore_libraries(c->scripts, dump, &existing, why);
 
     for (uint32_t i = 0; fits && i < existing.n; i++)
-        fits = fits_beside(c, existing.libraries[i], replaces, why);
-    functions_clear(&existing);
+        fits = check_existing_library(c, existing.libraries[i], replaces, why);
+    library_set_clear(&existing);
     return fits;
 }

@@ -15,5 +15,5 @@ void library_check_free(struct library_check *c);
 MUST_USE bool library_check_add(struct library_check *c, struct bytes code, struct buf *why);
 /* Checks that the new libraries fit beside the existing ones in `dump`, a reply to FUNCTION
  * DUMP. Unless `replaces` is set, libraries with the same name must have the same code. */
-MUST_USE bool library_check_beside(struct library_check *c, struct bytes dump, bool replaces,
-                                   struct buf *why);
+MUST_USE bool library_check_against_existing(struct library_check *c, struct bytes dump,
+                                             bool replaces, struct buf *why);

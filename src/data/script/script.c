@@ -11,7 +11,7 @@ enum { ERROR_MAX = 1000, FIRST_KEY = 3 };
 
 /* ---- Running a script ---- */
 
-static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
+static void push_string_array(lua_State *L, const struct bytes *at, uint32_t n)
 {
     lua_createtable(L, (int)n, 0);
     for (uint32_t i = 0; i < n; i++) {
@@ -22,9 +22,9 @@ static void push_list(lua_State *L, const struct bytes *at, uint32_t n)
 
 /* Formats an uncaught Lua error into r->error. This handler avoids allocating Lua memory,
  * because the script may have reached the memory limit. */
-static int on_error(lua_State *L)
+static int on_script_error(lua_State *L)
 {
-    struct script_run *r = script_run_of(L);
+    struct script_run *r = script_current_run(L);
     lua_Debug at = {.currentline = -1};
     const char *code = "ERR ", *text = NULL;
 
@@ -39,91 +39,92 @@ static int on_error(lua_State *L)
     r->error.len = 0;
     buf_putf(&r->error, "%s%.*s script: %.*s, on @%s:%d.", code, ERROR_MAX,
              text != NULL ? text : luaL_typename(L, 1), (int)r->name.len, (const char *)r->name.at,
-             command_is_fcall(r->call->command) ? FUNCTION_SOURCE : SCRIPT_NAME, at.currentline);
+             command_is_fcall(r->call->command) ? FUNCTION_CHUNK_NAME : SCRIPT_NAME,
+             at.currentline);
     return 1;
 }
 
-static int run(lua_State *L)
+static int call_script_body(lua_State *L)
 {
     enum { HANDLER = 2, PROGRAM }; /* Indexes on the Lua stack. */
     struct script_run *r = lua_touserdata(L, 1);
 
-    script_begin(L, r);
-    lua_pushcfunction(L, on_error);
+    script_set_current_run(L, r);
+    lua_pushcfunction(L, on_script_error);
     if (command_is_fcall(r->call->command)) {
-        function_push(L, r->name);
-        push_list(L, r->keys, r->n_keys);
-        push_list(L, r->args, r->n_args);
+        function_push_callback(L, r->name);
+        push_string_array(L, r->keys, r->n_keys);
+        push_string_array(L, r->args, r->n_args);
     } else {
         lua_getfield(L, LUA_REGISTRYINDEX, SCRIPT_NAME);
         lua_pushliteral(L, "KEYS");
-        push_list(L, r->keys, r->n_keys);
+        push_string_array(L, r->keys, r->n_keys);
         lua_rawset(L, LUA_GLOBALSINDEX);
         lua_pushliteral(L, "ARGV");
-        push_list(L, r->args, r->n_args);
+        push_string_array(L, r->args, r->n_args);
         lua_rawset(L, LUA_GLOBALSINDEX);
     }
     if (lua_pcall(L, lua_gettop(L) - PROGRAM, 1, HANDLER) != 0) return lua_error(L);
-    r->refused = script_reply(r->call, L);
+    r->abort_error = script_reply_with_result(r->call, L);
     return 0;
 }
 
 /* Runs the script within the time limit, and adds the elapsed time to the total for this
  * event loop iteration. */
-static bool run_limited(struct script_run *r, struct sandbox *sandbox, struct buf *why)
+static bool run_within_time_limit(struct script_run *r, struct sandbox *sandbox, struct buf *why)
 {
-    struct scripts *s = r->call->scripts;
-    struct sandbox_bound bound = {SIZE_MAX, SCRIPT_BYTES_MAX};
+    struct script_cache *s = r->call->scripts;
+    struct sandbox_limits limits = {SIZE_MAX, SCRIPT_BYTES_MAX};
 
     if (s->run_time_ns == NULL) {
-        bound.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
-        return sandbox_run(sandbox, bound, run, r, why);
+        limits.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
+        return sandbox_run(sandbox, limits, call_script_body, r, why);
     }
     const uint64_t start_ns = s->run_time_ns();
     sandbox_set_timer(sandbox, (struct sandbox_timer){s->run_time_ns, *s->limit_ns});
-    const bool done = sandbox_run(sandbox, bound, run, r, why);
+    const bool ok = sandbox_run(sandbox, limits, call_script_body, r, why);
     s->spent_ns += s->run_time_ns() - start_ns;
-    return done;
+    return ok;
 }
 
 static void run_script(struct script_run *r, struct sandbox *sandbox)
 {
     const struct command_call *call = r->call;
-    struct buf why = scratch_new(call);
+    struct buf why = eval_scratch_buf(call);
     const size_t before = call->reply->out->len;
 
-    r->heard = scratch_new(call);
-    r->found = scratch_new(call);
-    r->error = scratch_new(call);
+    r->last_reply = eval_scratch_buf(call);
+    r->matched_keys = eval_scratch_buf(call);
+    r->error = eval_scratch_buf(call);
     r->output_before = script_output_bytes(call);
-    const bool done = run_limited(r, sandbox, &why);
-    if (!done) call->reply->out->len = before;
-    if (!done && sandbox_was_stopped(sandbox)) {
-        *call->stopped = true;
+    const bool ok = run_within_time_limit(r, sandbox, &why);
+    if (!ok) call->reply->out->len = before;
+    if (!ok && sandbox_was_aborted(sandbox)) {
+        *call->aborted = true;
         reply_errorf(call->reply, "%s: %.*s",
-                     r->refused != ERROR_NONE
-                         ? error_row(r->refused)->text
+                     r->abort_error != ERROR_NONE
+                         ? error_by_code(r->abort_error)->text
                          : "ERR the script was stopped, and nothing is applied",
                      (int)why.len, (const char *)why.at);
-    } else if (!done) {
-        if (call->view->bugs.script_undone) *call->stopped = true;
-        /* on_error() normally formats the error text. The text is empty if Lua ran out of
-         * memory before on_error() could run. */
+    } else if (!ok) {
+        if (call->view->mutants.script_undone) *call->aborted = true;
+        /* on_script_error() normally formats the error text. The text is empty if Lua ran out of
+         * memory before on_script_error() could run. */
         if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
-    } else if (r->refused != ERROR_NONE) {
-        eval_refuse(call, r->refused);
+    } else if (r->abort_error != ERROR_NONE) {
+        eval_reply_error(call, r->abort_error);
     }
-    buf_free(&r->heard);
-    buf_free(&r->found);
+    buf_free(&r->last_reply);
+    buf_free(&r->matched_keys);
     buf_free(&r->error);
     buf_free(&why);
 }
 
 /* ---- Commands ---- */
 
-uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args)
+uint32_t next_key_of_script(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
     const uint32_t at = after == 0 ? FIRST_KEY : after + 1;
     int64_t n;
@@ -132,12 +133,13 @@ uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args
     return at < FIRST_KEY + (uint64_t)n ? at : 0;
 }
 
-static struct script *keep(const struct command_call *call, struct bytes text)
+static struct script *compile_and_cache_script(const struct command_call *call, struct bytes text)
 {
-    struct buf why = scratch_new(call);
+    struct buf why = eval_scratch_buf(call);
     uint8_t flags;
-    const bool is_lua = text.len > SCRIPT_TEXT_MAX || shebang_of_script(text, &flags, &why);
-    struct script *script = is_lua ? scripts_keep(call->scripts, text, &why) : NULL;
+    const bool is_lua = text.len > SCRIPT_TEXT_MAX ||
+                        shebang_parse_script_flags(text, &flags, &why);
+    struct script *script = is_lua ? script_cache_add(call->scripts, text, &why) : NULL;
 
     if (script == NULL)
         reply_errorf(call->reply, "ERR %s%.*s",
@@ -149,13 +151,13 @@ static struct script *keep(const struct command_call *call, struct bytes text)
 
 /* Parses numkeys and initializes `r` with the keys and arguments. Returns false after
  * replying with an error. */
-static bool take_keys(const struct command_call *call, struct script_run *r)
+static bool parse_script_keys_and_args(const struct command_call *call, struct script_run *r)
 {
     int64_t n;
 
-    if (!eval_arg_i64(call, 2, &n)) return false;
+    if (!eval_parse_int_arg(call, 2, &n)) return false;
     if (n < 0 || n > (int64_t)call->n_args - FIRST_KEY) {
-        eval_refuse(call, n < 0 ? ERROR_NUMKEYS_BELOW : ERROR_NUMKEYS);
+        eval_reply_error(call, n < 0 ? ERROR_NUMKEYS_BELOW : ERROR_NUMKEYS);
         return false;
     }
     *r = (struct script_run){
@@ -164,9 +166,9 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
         .n_keys = (uint32_t)n,
         .args = call->args + FIRST_KEY + n,
         .n_args = call->n_args - FIRST_KEY - (uint32_t)n,
-        .reads_only = !(call->command->flags & CF_WRITE),
+        .is_read_only = !(call->command->flags & CF_WRITE),
         .resp = 2,
-        .random = prng_next(call->prng) >> 16,
+        .random_state = prng_next(call->prng) >> 16,
     };
     return true;
 }
@@ -175,13 +177,13 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
  * refused if the call is read-only, and this function then replies and returns false. If
  * the server is out of memory or disk space, such a script is undone when it tries to add
  * data, so that it does not fail halfway. */
-static bool take_flags(struct script_run *r, uint8_t flags)
+static bool apply_script_flags(struct script_run *r, uint8_t flags)
 {
-    r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
-    if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
+    r->is_read_only |= (flags & SCRIPT_NO_WRITES) != 0;
+    if (flags & (SCRIPT_NO_WRITES | SCRIPT_NO_SHEBANG)) return true;
     r->stops_if_full = (flags & SCRIPT_ALLOW_OOM) == 0;
-    if (!r->reads_only) return true;
-    eval_refuse(r->call, ERROR_LUA_MAY_WRITE);
+    if (!r->is_read_only) return true;
+    eval_reply_error(r->call, ERROR_LUA_MAY_WRITE);
     return false;
 }
 
@@ -191,32 +193,33 @@ void eval_script(const struct command_call *call)
     const bool by_sha = id == COMMAND_EVALSHA || id == COMMAND_EVALSHA_RO;
     struct script_run r;
 
-    if (!take_keys(call, &r)) return;
-    struct script *script = by_sha ? scripts_find(call->scripts, call->args[1])
-                                   : keep(call, call->args[1]);
+    if (!parse_script_keys_and_args(call, &r)) return;
+    struct script *script = by_sha ? script_cache_find(call->scripts, call->args[1])
+                                   : compile_and_cache_script(call, call->args[1]);
     if (script == NULL) {
-        if (by_sha) eval_refuse(call, ERROR_NOSCRIPT);
+        if (by_sha) eval_reply_error(call, ERROR_NOSCRIPT);
         return;
     }
     r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
-    if (take_flags(&r, script->flags)) run_script(&r, script_sandbox(call->scripts, script));
+    if (apply_script_flags(&r, script->flags))
+        run_script(&r, script_get_sandbox(call->scripts, script));
 }
 
 void eval_fcall(const struct command_call *call)
 {
-    struct function f;
+    struct library_function f;
     struct script_run r;
     int64_t n;
 
-    const bool found = functions_find(&call->scripts->functions, call->args[1], &f);
+    const bool found = library_set_find_function(&call->scripts->functions, call->args[1], &f);
     if (!found || !parse_i64(call->args[2], &n)) {
-        eval_refuse(call, found ? ERROR_FCALL_NUMKEYS : ERROR_NO_FUNCTION);
+        eval_reply_error(call, found ? ERROR_FCALL_NUMKEYS : ERROR_NO_FUNCTION);
         return;
     }
-    if (!take_keys(call, &r) || !take_flags(&r, f.flags)) return;
+    if (!parse_script_keys_and_args(call, &r) || !apply_script_flags(&r, f.flags)) return;
     r.name = f.name;
-    struct buf why = scratch_new(call);
-    struct sandbox *sandbox = function_sandbox(call->scripts, f.library, &why);
+    struct buf why = eval_scratch_buf(call);
+    struct sandbox *sandbox = function_library_sandbox(call->scripts, f.library, &why);
     if (sandbox != NULL) run_script(&r, sandbox);
     /* The library failed to load. That happens if a different sennit version accepted the
      * library in FUNCTION LOAD, but this version cannot load it. */
@@ -225,42 +228,42 @@ void eval_fcall(const struct command_call *call)
     buf_free(&why);
 }
 
-static void exists(const struct command_call *call)
+static void handle_script_exists(const struct command_call *call)
 {
     reply_array(call->reply, call->n_args - 2);
     for (uint32_t i = 2; i < call->n_args; i++)
-        reply_int(call->reply, scripts_find(call->scripts, call->args[i]) != NULL);
+        reply_int(call->reply, script_cache_find(call->scripts, call->args[i]) != NULL);
 }
 
-static void forget(const struct command_call *call)
+static void handle_script_flush(const struct command_call *call)
 {
     if (call->n_args > 3 || (call->n_args == 3 && !bytes_equal_nocase(call->args[2], "sync") &&
                              !bytes_equal_nocase(call->args[2], "async"))) {
-        eval_refuse(call, ERROR_SCRIPT_FLUSH);
+        eval_reply_error(call, ERROR_SCRIPT_FLUSH);
         return;
     }
-    scripts_forget(call->scripts);
+    script_cache_clear(call->scripts);
     reply_ok(call->reply);
 }
 
-void eval_script_texts(const struct command_call *call)
+void eval_script_subcommand(const struct command_call *call)
 {
     const struct script *script;
 
     switch ((int)call->command->id) {
     case COMMAND_SCRIPT_LOAD:
-        script = keep(call, call->args[2]);
+        script = compile_and_cache_script(call, call->args[2]);
         if (script != NULL) reply_bulk_str(call->reply, script->sha);
         break;
-    case COMMAND_SCRIPT_EXISTS: exists(call); break;
-    case COMMAND_SCRIPT_FLUSH: forget(call); break;
+    case COMMAND_SCRIPT_EXISTS: handle_script_exists(call); break;
+    case COMMAND_SCRIPT_FLUSH: handle_script_flush(call); break;
     case COMMAND_FUNCTION_KILL:
-    case COMMAND_SCRIPT_KILL: eval_refuse(call, ERROR_SCRIPT_IDLE); break;
-    case COMMAND_SCRIPT_DEBUG: eval_refuse(call, ERROR_SCRIPT_DEBUG); break;
+    case COMMAND_SCRIPT_KILL: eval_reply_error(call, ERROR_SCRIPT_IDLE); break;
+    case COMMAND_SCRIPT_DEBUG: eval_reply_error(call, ERROR_SCRIPT_DEBUG); break;
     }
 }
 
-struct scripts *command_scripts(struct mem *mem)
+struct script_cache *command_new_script_cache(struct mem *mem)
 {
-    return scripts_new(mem, script_open);
+    return script_cache_new(mem, script_install_globals);
 }

@@ -35,43 +35,43 @@ struct script_run {
     const struct bytes *keys, *args;
     uint32_t n_keys, n_args;
     uint32_t last_key; /* Index in `keys` of the key that a command used last. */
-    bool reads_only;
+    bool is_read_only;
     /* A command that fails with FULL stops and undoes the script. */
     bool stops_if_full;
     uint8_t resp; /* The RESP version of the replies that the script receives. */
-    uint64_t random;
+    uint64_t random_state;
     /* The size of the request's writes and pub/sub messages (script_output_bytes()) when
      * the script began. Only later output counts against the script's limit. */
     uint64_t output_before;
-    struct buf heard; /* The reply to the script's last command. */
-    struct buf found; /* The matches of the running KEYS or SCAN. */
-    struct buf error; /* The error text for the reply if the script fails. */
+    struct buf last_reply;   /* The reply to the script's last command. */
+    struct buf matched_keys; /* The matches of the running KEYS or SCAN. */
+    struct buf error;        /* The error text for the reply if the script fails. */
     /* The error code if sennit stopped the script or cannot return its result. Otherwise
      * ERROR_NONE. */
-    enum error_code refused;
+    enum error_code abort_error;
 };
 
-/* Installs the `redis` API and the other libraries in a Lua state. Passed to
- * scripts_new(). */
-int script_open(lua_State *L);
-/* Returns the state of the script that is running in `L`, as set by script_begin(). */
-struct script_run *script_run_of(lua_State *L);
+/* Installs the `redis_functions` API and the other libraries in a Lua state. Passed to
+ * script_cache_new(). */
+int script_install_globals(lua_State *L);
+/* Returns the state of the script that is running in `L`, as set by script_set_current_run(). */
+struct script_run *script_current_run(lua_State *L);
 /* Attaches `r`, the state of the script that is about to run, to the Lua state. */
-void script_begin(lua_State *L, struct script_run *r);
+void script_set_current_run(lua_State *L, struct script_run *r);
 
 /* Returns the size of the writes and pub/sub messages that the request has produced so
  * far. */
 uint64_t script_output_bytes(const struct command_call *call);
 
 /* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */
-bool script_lists_keys(const struct command *c);
+bool script_is_key_listing_command(const struct command *c);
 /* Executes KEYS, SCAN, DBSIZE or RANDOMKEY for a script, on the shard where the script
- * runs, and writes the reply to r->heard. If the script reaches a limit, raises a Lua
+ * runs, and writes the reply to r->last_reply. If the script reaches a limit, raises a Lua
  * error that ends the script. */
 void script_list_keys(lua_State *L, struct script_run *r, const struct command_call *call);
 
 /* Converts a command's RESP reply to a Lua value and pushes that value. */
-void script_push(lua_State *L, struct bytes reply);
+void script_push_reply(lua_State *L, struct bytes reply);
 /* Writes the Lua value on top of the stack as the call's reply. On failure, writes
  * nothing and returns the error code. */
-enum error_code script_reply(const struct command_call *call, lua_State *L);
+enum error_code script_reply_with_result(const struct command_call *call, lua_State *L);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the `redis` table for scripts, including redis.call(), and math.random().
- * Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is counted in
- * steps, and one step is about one Lua instruction. */
+/* Implements the `redis_functions` table for scripts, including redis.call(), and
+ * math.random_state(). Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is
+ * counted in steps, and one step is about one Lua instruction. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <math.h>
@@ -24,26 +24,26 @@ enum {
     /* Each element of a large removal raises the script's limit by this many steps. */
     REMOVAL_STEPS = 100,
     REPLICATE_ALL = 3,
-    WARNING = 3,
+    LOG_LEVEL_WARNING = 3,
 };
 
-#define RUN "run" /* Key in the Lua registry of the current struct script_run. */
+#define RUN_REGISTRY_KEY "run" /* Key in the Lua registry of the current struct script_run. */
 
-void script_begin(lua_State *L, struct script_run *r)
+void script_set_current_run(lua_State *L, struct script_run *r)
 {
     lua_pushlightuserdata(L, r);
-    lua_setfield(L, LUA_REGISTRYINDEX, RUN);
+    lua_setfield(L, LUA_REGISTRYINDEX, RUN_REGISTRY_KEY);
 }
 
-struct script_run *script_run_of(lua_State *L)
+struct script_run *script_current_run(lua_State *L)
 {
-    lua_getfield(L, LUA_REGISTRYINDEX, RUN);
+    lua_getfield(L, LUA_REGISTRYINDEX, RUN_REGISTRY_KEY);
     struct script_run *r = lua_touserdata(L, -1);
     lua_pop(L, 1);
     return r;
 }
 
-static int push_field(lua_State *L, const char *field, const char *text)
+static int push_single_field_table(lua_State *L, const char *field, const char *text)
 {
     lua_createtable(L, 0, 1);
     lua_pushstring(L, text);
@@ -51,9 +51,9 @@ static int push_field(lua_State *L, const char *field, const char *text)
     return 1;
 }
 
-static int raise(lua_State *L, const char *text)
+static int raise_error_table(lua_State *L, const char *text)
 {
-    push_field(L, "err", text);
+    push_single_field_table(L, "err", text);
     return lua_error(L);
 }
 
@@ -65,12 +65,12 @@ static void push_number_text(lua_State *L, lua_Number n)
 {
     char text[DOUBLE_TEXT_MAX];
 
-    if (n != floor(n) || fabs(n) > 0x1p62) sandbox_count(L, FRACTION_STEPS);
+    if (n != floor(n) || fabs(n) > 0x1p62) sandbox_charge_steps(L, FRACTION_STEPS);
     double_format(text, n == 0 ? 0 : n);
     lua_pushstring(L, text);
 }
 
-static void take_args(lua_State *L, struct bytes *args, int n)
+static void read_command_args(lua_State *L, struct bytes *args, int n)
 {
     for (int i = 1; i <= n; i++) {
         size_t len;
@@ -83,7 +83,7 @@ static void take_args(lua_State *L, struct bytes *args, int n)
     }
 }
 
-static enum error_code args_refusal(lua_State *L, int n)
+static enum error_code check_lua_arg_types(lua_State *L, int n)
 {
     for (int i = 1; i <= n; i++)
         if (!lua_isstring(L, i)) return ERROR_LUA_ARGS;
@@ -101,26 +101,28 @@ static bool has_block_option(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-static enum error_code refusal(const struct script_run *r, const struct command *c,
-                               const struct bytes *args, uint32_t n_args)
+static enum error_code check_command_allowed(const struct script_run *r, const struct command *c,
+                                             const struct bytes *args, uint32_t n_args)
 {
     if (c == NULL) return ERROR_LUA_UNKNOWN;
     if (!command_arity_ok(c, n_args)) return ERROR_LUA_ARITY;
-    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c)) return ERROR_LUA_REFUSED;
+    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_is_key_listing_command(c))
+        return ERROR_LUA_REFUSED;
     if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
         return ERROR_LUA_REFUSED;
     if (c->id == COMMAND_MIRROR_APPLY) return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
-    if (r->reads_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;
+    if (r->is_read_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;
     /* A script that can write runs without `may_write` only in a mirror. */
     if (!r->call->may_write && (c->flags & CF_WRITE)) return ERROR_MIRROR;
-    if (r->call->full != ERROR_NONE && command_may_grow(c, args, n_args)) return r->call->full;
+    if (r->call->full_error != ERROR_NONE && command_may_add_data(c, args, n_args))
+        return r->call->full_error;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) && has_block_option(args, n_args))
         return ERROR_LUA_BLOCK;
     return ERROR_NONE;
 }
 
-static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
+static bool is_declared_key(lua_State *L, struct script_run *r, struct bytes key)
 {
     /* Start the search at the entry of KEYS that matched last, because scripts usually
      * access their keys in order. */
@@ -128,161 +130,164 @@ static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
 
     while (i < r->n_keys && !bytes_equal(r->keys[at], key))
         at = (r->last_key + ++i) % r->n_keys;
-    sandbox_count(L, i / KEYS_PER_STEP);
+    sandbox_charge_steps(L, i / KEYS_PER_STEP);
     r->last_key = at;
     return i < r->n_keys;
 }
 
 /* Stops the script if the command uses a key that the script may not access. Keys in the
  * script's KEYS table are skipped, because they were checked before the script began. */
-static void check_keys(lua_State *L, struct script_run *r, const struct command *c,
-                       const struct bytes *args, uint32_t n_args)
+static void check_undeclared_keys(lua_State *L, struct script_run *r, const struct command *c,
+                                  const struct bytes *args, uint32_t n_args)
 {
     const struct view *view = r->call->view;
     uint32_t at = 0;
 
     while ((at = command_next_key(c, at, args, n_args)) != 0) {
-        if (is_named(L, r, args[at])) continue;
-        r->refused = view->touch(view->ctx, args[at], (c->flags & CF_WRITE) != 0);
-        if (r->refused != ERROR_NONE)
-            sandbox_stop(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
+        if (is_declared_key(L, r, args[at])) continue;
+        r->abort_error = view->check_undeclared_key(view->ctx, args[at],
+                                                    (c->flags & CF_WRITE) != 0);
+        if (r->abort_error != ERROR_NONE)
+            sandbox_abort_script(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
     }
 }
 
 /* Evaluates a command for the script. Returns the command's cost, including its writes,
  * as the number of Lua instructions (steps) to charge to the script's limit. */
-static size_t run(lua_State *L, struct script_run *r, const struct command *c,
-                  const struct bytes *args, uint32_t n_args)
+static size_t run_command_for_script(lua_State *L, struct script_run *r, const struct command *c,
+                                     const struct bytes *args, uint32_t n_args)
 {
-    struct reply reply = {&r->heard, r->resp};
+    struct reply reply = {&r->last_reply, r->resp};
     struct command_call call = *r->call;
-    uint64_t written = 0, removed = 0;
+    uint64_t work_bytes = 0, removed = 0;
 
     call.command = c;
     call.args = args;
     call.n_args = n_args;
     call.reply = &reply;
-    call.far = NULL;
-    if (call.outbox != NULL && call.outbox->said == NULL) call.outbox = NULL;
-    call.written = &written;
-    call.removed = &removed;
+    call.external = NULL;
+    if (call.outbox != NULL && call.outbox->messages == NULL) call.outbox = NULL;
+    call.work_bytes = &work_bytes;
+    call.n_removed = &removed;
     /* Lower the reply limit from REPLY_BYTES_MAX to SCRIPT_BYTES_MAX, because the script
-     * could not hold a longer reply. The reply's size is measured from `reply_from`, so a
+     * could not hold a longer reply. The reply's size is measured from `reply_start`, so a
      * negative (wrapped) start uses up the difference. */
-    call.reply_from = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
-    if (script_lists_keys(c))
+    call.reply_start = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
+    if (script_is_key_listing_command(c))
         script_list_keys(L, r, &call);
     else
         command_run(&call);
     /* A script that trims a collection must succeed at any size, or the collection could
      * only grow. Each element can be removed only once, so the extra time is limited. */
     if (UNLIKELY(removed > 0))
-        sandbox_extend(L, removed * REMOVAL_STEPS, removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
-    return ARG_STEPS * n_args + (r->heard.len + written) / SCRIPT_BYTES_PER_STEP +
-           (c->id == COMMAND_RANDOMKEY ? call.steps_max : 0);
+        sandbox_extend_limits(L, removed * REMOVAL_STEPS,
+                              removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
+    return ARG_STEPS * n_args + (r->last_reply.len + work_bytes) / SCRIPT_BYTES_PER_STEP +
+           (c->id == COMMAND_RANDOMKEY ? call.scan_keys_max : 0);
 }
 
 uint64_t script_output_bytes(const struct command_call *call)
 {
     const struct view *view = call->view;
-    const struct buf *messages = call->outbox != NULL ? call->outbox->said : NULL;
+    const struct buf *messages = call->outbox != NULL ? call->outbox->messages : NULL;
 
     return (view->entry_bytes != NULL ? view->entry_bytes(view->ctx) : 0) +
            (messages != NULL ? messages->len : 0);
 }
 
-static void show_to_monitors(const struct script_run *r, const struct bytes *args, uint32_t n_args)
+static void feed_monitors(const struct script_run *r, const struct bytes *args, uint32_t n_args)
 {
-    const struct scripts *s = r->call->scripts;
+    const struct script_cache *s = r->call->scripts;
     const struct view *view = r->call->view;
 
     if (s->monitor == NULL) return;
     s->monitor(s->ctx, view->database != NULL ? view->database(view->ctx) : 0, args, n_args);
 }
 
-static void check_limits(lua_State *L, const struct script_run *r)
+static void enforce_script_limits(lua_State *L, const struct script_run *r)
 {
-    sandbox_check_time(L);
+    sandbox_enforce_time_limit(L);
     if (script_output_bytes(r->call) > r->output_before + SCRIPT_OUTPUT_MAX)
-        sandbox_stop(L, "a script may write and publish at most 128 MB; split the work");
+        sandbox_abort_script(L, "a script may write and publish at most 128 MB; split the work");
 }
 
 /* Returns whether the script's user may not execute the command. In that case writes the
- * error to r->heard. */
-static bool is_denied(struct script_run *r, const struct command *c, const struct bytes *args,
-                      uint32_t n_args)
+ * error to r->last_reply. */
+static bool is_denied_by_acl(struct script_run *r, const struct command *c,
+                             const struct bytes *args, uint32_t n_args)
 {
-    const struct caller *caller = r->call->caller;
+    const struct caller_permissions *caller = r->call->caller;
 
     if (LIKELY(caller == NULL)) return false;
-    struct buf why = scratch_new(r->call);
+    struct buf why = eval_scratch_buf(r->call);
     const bool denied = !caller->may_run(caller, c, args, n_args, &why);
     if (denied)
-        reply_errorf(&(struct reply){&r->heard, 2}, "ERR ACL failure in script: %.*s", (int)why.len,
-                     (const char *)why.at);
+        reply_errorf(&(struct reply){&r->last_reply, 2}, "ERR ACL failure in script: %.*s",
+                     (int)why.len, (const char *)why.at);
     buf_free(&why);
     return denied;
 }
 
 /* Executes the command whose arguments are on the Lua stack, and leaves the reply in
- * r->heard. */
-static void call_command(lua_State *L, struct script_run *r)
+ * r->last_reply. */
+static void call_command_from_lua(lua_State *L, struct script_run *r)
 {
     const int n = lua_gettop(L);
     const struct command *container, *c = NULL;
     struct bytes *args = lua_newuserdata(L, (size_t)n * sizeof *args);
-    enum error_code o = args_refusal(L, n);
+    enum error_code error = check_lua_arg_types(L, n);
 
-    r->heard.len = 0;
-    if (o == ERROR_NONE) {
-        take_args(L, args, n);
+    r->last_reply.len = 0;
+    if (error == ERROR_NONE) {
+        read_command_args(L, args, n);
         c = command_find(args, (uint32_t)n, &container);
-        o = refusal(r, c, args, (uint32_t)n);
+        error = check_command_allowed(r, c, args, (uint32_t)n);
     }
     /* As in Redis, a missing permission takes precedence over all errors except those of
      * a command that no script can execute. */
-    if (c != NULL && o != ERROR_LUA_ARITY && o != ERROR_LUA_REFUSED &&
-        is_denied(r, c, args, (uint32_t)n))
+    if (c != NULL && error != ERROR_LUA_ARITY && error != ERROR_LUA_REFUSED &&
+        is_denied_by_acl(r, c, args, (uint32_t)n))
         return;
-    if (o != ERROR_NONE && o == r->call->full &&
-        (eval_awaits_memory(r->call, true) || r->stops_if_full)) {
-        r->refused = o;
-        sandbox_stop(L, "the script is undone");
+    if (error != ERROR_NONE && error == r->call->full_error &&
+        (eval_retry_when_memory_frees(r->call, true) || r->stops_if_full)) {
+        r->abort_error = error;
+        sandbox_abort_script(L, "the script is undone");
     }
-    if (o != ERROR_NONE) {
-        struct reply reply = {&r->heard, 2};
-        if (o == ERROR_LUA_BLOCK)
-            reply_errorf(&reply, error_row(o)->text, (int)args[0].len, (const char *)args[0].at);
+    if (error != ERROR_NONE) {
+        struct reply reply = {&r->last_reply, 2};
+        if (error == ERROR_LUA_BLOCK)
+            reply_errorf(&reply, error_by_code(error)->text, (int)args[0].len,
+                         (const char *)args[0].at);
         else
-            reply_error(&reply, error_row(o)->text);
+            reply_error(&reply, error_by_code(error)->text);
         return;
     }
-    check_keys(L, r, c, args, (uint32_t)n);
-    show_to_monitors(r, args, (uint32_t)n);
-    sandbox_count(L, run(L, r, c, args, (uint32_t)n));
-    if (*r->call->stopped) sandbox_stop(L, "a command must wait for a key or for memory");
-    check_limits(L, r);
+    check_undeclared_keys(L, r, c, args, (uint32_t)n);
+    feed_monitors(r, args, (uint32_t)n);
+    sandbox_charge_steps(L, run_command_for_script(L, r, c, args, (uint32_t)n));
+    if (*r->call->aborted) sandbox_abort_script(L, "a command must wait for a key or for memory");
+    enforce_script_limits(L, r);
 }
 
 static int redis_pcall(lua_State *L)
 {
-    struct script_run *r = script_run_of(L);
+    struct script_run *r = script_current_run(L);
 
-    call_command(L, r);
+    call_command_from_lua(L, r);
     lua_settop(L, 0); /* Make room for the reply; the arguments may fill the stack. */
-    script_push(L, buf_bytes(&r->heard));
+    script_push_reply(L, buf_bytes(&r->last_reply));
     return 1;
 }
 
 static int redis_call(lua_State *L)
 {
     redis_pcall(L);
-    return script_run_of(L)->heard.at[0] == '-' ? lua_error(L) : 1;
+    return script_current_run(L)->last_reply.at[0] == '-' ? lua_error(L) : 1;
 }
 
-/* ---- Other functions of the `redis` table ---- */
+/* ---- Other functions of the `redis_functions` table ---- */
 
-static bool is_one_text(lua_State *L)
+static bool has_single_string_arg(lua_State *L)
 {
     return lua_gettop(L) == 1 && lua_type(L, 1) == LUA_TSTRING;
 }
@@ -292,17 +297,17 @@ static bool is_one_text(lua_State *L)
 /* Implements redis.error_reply(). A single-word message gets the prefix ERR. */
 static int redis_error_reply(lua_State *L)
 {
-    if (!is_one_text(L)) return push_field(L, "err", WRONG_ARGS);
+    if (!has_single_string_arg(L)) return push_single_field_table(L, "err", WRONG_ARGS);
     const char *text = lua_tostring(L, 1);
     text += *text == '-';
     if (strchr(text, ' ') == NULL) text = lua_pushfstring(L, "ERR %s", text);
-    return push_field(L, "err", text);
+    return push_single_field_table(L, "err", text);
 }
 
 static int redis_status_reply(lua_State *L)
 {
-    if (!is_one_text(L)) return push_field(L, "err", WRONG_ARGS);
-    return push_field(L, "ok", lua_tostring(L, 1));
+    if (!has_single_string_arg(L)) return push_single_field_table(L, "err", WRONG_ARGS);
+    return push_single_field_table(L, "ok", lua_tostring(L, 1));
 }
 
 static int redis_sha1hex(lua_State *L)
@@ -310,9 +315,9 @@ static int redis_sha1hex(lua_State *L)
     char sha[SCRIPT_SHA_LEN + 1];
     size_t len;
 
-    if (lua_gettop(L) != 1) return raise(L, "ERR wrong number of arguments");
+    if (lua_gettop(L) != 1) return raise_error_table(L, "ERR wrong number of arguments");
     const char *text = lua_tolstring(L, 1, &len);
-    sandbox_count(L, len / SCRIPT_BYTES_PER_STEP);
+    sandbox_charge_steps(L, len / SCRIPT_BYTES_PER_STEP);
     script_sha((struct bytes){(const uint8_t *)text, text != NULL ? len : 0}, sha);
     lua_pushstring(L, sha);
     return 1;
@@ -322,34 +327,37 @@ static int redis_sha1hex(lua_State *L)
  * command. */
 static int redis_acl_check_cmd(lua_State *L)
 {
-    const struct caller *caller = script_run_of(L)->call->caller;
+    const struct caller_permissions *caller = script_current_run(L)->call->caller;
     const int n = lua_gettop(L);
     const struct command *container;
-    const enum error_code o = args_refusal(L, n);
+    const enum error_code error = check_lua_arg_types(L, n);
 
-    if (o != ERROR_NONE) return raise(L, error_row(o)->text);
+    if (error != ERROR_NONE) return raise_error_table(L, error_by_code(error)->text);
     struct bytes *args = lua_newuserdata(L, (size_t)n * sizeof *args);
-    take_args(L, args, n);
+    read_command_args(L, args, n);
     const struct command *c = command_find(args, (uint32_t)n, &container);
-    if (c == NULL) return raise(L, "ERR Invalid command passed to redis.acl_check_cmd()");
+    if (c == NULL)
+        return raise_error_table(L, "ERR Invalid command passed to redis.acl_check_cmd()");
     if (!command_arity_ok(c, (uint32_t)n))
-        return raise(L, "ERR Wrong number of args for redis.acl_check_cmd()");
-    sandbox_count(L, ARG_STEPS * (size_t)n);
+        return raise_error_table(L, "ERR Wrong number of args for redis.acl_check_cmd()");
+    sandbox_charge_steps(L, ARG_STEPS * (size_t)n);
     lua_pushboolean(L, caller == NULL || caller->may_run(caller, c, args, (uint32_t)n, NULL));
-    sandbox_check_time(L);
+    sandbox_enforce_time_limit(L);
     return 1;
 }
 
 static int redis_log(lua_State *L)
 {
-    const struct scripts *scripts = script_run_of(L)->call->scripts;
+    const struct script_cache *scripts = script_current_run(L)->call->scripts;
     const int n = lua_gettop(L);
     size_t len;
 
-    if (n < 2) return raise(L, "ERR redis.log() requires two arguments or more.");
-    if (!lua_isnumber(L, 1)) return raise(L, "ERR First argument must be a number (log level).");
+    if (n < 2) return raise_error_table(L, "ERR redis.log() requires two arguments or more.");
+    if (!lua_isnumber(L, 1))
+        return raise_error_table(L, "ERR First argument must be a number (log level).");
     const lua_Integer level = lua_tointeger(L, 1);
-    if (level < 0 || level > WARNING) return raise(L, "ERR Invalid debug level.");
+    if (level < 0 || level > LOG_LEVEL_WARNING)
+        return raise_error_table(L, "ERR Invalid debug level.");
     lua_pushliteral(L, "");
     for (int i = 2; i <= n; i++) {
         if (!lua_isstring(L, i)) continue;
@@ -367,9 +375,11 @@ static int redis_setresp(lua_State *L)
 {
     const lua_Integer version = lua_tointeger(L, 1);
 
-    if (lua_gettop(L) != 1) return raise(L, "ERR redis.setresp() requires one argument.");
-    if (version != 2 && version != 3) return raise(L, "ERR RESP version must be 2 or 3.");
-    script_run_of(L)->resp = (uint8_t)version;
+    if (lua_gettop(L) != 1)
+        return raise_error_table(L, "ERR redis.setresp() requires one argument.");
+    if (version != 2 && version != 3)
+        return raise_error_table(L, "ERR RESP version must be 2 or 3.");
+    script_current_run(L)->resp = (uint8_t)version;
     return 0;
 }
 
@@ -385,32 +395,33 @@ static int redis_set_repl(lua_State *L)
 {
     const lua_Integer flags = lua_tointeger(L, 1);
 
-    if (lua_gettop(L) != 1) return raise(L, "ERR redis.set_repl() requires one argument.");
+    if (lua_gettop(L) != 1)
+        return raise_error_table(L, "ERR redis.set_repl() requires one argument.");
     if (flags < 0 || flags > REPLICATE_ALL)
-        return raise(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, "
-                        "REPL_ALL or REPL_NONE.");
+        return raise_error_table(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, "
+                                    "REPL_ALL or REPL_NONE.");
     return 0;
 }
 
-/* ---- math.random(), with the drand48() generator that Redis uses ---- */
+/* ---- math.random_state(), with the drand48() generator that Redis uses ---- */
 
 static int math_random(lua_State *L)
 {
     const uint64_t factor = 0x5deece66d, mask = (UINT64_C(1) << 48) - 1;
-    struct script_run *r = script_run_of(L);
+    struct script_run *r = script_current_run(L);
     const int n = lua_gettop(L);
 
-    r->random = (r->random * factor + 0xb) & mask;
-    const lua_Number part = (lua_Number)((r->random >> 17) % INT32_MAX) / INT32_MAX;
+    r->random_state = (r->random_state * factor + 0xb) & mask;
+    const lua_Number fraction = (lua_Number)((r->random_state >> 17) % INT32_MAX) / INT32_MAX;
     if (n == 0) {
-        lua_pushnumber(L, part);
+        lua_pushnumber(L, fraction);
         return 1;
     }
     if (n > 2) return luaL_error(L, "wrong number of arguments");
-    const lua_Number least = n == 2 ? luaL_checknumber(L, 1) : 1;
-    const lua_Number most = luaL_checknumber(L, n);
-    luaL_argcheck(L, least <= most, n, "interval is empty");
-    lua_pushnumber(L, floor(part * (most - least + 1)) + least);
+    const lua_Number min = n == 2 ? luaL_checknumber(L, 1) : 1;
+    const lua_Number max = luaL_checknumber(L, n);
+    luaL_argcheck(L, min <= max, n, "interval is empty");
+    lua_pushnumber(L, floor(fraction * (max - min + 1)) + min);
     return 1;
 }
 
@@ -418,7 +429,7 @@ static int math_randomseed(lua_State *L)
 {
     const uint32_t seed = (uint32_t)luaL_checkinteger(L, 1);
 
-    script_run_of(L)->random = (uint64_t)seed << 16 | 0x330e;
+    script_current_run(L)->random_state = (uint64_t)seed << 16 | 0x330e;
     return 0;
 }
 
@@ -449,21 +460,21 @@ static void bit_open(lua_State *L)
 
 /* ---- Globals ---- */
 
-static int on_unknown(lua_State *L)
+static int on_unknown_global(lua_State *L)
 {
     lua_settop(L, 2);
     return luaL_error(L, "Script attempted to access nonexistent global variable '%s'",
                       lua_isstring(L, 2) ? lua_tostring(L, 2) : luaL_typename(L, 2));
 }
 
-static int on_new(lua_State *L)
+static int on_new_global(lua_State *L)
 {
     return luaL_error(L, "Attempt to modify a readonly table");
 }
 
 /* Implements pcall(). As in Redis, an error of the form {err = text} is returned as just
  * the text. */
-static int base_pcall(lua_State *L)
+static int pcall_with_error_text(lua_State *L)
 {
     const int n = sandbox_pcall(L);
 
@@ -476,7 +487,7 @@ static int base_pcall(lua_State *L)
     return n;
 }
 
-static const luaL_Reg redis[] = {
+static const luaL_Reg redis_functions[] = {
     {"call", redis_call},
     {"pcall", redis_pcall},
     {"error_reply", redis_error_reply},
@@ -496,7 +507,7 @@ static const struct {
     {"LOG_DEBUG", 0},
     {"LOG_VERBOSE", 1},
     {"LOG_NOTICE", 2},
-    {"LOG_WARNING", WARNING},
+    {"LOG_WARNING", LOG_LEVEL_WARNING},
     {"REPL_NONE", 0},
     {"REPL_AOF", 1},
     {"REPL_SLAVE", 2},
@@ -504,20 +515,20 @@ static const struct {
     {"REPL_ALL", REPLICATE_ALL},
     {"REDIS_VERSION_NUM", REDIS_VERSION_NUMBER},
 };
-static const luaL_Reg chance[] = {
+static const luaL_Reg random_functions[] = {
     {"random", math_random},
     {"randomseed", math_randomseed},
     {NULL, NULL},
 };
-static const luaL_Reg strangers[] = {
-    {"__index", on_unknown},
-    {"__newindex", on_new},
+static const luaL_Reg globals_metamethods[] = {
+    {"__index", on_unknown_global},
+    {"__newindex", on_new_global},
     {NULL, NULL},
 };
 
-int script_open(lua_State *L)
+int script_install_globals(lua_State *L)
 {
-    library_open_rest(L);
+    library_open_nondeterministic(L);
     cjson_open(L);
     msgpack_open(L);
     struct_open(L);
@@ -525,7 +536,7 @@ int script_open(lua_State *L)
     lua_settop(L, 0);
 
     lua_newtable(L);
-    luaL_register(L, NULL, redis);
+    luaL_register(L, NULL, redis_functions);
     for (size_t i = 0; i < sizeof constants / sizeof *constants; i++) {
         lua_pushinteger(L, constants[i].value);
         lua_setfield(L, 1, constants[i].name);
@@ -534,13 +545,13 @@ int script_open(lua_State *L)
     lua_setfield(L, 1, "REDIS_VERSION");
     lua_setglobal(L, "redis");
     lua_getglobal(L, "math");
-    luaL_register(L, NULL, chance);
+    luaL_register(L, NULL, random_functions);
 
-    lua_pushcfunction(L, base_pcall);
+    lua_pushcfunction(L, pcall_with_error_text);
     lua_setglobal(L, "pcall");
     lua_pushvalue(L, LUA_GLOBALSINDEX);
     lua_newtable(L);
-    luaL_register(L, NULL, strangers);
+    luaL_register(L, NULL, globals_metamethods);
     lua_setmetatable(L, -2);
     return 0;
 }

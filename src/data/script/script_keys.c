@@ -16,28 +16,28 @@ enum {
 };
 
 /* Selects the bits of a SCAN cursor that give a position in the shard's iteration order
- * (the upper bits of struct key_place). A client's cursor also identifies the keyspace in
+ * (the upper bits of struct key_position). A client's cursor also identifies the keyspace in
  * the bits above this mask. */
-#define CURSOR_MASK ((UINT64_C(1) << (KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT)) - 1)
+#define CURSOR_MASK ((UINT64_C(1) << (KEY_POSITION_BITS - SCAN_CURSOR_DROPPED_BITS)) - 1)
 
-struct listing {
+struct key_listing {
     struct bytes glob;
     const struct bytes *type; /* The TYPE filter, or NULL for any type. */
     uint64_t count;           /* Number of keys still to be examined. */
     uint64_t from; /* The position in the shard's iteration order at which to continue. */
     /* The position in the shard's iteration order at which the scan ends. No later key
      * can match the pattern. */
-    struct key_place end;
-    uint64_t n_found; /* Number of keys in script_run.found. */
+    struct key_position end;
+    uint64_t n_found; /* Number of keys in script_run.matched_keys. */
 };
 
 /* Reads the arguments of SCAN.  Returns the error if one is invalid. */
-static enum error_code parse_scan(const struct command_call *call, struct listing *l)
+static enum error_code parse_scan_args(const struct command_call *call, struct key_listing *l)
 {
     int64_t n;
 
     if (!parse_i64(call->args[1], &n) || n < 0) return ERROR_CURSOR;
-    l->from = ((uint64_t)n & CURSOR_MASK) << KEY_PLACE_CURSOR_CUT;
+    l->from = ((uint64_t)n & CURSOR_MASK) << SCAN_CURSOR_DROPPED_BITS;
     l->count = SCAN_DEFAULT_COUNT;
     for (uint32_t i = 2; i < call->n_args; i += 2) {
         if (i + 1 == call->n_args) return ERROR_SYNTAX;
@@ -56,9 +56,9 @@ static enum error_code parse_scan(const struct command_call *call, struct listin
     return ERROR_NONE;
 }
 
-/* Examines the next `count` keys of the shard, and appends the matches to r->found. */
-static void scan_once(struct script_run *r, const struct command_call *call, struct listing *l,
-                      uint64_t count)
+/* Examines the next `count` keys of the shard, and appends the matches to r->matched_keys. */
+static void scan_key_batch(struct script_run *r, const struct command_call *call,
+                           struct key_listing *l, uint64_t count)
 {
     char from_text[I64_TEXT_MAX], count_text[I64_TEXT_MAX];
     const struct bytes args[] = {
@@ -67,54 +67,54 @@ static void scan_once(struct script_run *r, const struct command_call *call, str
         BYTES_OF("MATCH"), l->glob,
         BYTES_OF("TYPE"),  l->type != NULL ? *l->type : BYTES_OF(""),
     };
-    struct command_call part = *call;
+    struct command_call scan_call = *call;
     /* The row keeps the id of the script's command, whose permissions select the keys. */
     struct command as_scan = *call->command;
-    struct bytes place;
+    struct bytes position;
     int64_t n, from;
 
-    as_scan.eval = command_row(COMMAND_SCAN)->eval;
-    part.command = &as_scan;
-    part.args = args;
-    part.n_args = l->type != NULL ? 8 : 6;
-    command_run(&part);
-    struct cursor in = cursor_of(buf_bytes(&r->heard));
-    check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &place) &&
-          reply_read_head(&in, '*', &n));
+    as_scan.eval = command_by_id(COMMAND_SCAN)->eval;
+    scan_call.command = &as_scan;
+    scan_call.args = args;
+    scan_call.n_args = l->type != NULL ? 8 : 6;
+    command_run(&scan_call);
+    struct cursor in = cursor_of(buf_bytes(&r->last_reply));
+    check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &position) &&
+          reply_read_header(&in, '*', &n));
     /* The reply gives the position at which to continue, or the word "end" after the
      * shard's last key. */
-    l->from = parse_i64(place, &from) ? (uint64_t)from : l->end.v;
+    l->from = parse_i64(position, &from) ? (uint64_t)from : l->end.v;
     l->n_found += (uint64_t)n;
-    buf_put(&r->found, in.at, cursor_left(&in));
-    r->heard.len = 0;
+    buf_put(&r->matched_keys, in.at, cursor_remaining(&in));
+    r->last_reply.len = 0;
 }
 
 /* Replies to a script's KEYS or SCAN. The keys are examined in batches, and the script's
  * limits are checked after each batch. */
-static void list_keys(lua_State *L, struct script_run *r, const struct command_call *call,
-                      struct listing *l)
+static void reply_matching_keys(lua_State *L, struct script_run *r, const struct command_call *call,
+                                struct key_listing *l)
 {
-    r->found.len = 0;
+    r->matched_keys.len = 0;
     while (l->count > 0 && l->from < l->end.v) {
-        const uint64_t count = l->count < call->steps_max ? l->count : call->steps_max;
-        scan_once(r, call, l, count);
+        const uint64_t count = l->count < call->scan_keys_max ? l->count : call->scan_keys_max;
+        scan_key_batch(r, call, l, count);
         l->count -= count;
-        sandbox_count(L, count * STEPS_PER_KEY);
-        sandbox_check_time(L);
-        if (r->found.len > SCRIPT_BYTES_MAX)
-            sandbox_stop(L,
-                         "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
+        sandbox_charge_steps(L, count * STEPS_PER_KEY);
+        sandbox_enforce_time_limit(L);
+        if (r->matched_keys.len > SCRIPT_BYTES_MAX)
+            sandbox_abort_script(
+                L, "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
     }
     if (call->command->id == COMMAND_SCAN) {
         reply_array(call->reply, 2);
         reply_bulk_int(call->reply,
-                       l->from < l->end.v ? (int64_t)(l->from >> KEY_PLACE_CURSOR_CUT) : 0);
+                       l->from < l->end.v ? (int64_t)(l->from >> SCAN_CURSOR_DROPPED_BITS) : 0);
     }
     reply_array(call->reply, l->n_found);
-    buf_put(call->reply->out, r->found.at, r->found.len);
+    buf_put(call->reply->out, r->matched_keys.at, r->matched_keys.len);
 }
 
-bool script_lists_keys(const struct command *c)
+bool script_is_key_listing_command(const struct command *c)
 {
     return c->id == COMMAND_KEYS || c->id == COMMAND_SCAN || c->id == COMMAND_DBSIZE ||
            c->id == COMMAND_RANDOMKEY;
@@ -124,23 +124,24 @@ void script_list_keys(lua_State *L, struct script_run *r, const struct command_c
 {
     const enum command_id id = call->command->id;
     const struct view *view = call->view;
-    struct listing l = {.glob = id == COMMAND_KEYS ? call->args[1] : BYTES_OF("*"),
-                        .count = UINT64_MAX,
-                        .end = {UINT64_C(1) << KEY_PLACE_BITS}};
-    struct key_place begin = {0};
-    enum error_code o = id == COMMAND_SCAN ? parse_scan(call, &l) : ERROR_NONE;
+    struct key_listing l = {.glob = id == COMMAND_KEYS ? call->args[1] : BYTES_OF("*"),
+                            .count = UINT64_MAX,
+                            .end = {UINT64_C(1) << KEY_POSITION_BITS}};
+    struct key_position begin = {0};
+    enum error_code error = id == COMMAND_SCAN ? parse_scan_args(call, &l) : ERROR_NONE;
 
-    if (o == ERROR_NONE && view->may_list != NULL)
-        o = view->may_list(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin, &l.end);
-    if (o == ERROR_CLAIMED || o == ERROR_CLOSED || o == ERROR_LUA_KEY_TXN) {
-        r->refused = o;
-        sandbox_stop(L, call->command->name);
+    if (error == ERROR_NONE && view->check_key_listing != NULL)
+        error = view->check_key_listing(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin,
+                                        &l.end);
+    if (error == ERROR_CLAIMED || error == ERROR_CLOSED || error == ERROR_LUA_KEY_TXN) {
+        r->abort_error = error;
+        sandbox_abort_script(L, call->command->name);
     }
     if (l.from < begin.v) l.from = begin.v;
-    if (o != ERROR_NONE)
-        eval_refuse(call, o);
+    if (error != ERROR_NONE)
+        eval_reply_error(call, error);
     else if (id == COMMAND_KEYS || id == COMMAND_SCAN)
-        list_keys(L, r, call, &l);
+        reply_matching_keys(L, r, call, &l);
     else
         command_run(call);
 }

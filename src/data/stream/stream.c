@@ -11,8 +11,8 @@ bool stream_open(struct stream *s, const struct command_call *call, struct bytes
     s->call = call;
     s->tree = &s->e.c.tree;
     s->head = stream_head_decode(s->e.c.head);
-    s->value = scratch_new(call);
-    s->refusal = ERROR_NONE;
+    s->value = eval_scratch_buf(call);
+    s->reply_error = ERROR_NONE;
     return true;
 }
 
@@ -27,106 +27,109 @@ bool stream_exists(const struct stream *s)
     return s->e.item.type != ITEM_NONE;
 }
 
-void stream_put(struct stream *s, const struct stream_key *key, struct bytes value)
+void stream_put_element(struct stream *s, const struct stream_key *key, struct bytes value)
 {
-    elements_put_key(&s->e, stream_key_encode(&s->e.field, key), value);
-    if (!s->e.is_last) s->head = stream_head_decode(s->e.c.head);
+    elements_put_tree_key(&s->e, stream_key_encode(&s->e.field, key), value);
+    if (!s->e.is_last_change) s->head = stream_head_decode(s->e.c.head);
 }
 
-bool stream_remove(struct stream *s, const struct stream_key *key)
+bool stream_remove_element(struct stream *s, const struct stream_key *key)
 {
     const struct bytes field = stream_key_encode(&s->e.field, key);
-    struct element element;
+    struct tree_element element;
 
     if (!tree_find(s->tree, field, &element)) return false;
-    elements_remove_key(&s->e, field);
+    elements_remove_tree_key(&s->e, field);
     s->head = stream_head_decode(s->e.c.head);
     return true;
 }
 
-static struct bytes head_value(struct stream *s)
+static struct bytes encode_head_effect(struct stream *s)
 {
-    const struct stream_head head = {
-        .last = s->head.last, .deleted = s->head.deleted, .added = s->head.added};
+    const struct stream_head head = {.last_id = s->head.last_id,
+                                     .max_deleted_id = s->head.max_deleted_id,
+                                     .entries_added = s->head.entries_added};
 
     return stream_head_encode(&s->value, &head);
 }
 
-void stream_head_put(struct stream *s)
+void stream_put_head(struct stream *s)
 {
-    stream_put(s, &(struct stream_key){.part = PART_HEAD}, head_value(s));
+    stream_put_element(s, &(struct stream_key){.part = PART_HEAD}, encode_head_effect(s));
 }
 
-void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at)
+void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t at)
 {
     const struct command_call *call = s->call;
-    int64_t gone = 0;
+    int64_t n_removed = 0;
 
     for (uint32_t i = at; i < call->n_args; i++)
-        if (!stream_arg_id(call, i, &scope.id)) return;
+        if (!stream_parse_id_arg(call, i, &scope.id)) return;
     for (uint32_t i = at; i < call->n_args; i++)
-        gone += stream_id_parse(call->args[i], &scope.id) && stream_remove(s, &scope);
-    reply_int(call->reply, gone);
+        n_removed += stream_id_parse(call->args[i], &scope.id) && stream_remove_element(s, &scope);
+    reply_int(call->reply, n_removed);
 }
 
 /* Converts a stored stream element to the value of the PUT effect that would create it. A
  * stored entry may refer to a shared list of field names, whereas an effect must include
  * the names. */
-static struct bytes effect_value(struct elements *e, enum part part, const struct element *element,
-                                 struct buf *room)
+static struct bytes element_to_effect_value(struct elements *e, enum tree_part part,
+                                            const struct tree_element *element, struct buf *scratch)
 {
     struct buf *stored = &e->field;
     struct stream_fields f;
 
     stored->len = 0;
-    elements_read(e, element, stored);
+    elements_read_value(e, element, stored);
     if (part != PART_ENTRIES) return buf_bytes(stored);
     stream_fields_open(&f, stream_head_decode(e->c.head).shapes, buf_bytes(stored));
-    return stream_fields_encode(room, &f);
+    return stream_fields_encode(scratch, &f);
 }
 
-bool stream_has(struct elements *e, struct bytes field, struct bytes value)
+bool stream_has_element(struct elements *e, struct bytes field, struct bytes value)
 {
-    struct buf room = scratch_new(e->call);
-    struct element element;
+    struct buf scratch = eval_scratch_buf(e->call);
+    struct tree_element element;
 
     if (field.at[0] == PART_HEAD) {
         const struct stream_head a = stream_head_decode(e->c.head);
         const struct stream_head b = stream_head_decode(value);
-        return stream_id_equal(a.last, b.last) && stream_id_equal(a.deleted, b.deleted) &&
-               a.added == b.added;
+        return stream_id_equal(a.last_id, b.last_id) &&
+               stream_id_equal(a.max_deleted_id, b.max_deleted_id) &&
+               a.entries_added == b.entries_added;
     }
     const bool has = tree_find(&e->c.tree, field, &element) &&
-                     bytes_equal(effect_value(e, field.at[0], &element, &room), value);
-    buf_free(&room);
+                     bytes_equal(element_to_effect_value(e, field.at[0], &element, &scratch),
+                                 value);
+    buf_free(&scratch);
     return has;
 }
 
-bool stream_gather(struct gathered *g, struct bytes key)
+bool stream_copy_to_result(struct result_set *g, struct bytes key)
 {
     static const uint8_t head[] = {PART_HEAD};
-    struct element element;
-    struct tree_walk w;
+    struct tree_element element;
+    struct tree_iter w;
     struct stream s;
 
     if (!stream_open(&s, g->call, key)) return false;
     tree_seek_rank(&w, s.tree, 0);
-    while (g->refusal == ERROR_NONE && tree_next(&w, &element)) {
-        const enum part part = element.key.at[0];
+    while (g->error == ERROR_NONE && tree_next(&w, &element)) {
+        const enum tree_part part = element.key.at[0];
         if (part != PART_OWNED)
-            gathered_put(g, element.key, effect_value(&s.e, part, &element, &s.value));
+            result_set_add(g, element.key, element_to_effect_value(&s.e, part, &element, &s.value));
     }
-    tree_walk_end(&w);
-    gathered_put(g, (struct bytes){head, sizeof head}, head_value(&s));
+    tree_iter_close(&w);
+    result_set_add(g, (struct bytes){head, sizeof head}, encode_head_effect(&s));
     stream_close(&s);
     return true;
 }
 
 /* ---- Trimming ---- */
 
-enum { TRIM_LIMIT = 100 * STREAM_NODE_ENTRIES };
+enum { TRIM_LIMIT_DEFAULT = 100 * STREAM_NODE_ENTRIES };
 
-struct trim {
+struct trim_options {
     enum { TRIM_NONE = 0, TRIM_MAXLEN, TRIM_MINID } by;
     int64_t length;
     struct stream_id id;
@@ -136,26 +139,28 @@ struct trim {
 
 /* Parses "<MAXLEN | MINID> [= | ~] threshold" at argument *at, and leaves *at on the
  * threshold. */
-static bool threshold_read(const struct command_call *call, uint32_t *at, struct trim *t)
+static bool parse_trim_threshold(const struct command_call *call, uint32_t *at,
+                                 struct trim_options *t)
 {
-    if (t->by != TRIM_NONE) return stream_refuse(call, ERROR_X_TRIM_BOTH);
+    if (t->by != TRIM_NONE) return stream_reply_error(call, ERROR_X_TRIM_BOTH);
     t->by = bytes_equal_nocase(call->args[(*at)++], "maxlen") ? TRIM_MAXLEN : TRIM_MINID;
     t->approximate = stream_is_option(call, *at, "~");
     *at += t->approximate || stream_is_option(call, *at, "=");
-    if (t->by == TRIM_MINID) return stream_arg_id(call, *at, &t->id);
-    return eval_arg_i64(call, *at, &t->length) &&
-           (t->length >= 0 || stream_refuse(call, ERROR_X_MAXLEN));
+    if (t->by == TRIM_MINID) return stream_parse_id_arg(call, *at, &t->id);
+    return eval_parse_int_arg(call, *at, &t->length) &&
+           (t->length >= 0 || stream_reply_error(call, ERROR_X_MAXLEN));
 }
 
 /* Parses the trimming options, and advances *at to the first other argument. */
-static bool trim_read(const struct command_call *call, uint32_t *at, struct trim *t)
+static bool parse_trim_options(const struct command_call *call, uint32_t *at,
+                               struct trim_options *t)
 {
     for (;; ++*at) {
         if (stream_is_option(call, *at, "maxlen") || stream_is_option(call, *at, "minid")) {
-            if (!threshold_read(call, at, t)) return false;
+            if (!parse_trim_threshold(call, at, t)) return false;
         } else if (stream_is_option(call, *at, "limit")) {
-            if (!eval_arg_i64(call, ++*at, &t->limit)) return false;
-            if (t->limit < 0) return stream_refuse(call, ERROR_X_LIMIT);
+            if (!eval_parse_int_arg(call, ++*at, &t->limit)) return false;
+            if (t->limit < 0) return stream_reply_error(call, ERROR_X_LIMIT);
             t->has_limit = true;
         } else {
             return true;
@@ -163,15 +168,15 @@ static bool trim_read(const struct command_call *call, uint32_t *at, struct trim
     }
 }
 
-static bool trim_is_sound(const struct command_call *call, const struct trim *t)
+static bool check_trim_options(const struct command_call *call, const struct trim_options *t)
 {
-    if (t->by == TRIM_NONE && t->limit > 0) return stream_refuse(call, ERROR_X_LIMIT_ALONE);
+    if (t->by == TRIM_NONE && t->limit > 0) return stream_reply_error(call, ERROR_X_LIMIT_ALONE);
     if (t->by == TRIM_NONE && call->command->id == COMMAND_XTRIM)
-        return stream_refuse(call, ERROR_X_TRIM_NONE);
-    return !t->has_limit || t->approximate || stream_refuse(call, ERROR_X_LIMIT_EXACT);
+        return stream_reply_error(call, ERROR_X_TRIM_NONE);
+    return !t->has_limit || t->approximate || stream_reply_error(call, ERROR_X_LIMIT_EXACT);
 }
 
-static uint64_t excess(struct stream *s, const struct trim *t)
+static uint64_t count_excess_entries(struct stream *s, const struct trim_options *t)
 {
     const struct stream_key key = {.part = PART_ENTRIES, .id = t->id};
     const uint64_t length = s->head.length;
@@ -183,76 +188,78 @@ static uint64_t excess(struct stream *s, const struct trim *t)
 
 /* For trimming with "~", rounds `n` down to roughly the size of whole Redis stream nodes.
  * Most XADDs on a capped stream then trim nothing and need only one effect. */
-static uint64_t whole_nodes(const struct stream *s, const struct trim *t, uint64_t n)
+static uint64_t round_down_to_nodes(const struct stream *s, const struct trim_options *t,
+                                    uint64_t n)
 {
-    const uint64_t limit = t->has_limit ? (uint64_t)t->limit : TRIM_LIMIT;
+    const uint64_t limit = t->has_limit ? (uint64_t)t->limit : TRIM_LIMIT_DEFAULT;
     uint64_t node = STREAM_NODE_ENTRIES;
     struct stream_walk w;
 
     if (limit > 0 && n > limit) n = limit;
     if (n == 0 || n == s->head.length) return n;
     stream_seek(&w, s->tree, &STREAM_ENTRIES);
-    if (stream_next(&w) && w.element.value.len > STREAM_NODE_BYTES / STREAM_NODE_ENTRIES)
+    if (stream_walk_next(&w) && w.element.value.len > STREAM_NODE_BYTES / STREAM_NODE_ENTRIES)
         node = STREAM_NODE_BYTES / w.element.value.len;
     stream_walk_end(&w);
     return node > 0 ? n - n % node : n;
 }
 
-static uint64_t trimmed(struct stream *s, const struct trim *t)
+static uint64_t count_entries_to_trim(struct stream *s, const struct trim_options *t)
 {
-    return t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
+    return t->approximate ? round_down_to_nodes(s, t, count_excess_entries(s, t))
+                          : count_excess_entries(s, t);
 }
 
-static uint64_t trim(struct stream *s, const struct trim *t)
+static uint64_t trim_stream(struct stream *s, const struct trim_options *t)
 {
     const uint64_t first = s->tree->count - s->head.length;
-    const uint64_t n = trimmed(s, t);
+    const uint64_t n = count_entries_to_trim(s, t);
 
-    elements_cut(&s->e, first, first + n);
+    elements_remove_range(&s->e, first, first + n);
     s->head = stream_head_decode(s->e.c.head);
     return n;
 }
 
 void eval_xtrim(const struct command_call *call)
 {
-    struct trim t = {0};
+    struct trim_options t = {0};
     struct stream s;
     uint32_t at = 2;
 
-    if (!trim_read(call, &at, &t)) return;
+    if (!parse_trim_options(call, &at, &t)) return;
     if (at < call->n_args) {
-        eval_refuse(call, ERROR_SYNTAX);
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    if (!trim_is_sound(call, &t) || !stream_open(&s, call, call->args[1])) return;
-    reply_int(call->reply, (int64_t)trim(&s, &t));
+    if (!check_trim_options(call, &t) || !stream_open(&s, call, call->args[1])) return;
+    reply_int(call->reply, (int64_t)trim_stream(&s, &t));
     stream_close(&s);
 }
 
 /* ---- XADD ---- */
 
-struct add {
-    struct trim trim;
+struct xadd_options {
+    struct trim_options trim;
     bool must_exist;
     /* How much of the ID the client gave: "*", "ms-*" or a complete ID. */
-    enum { GIVEN_NONE = 0, GIVEN_MS, GIVEN_ALL } given;
+    enum { ID_AUTO = 0, ID_AUTO_SEQ, ID_EXPLICIT } id_form;
     struct stream_id id;
     uint32_t fields_at;
 };
 
-static bool add_id_parse(struct bytes text, struct add *a)
+static bool parse_xadd_id(struct bytes text, struct xadd_options *a)
 {
     if (bytes_equal(text, BYTES_OF("*"))) return true;
-    a->given = GIVEN_ALL;
+    a->id_form = ID_EXPLICIT;
     if (text.len > 2 && text.at[text.len - 1] == '*' &&
         memchr(text.at, '-', text.len) == text.at + text.len - 2) {
-        a->given = GIVEN_MS;
+        a->id_form = ID_AUTO_SEQ;
         text.len -= 2;
     }
     return stream_id_parse(text, &a->id);
 }
 
-static bool add_read(const struct command_call *call, struct add *a)
+static bool parse_xadd_args(const struct command_call *call, struct xadd_options *a)
 {
     /* Maximum number of bytes that a DUMP payload adds to each field name or value of a
      * stream entry. */
@@ -261,42 +268,42 @@ static bool add_read(const struct command_call *call, struct add *a)
     uint32_t at = 2;
 
     for (;; at++) {
-        if (!trim_read(call, &at, &a->trim)) return false;
+        if (!parse_trim_options(call, &at, &a->trim)) return false;
         if (at == call->n_args || !bytes_equal_nocase(call->args[at], "nomkstream")) break;
         a->must_exist = true;
     }
-    if (at < call->n_args && !add_id_parse(call->args[at], a))
-        return stream_refuse(call, ERROR_X_ID);
-    if (!trim_is_sound(call, &a->trim)) return false;
+    if (at < call->n_args && !parse_xadd_id(call->args[at], a))
+        return stream_reply_error(call, ERROR_X_ID);
+    if (!check_trim_options(call, &a->trim)) return false;
     a->fields_at = ++at;
     if (at >= call->n_args || (call->n_args - at) % 2 != 0) {
-        eval_refuse_name(call, ERROR_ARITY);
+        eval_reply_error_with_command(call, ERROR_ARITY);
         return false;
     }
-    if (a->given == GIVEN_ALL && stream_id_equal(a->id, STREAM_ID_MIN))
-        return stream_refuse(call, ERROR_X_ID_ZERO);
+    if (a->id_form == ID_EXPLICIT && stream_id_equal(a->id, STREAM_ID_MIN))
+        return stream_reply_error(call, ERROR_X_ID_ZERO);
     for (; at < call->n_args; at++)
         bytes += call->args[at].len + FRAME_BYTES;
-    return bytes <= ELEMENT_MAX || stream_refuse(call, ERROR_X_ENTRY_LONG);
+    return bytes <= ELEMENT_VALUE_MAX || stream_reply_error(call, ERROR_X_ENTRY_LONG);
 }
 
 /* Chooses or validates the ID of a new entry. The stream's last ID is replicated, so IDs
  * increase even if this leader's clock is behind. Returns false after replying with an
  * error. */
-static bool id_choose(const struct stream *s, struct add *a)
+static bool choose_entry_id(const struct stream *s, struct xadd_options *a)
 {
-    struct stream_id least = s->head.last;
+    struct stream_id min_id = s->head.last_id;
 
-    if (!stream_id_next(&least)) return stream_refuse(s->call, ERROR_X_EXHAUSTED);
-    if (a->given == GIVEN_NONE && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
-    if (!stream_id_less(a->id, least)) return true;
-    if (a->given == GIVEN_ALL || (a->given == GIVEN_MS && a->id.ms != least.ms))
-        return stream_refuse(s->call, ERROR_X_ID_BACK);
-    a->id = least;
+    if (!stream_id_increment(&min_id)) return stream_reply_error(s->call, ERROR_X_EXHAUSTED);
+    if (a->id_form == ID_AUTO && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
+    if (!stream_id_less(a->id, min_id)) return true;
+    if (a->id_form == ID_EXPLICIT || (a->id_form == ID_AUTO_SEQ && a->id.ms != min_id.ms))
+        return stream_reply_error(s->call, ERROR_X_ID_BACK);
+    a->id = min_id;
     return true;
 }
 
-static struct bytes fields_of_args(struct stream *s, uint32_t at)
+static struct bytes encode_field_args(struct stream *s, uint32_t at)
 {
     const struct command_call *call = s->call;
     struct buf *shape = &s->e.field;
@@ -306,23 +313,23 @@ static struct bytes fields_of_args(struct stream *s, uint32_t at)
         buf_put_blob(shape, call->args[i]);
     stream_fields_begin(&s->value, buf_bytes(shape));
     for (uint32_t i = at + 1; i < call->n_args; i += 2)
-        stream_fields_put(&s->value, call->args[i], i + 1 == call->n_args);
+        stream_fields_append_value(&s->value, call->args[i], i + 1 == call->n_args);
     return buf_bytes(&s->value);
 }
 
 void eval_xadd(const struct command_call *call)
 {
-    struct add a = {0};
+    struct xadd_options a = {0};
     struct stream s;
 
-    if (!add_read(call, &a) || !stream_open(&s, call, call->args[1])) return;
+    if (!parse_xadd_args(call, &a) || !stream_open(&s, call, call->args[1])) return;
     if (a.must_exist && !stream_exists(&s)) {
         reply_null(call->reply);
-    } else if (id_choose(&s, &a)) {
-        s.e.is_last = a.trim.by == TRIM_NONE;
-        stream_put(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
-                   fields_of_args(&s, a.fields_at));
-        if (a.trim.by != TRIM_NONE) trim(&s, &a.trim);
+    } else if (choose_entry_id(&s, &a)) {
+        s.e.is_last_change = a.trim.by == TRIM_NONE;
+        stream_put_element(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
+                           encode_field_args(&s, a.fields_at));
+        if (a.trim.by != TRIM_NONE) trim_stream(&s, &a.trim);
         stream_reply_id(call->reply, a.id);
     }
     stream_close(&s);
@@ -336,7 +343,7 @@ void eval_xdel(const struct command_call *call)
 
     if (!stream_open(&s, call, call->args[1])) return;
     if (stream_exists(&s))
-        stream_remove_all(&s, STREAM_ENTRIES, 2);
+        stream_remove_id_args(&s, STREAM_ENTRIES, 2);
     else
         reply_int(call->reply, 0);
     stream_close(&s);
@@ -351,19 +358,19 @@ void eval_xlen(const struct command_call *call)
     stream_close(&s);
 }
 
-static bool range_read(const struct command_call *call, struct stream_range *range)
+static bool parse_xrange_args(const struct command_call *call, struct stream_range *range)
 {
     int64_t count = INT64_MAX;
 
     range->backwards = call->command->id == COMMAND_XREVRANGE;
-    if (!stream_arg_bound(call, range->backwards ? 3 : 2, false, &range->from) ||
-        !stream_arg_bound(call, range->backwards ? 2 : 3, true, &range->to))
+    if (!stream_parse_range_arg(call, range->backwards ? 3 : 2, false, &range->from) ||
+        !stream_parse_range_arg(call, range->backwards ? 2 : 3, true, &range->to))
         return false;
     for (uint32_t i = 4; i < call->n_args; i += 2) {
-        if (!stream_is_option(call, i, "count")) return stream_refuse(call, ERROR_SYNTAX);
-        if (!eval_arg_i64(call, i + 1, &count)) return false;
+        if (!stream_is_option(call, i, "count")) return stream_reply_error(call, ERROR_SYNTAX);
+        if (!eval_parse_int_arg(call, i + 1, &count)) return false;
     }
-    range->most = count > 0 ? (uint64_t)count : 0;
+    range->max_entries = count > 0 ? (uint64_t)count : 0;
     return true;
 }
 
@@ -373,62 +380,64 @@ void eval_xrange(const struct command_call *call)
     struct stream_range range = {0};
     struct stream s;
 
-    if (!range_read(call, &range) || !stream_open(&s, call, call->args[1])) return;
-    if (range.most == 0 && stream_exists(&s))
+    if (!parse_xrange_args(call, &range) || !stream_open(&s, call, call->args[1])) return;
+    if (range.max_entries == 0 && stream_exists(&s))
         reply_null_array(call->reply);
     else
-        stream_reply_array_at(call->reply, start, stream_reply_range(&s, &range));
-    stream_reply_end(&s, start);
+        stream_reply_insert_array(call->reply, start, stream_reply_range(&s, &range));
+    stream_reply_finish(&s, start);
     stream_close(&s);
 }
 
 /* ---- XSETID ---- */
 
-struct setid {
-    /* The new last ID and MAXDELETEDID. If `deleted` is 0-0, the old value is kept. */
-    struct stream_id last, deleted;
-    int64_t added; /* ENTRIESADDED, or STREAM_UNKNOWN to keep the old value. */
+struct xsetid_options {
+    /* The new last ID and MAXDELETEDID. If `max_deleted_id` is 0-0, the old value is kept. */
+    struct stream_id last_id, max_deleted_id;
+    int64_t entries_added; /* ENTRIESADDED, or STREAM_UNKNOWN to keep the old value. */
 };
 
-static bool setid_read(const struct command_call *call, struct setid *o)
+static bool parse_xsetid_args(const struct command_call *call, struct xsetid_options *o)
 {
-    if (!stream_arg_id(call, 2, &o->last)) return false;
+    if (!stream_parse_id_arg(call, 2, &o->last_id)) return false;
     for (uint32_t i = 3; i < call->n_args; i += 2) {
         if (stream_is_option(call, i, "entriesadded")) {
-            if (!eval_arg_i64(call, i + 1, &o->added)) return false;
-            if (o->added < 0) return stream_refuse(call, ERROR_X_ADDED);
+            if (!eval_parse_int_arg(call, i + 1, &o->entries_added)) return false;
+            if (o->entries_added < 0) return stream_reply_error(call, ERROR_X_ADDED);
         } else if (stream_is_option(call, i, "maxdeletedid")) {
-            if (!stream_arg_id(call, i + 1, &o->deleted)) return false;
-            if (stream_id_less(o->last, o->deleted)) return stream_refuse(call, ERROR_X_SET_GIVEN);
+            if (!stream_parse_id_arg(call, i + 1, &o->max_deleted_id)) return false;
+            if (stream_id_less(o->last_id, o->max_deleted_id))
+                return stream_reply_error(call, ERROR_X_SET_GIVEN);
         } else {
-            return stream_refuse(call, ERROR_SYNTAX);
+            return stream_reply_error(call, ERROR_SYNTAX);
         }
     }
     return true;
 }
 
-static bool setid_fits(const struct stream *s, const struct setid *o)
+static bool check_xsetid(const struct stream *s, const struct xsetid_options *o)
 {
-    if (!stream_exists(s)) return stream_refuse(s->call, ERROR_NO_SUCH_KEY);
-    if (stream_id_less(o->last, s->head.deleted))
-        return stream_refuse(s->call, ERROR_X_SET_DELETED);
-    if (stream_id_less(o->last, stream_last(s->tree, STREAM_ENTRIES)))
-        return stream_refuse(s->call, ERROR_X_SET_BACK);
-    return o->added == STREAM_UNKNOWN || (uint64_t)o->added >= s->head.length ||
-           stream_refuse(s->call, ERROR_X_SET_ADDED);
+    if (!stream_exists(s)) return stream_reply_error(s->call, ERROR_NO_SUCH_KEY);
+    if (stream_id_less(o->last_id, s->head.max_deleted_id))
+        return stream_reply_error(s->call, ERROR_X_SET_DELETED);
+    if (stream_id_less(o->last_id, stream_last_id(s->tree, STREAM_ENTRIES)))
+        return stream_reply_error(s->call, ERROR_X_SET_BACK);
+    return o->entries_added == STREAM_UNKNOWN || (uint64_t)o->entries_added >= s->head.length ||
+           stream_reply_error(s->call, ERROR_X_SET_ADDED);
 }
 
 void eval_xsetid(const struct command_call *call)
 {
-    struct setid o = {.added = STREAM_UNKNOWN};
+    struct xsetid_options o = {.entries_added = STREAM_UNKNOWN};
     struct stream s;
 
-    if (!setid_read(call, &o) || !stream_open(&s, call, call->args[1])) return;
-    if (setid_fits(&s, &o)) {
-        s.head.last = o.last;
-        if (o.added != STREAM_UNKNOWN) s.head.added = (uint64_t)o.added;
-        if (!stream_id_equal(o.deleted, STREAM_ID_MIN)) s.head.deleted = o.deleted;
-        stream_head_put(&s);
+    if (!parse_xsetid_args(call, &o) || !stream_open(&s, call, call->args[1])) return;
+    if (check_xsetid(&s, &o)) {
+        s.head.last_id = o.last_id;
+        if (o.entries_added != STREAM_UNKNOWN) s.head.entries_added = (uint64_t)o.entries_added;
+        if (!stream_id_equal(o.max_deleted_id, STREAM_ID_MIN))
+            s.head.max_deleted_id = o.max_deleted_id;
+        stream_put_head(&s);
         reply_ok(call->reply);
     }
     stream_close(&s);

@@ -3,10 +3,10 @@
  *
  *     struct stream s;
  *     if (!stream_open(&s, call, key)) return;
- *     if (stream_group_find(&s, name)) stream_pending_put(&s, id, &pending);
+ *     if (stream_select_group(&s, name)) stream_put_pending(&s, id, &pending);
  *     stream_close(&s);
  *
- * The current group is the consumer group that stream_group_find() selected last. A
+ * The current group is the consumer group that stream_select_group() selected last. A
  * pending entry has been delivered to a consumer but not acknowledged. stream_tree.h
  * describes the storage and defines the terms head and scope.
  *
@@ -31,8 +31,8 @@ struct stream {
     struct stream_head head;
     struct bytes group_name; /* Name of the current consumer group. */
     struct stream_group group;
-    struct buf value;        /* Scratch buffer for encoding a value. */
-    enum error_code refusal; /* The error, if the reply has reached a limit. */
+    struct buf value;            /* Scratch buffer for encoding a value. */
+    enum error_code reply_error; /* The error, if the reply has reached a limit. */
 };
 
 /* Opens the stream at `key`. An absent key reads as an empty stream. Returns false after
@@ -43,105 +43,106 @@ void stream_close(struct stream *s);
 /* Returns whether the stream's key exists. */
 bool stream_exists(const struct stream *s);
 /* Emits the effect that stores an entry, group, consumer or pending entry. */
-void stream_put(struct stream *s, const struct stream_key *key, struct bytes value);
+void stream_put_element(struct stream *s, const struct stream_key *key, struct bytes value);
 /* Removes an entry, group, consumer or pending entry, and returns whether it existed. */
-bool stream_remove(struct stream *s, const struct stream_key *key);
+bool stream_remove_element(struct stream *s, const struct stream_key *key);
 /* Emits the effect that stores the stream's last ID, greatest deleted ID and count of
  * entries ever added. The values are taken from s->head. */
-void stream_head_put(struct stream *s);
+void stream_put_head(struct stream *s);
 /* Implements XDEL and XACK. Removes the IDs in the arguments from index `at` on, and
  * replies with the number removed. `scope` selects what to remove: the stream's entries,
  * or a consumer group's pending entries. */
-void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
+void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t at);
 /* Returns whether the stream already has the entry, group, consumer or pending entry that
  * `field` and `value` encode, in the format of a PUT effect. RESTORE uses this to
  * recognize a part of a stream that is sent twice. */
-bool stream_has(struct elements *e, struct bytes field, struct bytes value);
-struct gathered;
+bool stream_has_element(struct elements *e, struct bytes field, struct bytes value);
+struct result_set;
 /* Adds the stream at `key`, with its consumer groups, to `g` in the form that
  * bulk_store() takes. Returns false after replying with an error. */
-bool stream_gather(struct gathered *g, struct bytes key);
+bool stream_copy_to_result(struct result_set *g, struct bytes key);
 
 /* ---- Blocking reads ---- */
-/* Implements blocking_read() for XREAD and XREADGROUP. */
-bool stream_blocks(const struct command_call *call, struct blocking *b);
-/* Implements blocking_supply() for streams. */
-uint64_t stream_supply(const struct command_call *call, const struct demand *d, bool waited);
+/* Implements blocking_parse() for XREAD and XREADGROUP. */
+bool stream_parse_blocking(const struct command_call *call, struct blocking_call *b);
+/* Implements blocking_count_servable() for streams. */
+uint64_t stream_count_servable(const struct command_call *call, const struct wait_condition *d,
+                               bool has_waited);
 
 /* ---- Arguments ---- */
-/* Replies with the error `o` and returns false. */
-bool stream_refuse(const struct command_call *call, enum error_code o);
+/* Replies with the error `error` and returns false. */
+bool stream_reply_error(const struct command_call *call, enum error_code error);
 /* Replies that the subcommand of `container` is unknown or has wrong arguments, and
  * returns false. */
-bool stream_refuse_subcommand(const struct command_call *call, const char *container);
+bool stream_reply_subcommand_error(const struct command_call *call, const char *container);
 /* Parses a stream ID, and returns whether it is valid. Does not reply. */
 MUST_USE bool stream_id_parse(struct bytes text, struct stream_id *id);
 /* Parses argument `at` as a stream ID. */
-bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id);
+bool stream_parse_id_arg(const struct command_call *call, uint32_t at, struct stream_id *id);
 /* Parses argument `at` as the start or end of a range, and converts it to an inclusive
  * ID. Also accepts "-", "+" and the exclusive form "(id". */
-bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
-                      struct stream_id *id);
+bool stream_parse_range_arg(const struct command_call *call, uint32_t at, bool is_end,
+                            struct stream_id *id);
 /* Checks that the group or consumer name in argument `at` is not too long. */
-bool stream_arg_name(const struct command_call *call, uint32_t at);
+bool stream_check_name_arg(const struct command_call *call, uint32_t at);
 /* Returns whether argument `at` is `word` and is followed by another argument. */
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word);
 /* Increments the ID. Returns false and leaves it unchanged if it is the maximum. */
-bool stream_id_next(struct stream_id *id);
+bool stream_id_increment(struct stream_id *id);
 /* Decrements the ID.  Returns false and leaves it unchanged if it is 0-0. */
-bool stream_id_previous(struct stream_id *id);
+bool stream_id_decrement(struct stream_id *id);
 
 /* ---- Replies ---- */
 struct stream_range {
     struct stream_id from, to; /* Both ends are inclusive. */
-    uint64_t most;
+    uint64_t max_entries;
     bool backwards;
 };
 
 /* Replies with an ID in the form "ms-seq". */
 void stream_reply_id(struct reply *r, struct stream_id id);
 /* Returns whether the reply may grow by an element of `bytes` bytes. If not, sets
- * s->refusal, and all later calls return false too. */
-bool stream_reply_room(struct stream *s, uint64_t bytes);
+ * s->reply_error, and all later calls return false too. */
+bool stream_check_reply_space(struct stream *s, uint64_t bytes);
 /* Replies with an entry's ID and fields. Returns false and writes nothing if the reply
  * has reached a limit. */
-bool stream_reply_entry(struct stream *s, struct stream_id id, const struct element *entry);
+bool stream_reply_entry(struct stream *s, struct stream_id id, const struct tree_element *entry);
 /* Writes the entries in a range to the reply, without an array header, and returns their
  * number. */
 uint64_t stream_reply_range(struct stream *s, const struct stream_range *range);
 /* Moves the end of the reply, from offset `from`, to the earlier offset `to`. This allows
  * writing an array's header after its elements, when their number is known. */
-void stream_reply_move(struct reply *r, size_t from, size_t to);
+void stream_reply_move_tail(struct reply *r, size_t from, size_t to);
 /* Inserts the header of an array of `n` elements at offset `at` of the reply. */
-void stream_reply_array_at(struct reply *r, size_t at, uint64_t n);
-/* If the reply has reached a limit (s->refusal), replaces it from offset `start` with
+void stream_reply_insert_array(struct reply *r, size_t at, uint64_t n);
+/* If the reply has reached a limit (s->reply_error), replaces it from offset `start` with
  * that error. */
-void stream_reply_end(const struct stream *s, size_t start);
+void stream_reply_finish(const struct stream *s, size_t start);
 
 /* ---- The current consumer group ---- */
 /* Makes the named group the current group, and returns whether it exists. */
-bool stream_group_find(struct stream *s, struct bytes name);
-/* Works like stream_group_find(), but replies with the NOGROUP error `o` if the group
+bool stream_select_group(struct stream *s, struct bytes name);
+/* Works like stream_select_group(), but replies with the NOGROUP error `error` if the group
  * does not exist. */
-bool stream_group_need(struct stream *s, struct bytes name, enum error_code o);
+bool stream_require_group(struct stream *s, struct bytes name, enum error_code error);
 /* Emits the effect that stores s->group. */
-void stream_group_put(struct stream *s);
+void stream_put_group(struct stream *s);
 /* Returns the key in the stream's tree of the current consumer group's pending entry
  * `id`. */
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id);
 /* Returns the key in the stream's tree under which a pending entry is indexed by its
  * consumer. */
-struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer,
-                                   struct stream_id id);
+struct stream_key stream_consumer_pending_key(const struct stream *s, struct bytes consumer,
+                                              struct stream_id id);
 /* Finds a pending entry of the current group. If there is none, zeroes *out and returns
  * false. */
-bool stream_pending_find(const struct stream *s, struct stream_id id, struct stream_pending *out);
+bool stream_find_pending(const struct stream *s, struct stream_id id, struct stream_pending *out);
 /* Emits the effect that stores a pending entry of the current group. */
-void stream_pending_put(struct stream *s, struct stream_id id,
+void stream_put_pending(struct stream *s, struct stream_id id,
                         const struct stream_pending *pending);
 /* Records that a consumer asked for entries, and creates the consumer if needed. `active`
  * means that the consumer received entries. */
-void stream_consumer_seen(struct stream *s, struct bytes name, bool active);
+void stream_touch_consumer(struct stream *s, struct bytes name, bool active);
 /* Returns the ms elapsed since `since_ms`. The result is never negative, even if a
  * previous leader's clock was ahead. */
 int64_t stream_idle_ms(const struct stream *s, int64_t since_ms);

@@ -4,15 +4,15 @@
 
 enum { ID_TEXT_MAX = 127, U64_DIGITS = 20 };
 
-bool stream_refuse(const struct command_call *call, enum error_code o)
+bool stream_reply_error(const struct command_call *call, enum error_code error)
 {
-    eval_refuse(call, o);
+    eval_reply_error(call, error);
     return false;
 }
 
-bool stream_refuse_subcommand(const struct command_call *call, const char *container)
+bool stream_reply_subcommand_error(const struct command_call *call, const char *container)
 {
-    reply_errorf(call->reply, error_row(ERROR_X_SUBCOMMAND)->text, (int)call->args[1].len,
+    reply_errorf(call->reply, error_by_code(ERROR_X_SUBCOMMAND)->text, (int)call->args[1].len,
                  (const char *)call->args[1].at, container);
     return false;
 }
@@ -21,56 +21,56 @@ bool stream_refuse_subcommand(const struct command_call *call, const char *conta
 
 /* Parses one number of a stream ID. Like Redis, it accepts leading spaces, a plus sign
  * and leading zeros. */
-static bool get_decimal(struct cursor *in, uint64_t *v)
+static bool parse_id_number(struct cursor *in, uint64_t *v)
 {
-    while (cursor_left(in) > 0 && *in->at == ' ')
+    while (cursor_remaining(in) > 0 && *in->at == ' ')
         in->at++;
-    if (cursor_left(in) > 0 && *in->at == '+') in->at++;
+    if (cursor_remaining(in) > 0 && *in->at == '+') in->at++;
     const uint8_t *first = in->at;
-    for (*v = 0; cursor_left(in) > 0 && *in->at >= '0' && *in->at <= '9'; in->at++)
+    for (*v = 0; cursor_remaining(in) > 0 && *in->at >= '0' && *in->at <= '9'; in->at++)
         if (__builtin_mul_overflow(*v, 10, v) || __builtin_add_overflow(*v, *in->at - '0', v))
             return false;
     return in->at != first;
 }
 
 /* Parses "ms-seq" or "ms". The parameter `seq` is the default sequence number. */
-static bool id_parse(struct bytes text, uint64_t seq, struct stream_id *id)
+static bool parse_id_with_default_seq(struct bytes text, uint64_t seq, struct stream_id *id)
 {
     struct cursor in = cursor_of(text);
     uint8_t dash;
 
     id->seq = seq;
-    if (text.len > ID_TEXT_MAX || !get_decimal(&in, &id->ms)) return false;
+    if (text.len > ID_TEXT_MAX || !parse_id_number(&in, &id->ms)) return false;
     return !get_u8(&in, &dash) ||
-           (dash == '-' && get_decimal(&in, &id->seq) && cursor_left(&in) == 0);
+           (dash == '-' && parse_id_number(&in, &id->seq) && cursor_remaining(&in) == 0);
 }
 
 bool stream_id_parse(struct bytes text, struct stream_id *id)
 {
-    return id_parse(text, 0, id);
+    return parse_id_with_default_seq(text, 0, id);
 }
 
-bool stream_id_next(struct stream_id *id)
+bool stream_id_increment(struct stream_id *id)
 {
     if (stream_id_equal(*id, STREAM_ID_MAX)) return false;
     if (++id->seq == 0) id->ms++;
     return true;
 }
 
-bool stream_id_previous(struct stream_id *id)
+bool stream_id_decrement(struct stream_id *id)
 {
     if (stream_id_equal(*id, STREAM_ID_MIN)) return false;
     if (id->seq-- == 0) id->ms--;
     return true;
 }
 
-bool stream_arg_id(const struct command_call *call, uint32_t at, struct stream_id *id)
+bool stream_parse_id_arg(const struct command_call *call, uint32_t at, struct stream_id *id)
 {
-    return stream_id_parse(call->args[at], id) || stream_refuse(call, ERROR_X_ID);
+    return stream_id_parse(call->args[at], id) || stream_reply_error(call, ERROR_X_ID);
 }
 
-bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
-                      struct stream_id *id)
+bool stream_parse_range_arg(const struct command_call *call, uint32_t at, bool is_end,
+                            struct stream_id *id)
 {
     struct bytes text = call->args[at];
     const bool excluded = text.len > 1 && text.at[0] == '(';
@@ -80,14 +80,15 @@ bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
         return true;
     }
     if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
-    if (!id_parse(text, is_end ? UINT64_MAX : 0, id)) return stream_refuse(call, ERROR_X_ID);
-    if (!excluded || (is_end ? stream_id_previous(id) : stream_id_next(id))) return true;
-    return stream_refuse(call, is_end ? ERROR_X_END : ERROR_X_START);
+    if (!parse_id_with_default_seq(text, is_end ? UINT64_MAX : 0, id))
+        return stream_reply_error(call, ERROR_X_ID);
+    if (!excluded || (is_end ? stream_id_decrement(id) : stream_id_increment(id))) return true;
+    return stream_reply_error(call, is_end ? ERROR_X_END : ERROR_X_START);
 }
 
-bool stream_arg_name(const struct command_call *call, uint32_t at)
+bool stream_check_name_arg(const struct command_call *call, uint32_t at)
 {
-    return call->args[at].len <= STREAM_NAME_MAX || stream_refuse(call, ERROR_X_NAME_LONG);
+    return call->args[at].len <= STREAM_NAME_MAX || stream_reply_error(call, ERROR_X_NAME_LONG);
 }
 
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word)
@@ -97,7 +98,7 @@ bool stream_is_option(const struct command_call *call, uint32_t at, const char *
 
 /* ---- Replies ---- */
 
-static uint8_t *digits_before(uint8_t *end, uint64_t v)
+static uint8_t *prepend_digits(uint8_t *end, uint64_t v)
 {
     do {
         *--end = (uint8_t)('0' + v % 10);
@@ -109,29 +110,29 @@ static uint8_t *digits_before(uint8_t *end, uint64_t v)
 void stream_reply_id(struct reply *r, struct stream_id id)
 {
     uint8_t text[2 * U64_DIGITS + 1];
-    uint8_t *const end = text + sizeof text, *at = digits_before(end, id.seq);
+    uint8_t *const end = text + sizeof text, *at = prepend_digits(end, id.seq);
 
     *--at = '-';
-    at = digits_before(at, id.ms);
+    at = prepend_digits(at, id.ms);
     reply_bulk(r, (struct bytes){at, (size_t)(end - at)});
 }
 
-bool stream_reply_room(struct stream *s, uint64_t bytes)
+bool stream_check_reply_space(struct stream *s, uint64_t bytes)
 {
-    if (s->refusal == ERROR_NONE) s->refusal = eval_reply_room(s->call, bytes);
-    return s->refusal == ERROR_NONE;
+    if (s->reply_error == ERROR_NONE) s->reply_error = eval_check_reply_capacity(s->call, bytes);
+    return s->reply_error == ERROR_NONE;
 }
 
-bool stream_reply_entry(struct stream *s, struct stream_id id, const struct element *entry)
+bool stream_reply_entry(struct stream *s, struct stream_id id, const struct tree_element *entry)
 {
     struct reply *r = s->call->reply;
     struct bytes name, value = entry->value;
     struct stream_fields f;
 
-    if (!stream_reply_room(s, value.len)) return false;
+    if (!stream_check_reply_space(s, value.len)) return false;
     if (value.at == NULL) {
         s->value.len = 0;
-        elements_read(&s->e, entry, &s->value);
+        elements_read_value(&s->e, entry, &s->value);
         value = buf_bytes(&s->value);
     }
     stream_fields_open(&f, s->head.shapes, value);
@@ -145,10 +146,10 @@ bool stream_reply_entry(struct stream *s, struct stream_id id, const struct elem
     return true;
 }
 
-static bool range_next(struct stream_walk *w, const struct stream_range *range)
+static bool next_in_range(struct stream_walk *w, const struct stream_range *range)
 {
-    return range->backwards ? stream_before(w) && !stream_id_less(w->at.id, range->from)
-                            : stream_next(w) && !stream_id_less(range->to, w->at.id);
+    return range->backwards ? stream_walk_prev(w) && !stream_id_less(w->key.id, range->from)
+                            : stream_walk_next(w) && !stream_id_less(range->to, w->key.id);
 }
 
 uint64_t stream_reply_range(struct stream *s, const struct stream_range *range)
@@ -159,16 +160,17 @@ uint64_t stream_reply_range(struct stream *s, const struct stream_range *range)
     uint64_t n = 0;
 
     if (range->backwards)
-        stream_seek_behind(&w, s->tree, &key);
+        stream_seek_after(&w, s->tree, &key);
     else
         stream_seek(&w, s->tree, &key);
-    while (n < range->most && range_next(&w, range) && stream_reply_entry(s, w.at.id, &w.element))
+    while (n < range->max_entries && next_in_range(&w, range) &&
+           stream_reply_entry(s, w.key.id, &w.element))
         n++;
     stream_walk_end(&w);
     return n;
 }
 
-void stream_reply_move(struct reply *r, size_t from, size_t to)
+void stream_reply_move_tail(struct reply *r, size_t from, size_t to)
 {
     struct buf *out = r->out;
     const size_t len = out->len - from;
@@ -178,17 +180,17 @@ void stream_reply_move(struct reply *r, size_t from, size_t to)
     memcpy(out->at + to, out->at + out->len, len);
 }
 
-void stream_reply_array_at(struct reply *r, size_t at, uint64_t n)
+void stream_reply_insert_array(struct reply *r, size_t at, uint64_t n)
 {
     const size_t end = r->out->len;
 
     reply_array(r, n);
-    stream_reply_move(r, end, at);
+    stream_reply_move_tail(r, end, at);
 }
 
-void stream_reply_end(const struct stream *s, size_t start)
+void stream_reply_finish(const struct stream *s, size_t start)
 {
-    if (s->refusal == ERROR_NONE) return;
+    if (s->reply_error == ERROR_NONE) return;
     s->call->reply->out->len = start;
-    eval_refuse(s->call, s->refusal);
+    eval_reply_error(s->call, s->reply_error);
 }

@@ -77,22 +77,22 @@ static inline bool stream_id_equal(struct stream_id a, struct stream_id b)
 /* ---- Keys and values ---- */
 
 struct stream_key {
-    enum part part;
+    enum tree_part part;
     struct bytes group, consumer;
     struct stream_id id;
 };
 
 struct stream_head {
-    struct stream_id last, deleted;
-    uint64_t added, length;
+    struct stream_id last_id, max_deleted_id;
+    uint64_t entries_added, length;
     struct bytes shapes;
 };
 
 struct stream_group {
-    struct stream_id last;
+    struct stream_id last_delivered_id;
     /* The group's entries-read counter: how many entries were ever added to the stream up
      * to the ID `last`. STREAM_UNKNOWN if that cannot be determined. */
-    int64_t read;
+    int64_t entries_read;
 };
 
 struct stream_consumer {
@@ -103,7 +103,7 @@ struct stream_consumer {
 
 struct stream_pending {
     int64_t delivered_ms;
-    uint64_t deliveries;
+    uint64_t delivery_count;
     struct bytes consumer;
 };
 
@@ -138,7 +138,7 @@ struct stream_fields {
  * field names as blobs. */
 void stream_fields_begin(struct buf *out, struct bytes shape);
 /* Appends the value of the next field. */
-void stream_fields_put(struct buf *out, struct bytes value, bool is_last);
+void stream_fields_append_value(struct buf *out, struct bytes value, bool is_last);
 /* Starts reading the fields of a stored entry, `value`. `shapes` holds the lists of field
  * names that the stream's entries share, and comes from struct stream_head. */
 void stream_fields_open(struct stream_fields *f, struct bytes shapes, struct bytes value);
@@ -154,48 +154,49 @@ struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f
  * their last component: all entries, all groups, a group's consumers, a group's pending
  * entries, or a consumer's pending entries. */
 struct stream_walk {
-    struct tree_walk walk;
+    struct tree_iter walk;
     struct buf scope;
-    struct stream_key at;
-    struct element element;
+    struct stream_key key;
+    struct tree_element element;
 };
 
 /* Starts an iterator just before `key`. The iterator covers only elements of the same
  * kind as `key` (its scope), such as all entries or one group's consumers. */
 void stream_seek(struct stream_walk *w, const struct tree *t, const struct stream_key *key);
 /* Works like stream_seek(), but starts the iterator just after `key`. */
-void stream_seek_behind(struct stream_walk *w, const struct tree *t, const struct stream_key *key);
-/* Reads the next element into w->at and w->element. Returns false after the last element
+void stream_seek_after(struct stream_walk *w, const struct tree *t, const struct stream_key *key);
+/* Reads the next element into w->key and w->element. Returns false after the last element
  * of the kind that the iterator covers. */
-bool stream_next(struct stream_walk *w);
-/* Works like stream_next(), but moves backwards. */
-bool stream_before(struct stream_walk *w);
+bool stream_walk_next(struct stream_walk *w);
+/* Works like stream_walk_next(), but moves backwards. */
+bool stream_walk_prev(struct stream_walk *w);
 /* Frees the memory of a walk. */
 void stream_walk_end(struct stream_walk *w);
 
 /* Finds the element with this key, and returns whether it exists. */
-bool stream_find(const struct tree *t, const struct stream_key *key, struct element *out);
+bool stream_find_element(const struct tree *t, const struct stream_key *key,
+                         struct tree_element *out);
 /* Returns the number of elements of the kind that `scope` selects, such as all entries or
  * one consumer's pending entries. */
-uint64_t stream_count(const struct tree *t, const struct stream_key *scope);
+uint64_t stream_count_in_scope(const struct tree *t, const struct stream_key *scope);
 /* Returns the lowest ID among the entries or pending entries that `scope` selects, or 0-0
  * if there are none. */
-struct stream_id stream_first(const struct tree *t, struct stream_key scope);
+struct stream_id stream_first_id(const struct tree *t, struct stream_key scope);
 /* Returns the highest ID among the entries or pending entries that `scope` selects, or
  * 0-0 if there are none. */
-struct stream_id stream_last(const struct tree *t, struct stream_key scope);
+struct stream_id stream_last_id(const struct tree *t, struct stream_key scope);
 
 /* Returns the number of entries ever added up to `id`, if that can be computed from the
  * stream's counters (`head`) and the ID of its first entry. Otherwise returns
  * STREAM_UNKNOWN. */
-int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
-                          struct stream_id id);
+int64_t stream_entries_added_until(const struct stream_head *head, struct stream_id first,
+                                   struct stream_id id);
 /* Returns whether XDEL may have left a gap among the entries at or after the ID
  * `from`. */
 bool stream_has_gap(const struct stream_head *head, struct stream_id first, struct stream_id from);
 
 /* ---- Effects ---- */
-/* Returns whether an effect on a stream is valid. Used by collection_takes(). */
-MUST_USE bool stream_takes(const struct effect *e);
+/* Returns whether an effect on a stream is valid. Used by collection_effect_is_valid(). */
+MUST_USE bool stream_effect_is_valid(const struct effect *e);
 /* Applies an effect to a stream. Used by collection_apply(). */
 void stream_apply(struct collection *c, const struct effect *e);

@@ -11,7 +11,7 @@ enum {
 
 /* ---- BITCOUNT and BITPOS ---- */
 
-struct bits {
+struct bit_scan {
     const struct command_call *call;
     struct item item;
     uint64_t from, to; /* The range of bits still to be read; `to` is exclusive. */
@@ -20,18 +20,18 @@ struct bits {
 
 /* Parses the optional BYTE or BIT at argument `at`, and sets *unit to 8 or 1 bits.
  * Returns false after replying with an error. */
-static bool unit_read(const struct command_call *call, uint32_t at, int64_t *unit)
+static bool parse_byte_or_bit_unit(const struct command_call *call, uint32_t at, int64_t *unit)
 {
     *unit = at < call->n_args && bytes_equal_nocase(call->args[at], "bit") ? 1 : 8;
     if (at >= call->n_args || *unit == 1 || bytes_equal_nocase(call->args[at], "byte")) return true;
-    return eval_refused(call, ERROR_SYNTAX);
+    return eval_fail(call, ERROR_SYNTAX);
 }
 
 /* Sets the bit range from the indexes `first` and `last`. A negative index counts from
  * the end of the string, and is clamped to the start. */
-static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit)
+static void set_bit_range(struct bit_scan *b, int64_t first, int64_t last, int64_t unit)
 {
-    const int64_t n = (int64_t)eval_value_len(b->call, &b->item) * 8 / unit;
+    const int64_t n = (int64_t)eval_string_len(b->call, &b->item) * 8 / unit;
 
     if (first < 0) first = first + n > 0 ? first + n : 0;
     if (last < 0) last = last + n > 0 ? last + n : 0;
@@ -44,14 +44,14 @@ static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit
 /* Reads the next section of the bit range (at most WINDOW_BYTES) into b->window, padded
  * to whole 64-bit words. A bit in b->window is set if the string's bit is inside the
  * range and equals `bit`. */
-static void bits_next(struct bits *b, bool bit)
+static void read_next_bit_window(struct bit_scan *b, bool bit)
 {
     const uint64_t first = b->from / 8, rest = (b->to + 7) / 8 - first;
     const size_t len = rest < WINDOW_BYTES ? rest : WINDOW_BYTES;
 
     b->window.len = 0;
-    eval_value_put(b->call, b->call->args[1], &b->item, first, len, &b->window);
-    eval_spend(b->call, len / READS_PER_WRITE);
+    eval_read_string_range(b->call, b->call->args[1], &b->item, first, len, &b->window);
+    eval_charge_script_work(b->call, len / READS_PER_WRITE);
     uint8_t *at = b->window.at;
     for (size_t i = 0; !bit && i < len; i++)
         at[i] = (uint8_t)~at[i];
@@ -62,30 +62,31 @@ static void bits_next(struct bits *b, bool bit)
     b->from = (first + len) * 8;
 }
 
-static bool count_range_read(struct bits *b)
+static bool parse_bitcount_range(struct bit_scan *b)
 {
     const struct command_call *call = b->call;
     int64_t first = 0, last = -1, unit;
 
-    if (call->n_args == 3 || call->n_args > 5) return eval_refused(call, ERROR_SYNTAX);
-    if (call->n_args > 2 && (!eval_arg_i64(call, 2, &first) || !eval_arg_i64(call, 3, &last)))
+    if (call->n_args == 3 || call->n_args > 5) return eval_fail(call, ERROR_SYNTAX);
+    if (call->n_args > 2 &&
+        (!eval_parse_int_arg(call, 2, &first) || !eval_parse_int_arg(call, 3, &last)))
         return false;
     if (first < 0 && first > last) return true;
-    if (!unit_read(call, 4, &unit)) return false;
-    bits_bound(b, first, last, unit);
+    if (!parse_byte_or_bit_unit(call, 4, &unit)) return false;
+    set_bit_range(b, first, last, unit);
     return true;
 }
 
 void eval_bitcount(const struct command_call *call)
 {
-    struct bits b = {.call = call, .window = scratch_new(call)};
+    struct bit_scan b = {.call = call, .window = eval_scratch_buf(call)};
     int64_t count = 0;
 
-    if (eval_key_find(call, call->args[1], &b.item) &&
-        (!eval_is_string(call, &b.item) || !count_range_read(&b)))
+    if (eval_lookup_key(call, call->args[1], &b.item) &&
+        (!eval_require_string(call, &b.item) || !parse_bitcount_range(&b)))
         return;
     while (b.from < b.to) {
-        bits_next(&b, true);
+        read_next_bit_window(&b, true);
         for (size_t i = 0; i < b.window.len; i += 8) {
             const uint64_t word = load_u64le(b.window.at + i);
             if (word != 0) count += __builtin_popcountll(word);
@@ -95,25 +96,25 @@ void eval_bitcount(const struct command_call *call)
     reply_int(call->reply, count);
 }
 
-static bool find_range_read(struct bits *b)
+static bool parse_bitpos_range(struct bit_scan *b)
 {
     const struct command_call *call = b->call;
     int64_t first = 0, last = -1, unit;
 
-    if (call->n_args > 6) return eval_refused(call, ERROR_SYNTAX);
-    if (call->n_args > 3 && !eval_arg_i64(call, 3, &first)) return false;
-    if (!unit_read(call, 5, &unit)) return false;
-    if (call->n_args > 4 && !eval_arg_i64(call, 4, &last)) return false;
-    bits_bound(b, first, last, unit);
+    if (call->n_args > 6) return eval_fail(call, ERROR_SYNTAX);
+    if (call->n_args > 3 && !eval_parse_int_arg(call, 3, &first)) return false;
+    if (!parse_byte_or_bit_unit(call, 5, &unit)) return false;
+    if (call->n_args > 4 && !eval_parse_int_arg(call, 4, &last)) return false;
+    set_bit_range(b, first, last, unit);
     return true;
 }
 
-static int64_t bits_find(struct bits *b, bool bit)
+static int64_t find_first_bit(struct bit_scan *b, bool bit)
 {
     while (b->from < b->to) {
         const uint64_t first = b->from / 8;
 
-        bits_next(b, bit);
+        read_next_bit_window(b, bit);
         for (size_t i = 0; i < b->window.len; i += 8) {
             const uint64_t word = load_u64be(b->window.at + i);
             if (word != 0) return (int64_t)(first + i) * 8 + __builtin_clzll(word);
@@ -126,26 +127,26 @@ static int64_t bits_find(struct bits *b, bool bit)
 
 void eval_bitpos(const struct command_call *call)
 {
-    struct bits b = {.call = call, .window = scratch_new(call)};
+    struct bit_scan b = {.call = call, .window = eval_scratch_buf(call)};
     int64_t bit;
 
-    if (!eval_arg_i64(call, 2, &bit)) return;
+    if (!eval_parse_int_arg(call, 2, &bit)) return;
     if (bit != 0 && bit != 1)
-        eval_refuse(call, ERROR_BIT_SOUGHT);
-    else if (!eval_key_find(call, call->args[1], &b.item))
+        eval_reply_error(call, ERROR_BIT_SOUGHT);
+    else if (!eval_lookup_key(call, call->args[1], &b.item))
         reply_int(call->reply, bit == 1 ? -1 : 0);
-    else if (eval_is_string(call, &b.item) && find_range_read(&b))
-        reply_int(call->reply, bits_find(&b, bit == 1));
+    else if (eval_require_string(call, &b.item) && parse_bitpos_range(&b))
+        reply_int(call->reply, find_first_bit(&b, bit == 1));
     buf_free(&b.window);
 }
 
 /* ---- BITOP ---- */
 
-enum operation { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_END };
+enum bitop_kind { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_END };
 enum { FIRST_SOURCE = 3 };
 
-static void combine(enum operation op, uint8_t *restrict target, const uint8_t *restrict source,
-                    size_t len)
+static void apply_bitop(enum bitop_kind op, uint8_t *restrict target,
+                        const uint8_t *restrict source, size_t len)
 {
     for (size_t i = 0; i < len; i++)
         target[i] = op == OP_AND  ? target[i] & source[i]
@@ -153,74 +154,74 @@ static void combine(enum operation op, uint8_t *restrict target, const uint8_t *
                                   : target[i] ^ source[i];
 }
 
-static void combine_key(const struct command_call *call, enum operation op, struct bytes key,
-                        uint8_t *target)
+static void apply_bitop_from_key(const struct command_call *call, enum bitop_kind op,
+                                 struct bytes key, uint8_t *target)
 {
-    struct buf window = scratch_new(call);
+    struct buf window = eval_scratch_buf(call);
     struct item item;
 
-    eval_key_find(call, key, &item);
-    const uint64_t len = eval_value_len(call, &item);
+    eval_lookup_key(call, key, &item);
+    const uint64_t len = eval_string_len(call, &item);
     for (uint64_t at = 0; at < len; at += WINDOW_BYTES) {
         window.len = 0;
-        eval_value_put(call, key, &item, at, len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES,
-                       &window);
-        combine(op, target + at, window.at, window.len);
+        eval_read_string_range(call, key, &item, at,
+                               len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES, &window);
+        apply_bitop(op, target + at, window.at, window.len);
     }
-    eval_spend(call, len / READS_PER_WRITE);
+    eval_charge_script_work(call, len / READS_PER_WRITE);
     buf_free(&window);
 }
 
-struct lengths {
+struct source_lengths {
     uint64_t min, max, sum;
 };
 
-static bool sources_measure(const struct command_call *call, struct lengths *out)
+static bool measure_source_keys(const struct command_call *call, struct source_lengths *out)
 {
-    *out = (struct lengths){.min = VALUE_MAX};
+    *out = (struct source_lengths){.min = VALUE_MAX};
     for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++) {
         struct item item;
 
-        eval_key_find(call, call->args[i], &item);
-        if (!eval_is_string(call, &item)) return false;
-        const uint64_t len = eval_value_len(call, &item);
+        eval_lookup_key(call, call->args[i], &item);
+        if (!eval_require_string(call, &item)) return false;
+        const uint64_t len = eval_string_len(call, &item);
         if (len < out->min) out->min = len;
         if (len > out->max) out->max = len;
         out->sum += len;
     }
-    if (out->sum > VALUE_MAX) return eval_refused(call, ERROR_BITOP_LONG);
-    return eval_room(call, out->max);
+    if (out->sum > VALUE_MAX) return eval_fail(call, ERROR_BITOP_LONG);
+    return eval_require_memory(call, out->max);
 }
 
 void eval_bitop(const struct command_call *call)
 {
     static const char *const names[OP_END] = {"and", "or", "xor", "not"};
-    const enum operation op = (enum operation)eval_word(call->args[1], names, OP_END);
+    const enum bitop_kind op = (enum bitop_kind)eval_match_keyword(call->args[1], names, OP_END);
     const struct bytes key = call->args[2];
-    struct lengths len;
+    struct source_lengths len;
     struct item old;
     size_t begin;
 
     if (op == OP_END || (op == OP_NOT && call->n_args > FIRST_SOURCE + 1)) {
-        eval_refuse(call, op == OP_END ? ERROR_SYNTAX : ERROR_BITOP_NOT);
+        eval_reply_error(call, op == OP_END ? ERROR_SYNTAX : ERROR_BITOP_NOT);
         return;
     }
-    if (!sources_measure(call, &len)) return;
+    if (!measure_source_keys(call, &len)) return;
     reply_int(call->reply, (int64_t)len.max);
     if (len.max == 0) {
-        if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
+        if (eval_lookup_key(call, key, &old)) eval_delete_key(call, key, old.type);
         return;
     }
     /* Initialize the first `ones` bytes of the result to 0xff and the rest to zero. NOT
      * is then an XOR of the source into the result. AND needs ones only up to the length
      * of the shortest source, because its result is zero after that. */
     const uint64_t ones = op == OP_AND || op == OP_NOT ? len.min : 0;
-    struct buf value = eval_value_new(call, key, len.max, &begin);
+    struct buf value = eval_new_value_buffer(call, key, len.max, &begin);
     uint8_t *target = buf_extend(&value, len.max);
     memset(target, 0xff, ones);
     memset(target + ones, 0, len.max - ones);
     for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++)
-        combine_key(call, op, call->args[i], target);
-    eval_key_find(call, key, &old);
-    eval_key_give(call, key, &old, &value, begin, 0);
+        apply_bitop_from_key(call, op, call->args[i], target);
+    eval_lookup_key(call, key, &old);
+    eval_set_string_owned(call, key, &old, &value, begin, 0);
 }

@@ -20,15 +20,15 @@ enum {
     CHUNK_KEY_BYTES = 1 + 4,
 };
 
-/* Encodes the tree key for a byte offset into `room` and returns it. */
-struct bytes chunks_key(uint8_t room[CHUNK_KEY_BYTES], uint64_t offset);
+/* Encodes the tree key for a byte offset into `key_buf` and returns it. */
+struct bytes chunks_encode_key(uint8_t key_buf[CHUNK_KEY_BYTES], uint64_t offset);
 /* Returns the byte offset in a chunk's tree key. */
-uint64_t chunks_offset(struct bytes key);
+uint64_t chunks_key_offset(struct bytes key);
 /* Returns whether the effect is a valid write to a chunked string. */
-MUST_USE bool chunks_takes(const struct effect *e);
+MUST_USE bool chunks_is_valid_effect(const struct effect *e);
 
 /* Returns the length of the string in bytes. */
-uint64_t chunks_len(const struct tree *t);
+uint64_t chunks_string_len(const struct tree *t);
 /* Appends `len` bytes of the string to `out`, starting at offset `from`. `len` must not
  * be 0. */
 void chunks_read(const struct tree *t, uint64_t from, uint64_t len, struct buf *out);

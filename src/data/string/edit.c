@@ -9,7 +9,7 @@ static const uint8_t zero = 0;
 
 /* ---- Reading ---- */
 
-struct reader {
+struct chunk_reader {
     const struct view *view;
     struct tree_pages pages;
     struct collection c;
@@ -17,132 +17,137 @@ struct reader {
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct reader *r = ctx;
+    const struct chunk_reader *r = ctx;
 
-    return r->view->chunk(r->view->ctx, r->c.id, number);
+    return r->view->get_string_page(r->view->ctx, r->c.id, number);
 }
 
-static void reader_open(struct reader *r, const struct command_call *call, const struct item *item)
+static void open_chunk_reader(struct chunk_reader *r, const struct command_call *call,
+                              const struct item *item)
 {
     r->view = call->view;
     r->pages = (struct tree_pages){.find = find_page, .ctx = r};
-    collection_open(&r->c, item->value, &r->pages, scratch_mem(call));
+    collection_open(&r->c, item->value, &r->pages, eval_scratch_allocator(call));
 }
 
-uint64_t edit_chunks_len(const struct command_call *call, const struct item *item)
+uint64_t chunked_string_len(const struct command_call *call, const struct item *item)
 {
-    struct reader r;
+    struct chunk_reader r;
 
-    reader_open(&r, call, item);
-    const uint64_t len = chunks_len(&r.c.tree);
+    open_chunk_reader(&r, call, item);
+    const uint64_t len = chunks_string_len(&r.c.tree);
     collection_close(&r.c);
     return len;
 }
 
-void edit_chunks_read(const struct command_call *call, const struct item *item, uint64_t from,
-                      uint64_t len, struct buf *out)
+void chunked_string_read(const struct command_call *call, const struct item *item, uint64_t from,
+                         uint64_t len, struct buf *out)
 {
-    struct reader r;
+    struct chunk_reader r;
 
-    reader_open(&r, call, item);
+    open_chunk_reader(&r, call, item);
     chunks_read(&r.c.tree, from, len, out);
     collection_close(&r.c);
 }
 
-void edit_read_item(const struct command_call *call, const struct item *item, uint64_t from,
-                    uint64_t len, struct buf *out)
+void string_read_zero_padded(const struct command_call *call, const struct item *item,
+                             uint64_t from, uint64_t len, struct buf *out)
 {
-    const uint64_t end = eval_value_len(call, item);
-    const uint64_t rest = from < end ? end - from : 0, there = len < rest ? len : rest;
+    const uint64_t end = eval_string_len(call, item);
+    const uint64_t rest = from < end ? end - from : 0, n_stored = len < rest ? len : rest;
 
-    if (there > 0) eval_value_put(call, call->args[1], item, from, there, out);
-    if (there < len) memset(buf_extend(out, len - there), 0, len - there);
+    if (n_stored > 0) eval_read_string_range(call, call->args[1], item, from, n_stored, out);
+    if (n_stored < len) memset(buf_extend(out, len - n_stored), 0, len - n_stored);
 }
 
-void edit_read(const struct edit *e, uint64_t from, uint64_t len, struct buf *out)
+void string_edit_read(const struct string_edit *e, uint64_t from, uint64_t len, struct buf *out)
 {
-    struct item now = {.type = ITEM_STRING};
+    struct item current = {.type = ITEM_STRING};
 
     if (e->in_chunks)
-        eval_key_find(e->call, e->call->args[1], &now);
+        eval_lookup_key(e->call, e->call->args[1], &current);
     else
-        now.value = (struct bytes){e->whole.at + e->begin, e->len};
-    edit_read_item(e->call, &now, from, len, out);
+        current.value = (struct bytes){e->value_buf.at + e->value_at, e->len};
+    string_read_zero_padded(e->call, &current, from, len, out);
 }
 
 /* ---- Writing ---- */
 
-void edit_write(struct edit *e, uint64_t from, struct bytes bytes)
+void string_edit_write(struct string_edit *e, uint64_t from, struct bytes bytes)
 {
     const struct command_call *call = e->call;
-    uint8_t room[CHUNK_KEY_BYTES];
+    uint8_t key_buf[CHUNK_KEY_BYTES];
 
     check(from + bytes.len <= e->len);
     if (bytes.len == 0) return;
     if (!e->in_chunks) {
-        memcpy(e->whole.at + e->begin + from, bytes.at, bytes.len);
+        memcpy(e->value_buf.at + e->value_at + from, bytes.at, bytes.len);
         return;
     }
     const struct effect effect = {
         .kind = EFFECT_PUT,
-        .flags = e->reached == 0 ? EFFECT_CREATED : 0,
-        .type = ITEM_CHUNKS,
+        .flags = e->stored_len == 0 ? EFFECT_CREATED : 0,
+        .type = ITEM_CHUNKED_STRING,
         .key = call->args[1],
-        .field = chunks_key(room, from),
+        .field = chunks_encode_key(key_buf, from),
         .value = bytes,
     };
-    eval_spend(call, bytes.len + EVAL_ELEMENT_BYTES);
+    eval_charge_script_work(call, bytes.len + EVAL_ELEMENT_BYTES);
     call->view->emit(call->view->ctx, &effect);
-    if (e->reached < from + bytes.len) e->reached = from + bytes.len;
+    if (e->stored_len < from + bytes.len) e->stored_len = from + bytes.len;
 }
 
 /* Replaces a plain string with a chunked string of the same contents. An empty string
  * gets one zero byte, because the key must exist before its TTL can be restored. */
-static void cut_into_chunks(struct edit *e)
+static void split_into_chunks(struct string_edit *e)
 {
     const struct command_call *call = e->call;
-    struct buf value = scratch_new(call);
+    struct buf value = eval_scratch_buf(call);
 
-    edit_read_item(call, &e->old, 0, e->reached > 0 ? e->reached : 1, &value);
-    eval_key_clear(call, call->args[1], ITEM_STRING);
-    e->reached = 0;
-    if (call->view->bugs.chunks_half_cut && value.len > CHUNK_BYTES)
+    string_read_zero_padded(call, &e->old, 0, e->stored_len > 0 ? e->stored_len : 1, &value);
+    eval_delete_key(call, call->args[1], ITEM_STRING);
+    e->stored_len = 0;
+    if (call->view->mutants.chunks_half_cut && value.len > CHUNK_BYTES)
         value.len -= value.len % CHUNK_BYTES;
-    edit_write(e, 0, buf_bytes(&value));
-    if (e->old.deadline_ms != 0) eval_key_deadline(call, call->args[1], e->old.deadline_ms);
+    string_edit_write(e, 0, buf_bytes(&value));
+    if (e->old.expires_at_ms != 0) eval_set_expiry(call, call->args[1], e->old.expires_at_ms);
     buf_free(&value);
 }
 
-bool edit_begin(struct edit *e, const struct command_call *call, const struct item *old,
-                uint64_t end, uint64_t written)
+bool string_edit_begin(struct string_edit *e, const struct command_call *call,
+                       const struct item *old, uint64_t end, uint64_t written)
 {
     /* Bytes that are written to a chunked string need memory three times: in the log
      * entry, in the uncommitted changes (the overlay) and in the committed state. */
-    enum { CUT_COPIES = 3 };
-    const uint64_t had = eval_value_len(call, old);
-    const uint64_t cut = written + (old->type == ITEM_STRING ? had : 0);
+    enum { CHUNK_WRITE_COPIES = 3 };
+    const uint64_t old_len = eval_string_len(call, old);
+    const uint64_t chunk_write_bytes = written + (old->type == ITEM_STRING ? old_len : 0);
 
     if (end > VALUE_MAX) {
-        eval_refuse(call, ERROR_STRING_LONG);
+        eval_reply_error(call, ERROR_STRING_LONG);
         return false;
     }
-    *e = (struct edit){.call = call, .old = *old, .len = end > had ? end : had, .reached = had};
-    e->in_chunks = call->view->page != NULL && !call->many_write && !call->view->in_paxos &&
-                   e->len > EDIT_WHOLE_MAX && written < e->len && cut <= EDIT_CUT_MAX;
-    if (!eval_room(call, e->in_chunks ? CUT_COPIES * cut : e->len)) return false;
+    *e = (struct string_edit){
+        .call = call, .old = *old, .len = end > old_len ? end : old_len, .stored_len = old_len};
+    e->in_chunks = call->view->get_page != NULL && !call->is_multi_master &&
+                   !call->view->in_paxos && e->len > EDIT_UNCHUNKED_MAX && written < e->len &&
+                   chunk_write_bytes <= EDIT_SPLIT_MAX;
+    if (!eval_require_memory(call, e->in_chunks ? CHUNK_WRITE_COPIES * chunk_write_bytes : e->len))
+        return false;
     if (!e->in_chunks) {
-        e->whole = eval_value_new(call, call->args[1], e->len, &e->begin);
-        edit_read_item(call, old, 0, e->len, &e->whole);
+        e->value_buf = eval_new_value_buffer(call, call->args[1], e->len, &e->value_at);
+        string_read_zero_padded(call, old, 0, e->len, &e->value_buf);
     } else if (old->type == ITEM_STRING) {
-        cut_into_chunks(e);
+        split_into_chunks(e);
     }
     return true;
 }
 
-void edit_end(struct edit *e)
+void string_edit_end(struct string_edit *e)
 {
     if (!e->in_chunks)
-        eval_key_give(e->call, e->call->args[1], &e->old, &e->whole, e->begin, e->old.deadline_ms);
-    else if (e->reached < e->len)
-        edit_write(e, e->len - 1, (struct bytes){&zero, 1});
+        eval_set_string_owned(e->call, e->call->args[1], &e->old, &e->value_buf, e->value_at,
+                              e->old.expires_at_ms);
+    else if (e->stored_len < e->len)
+        string_edit_write(e, e->len - 1, (struct bytes){&zero, 1});
 }

@@ -2,17 +2,17 @@
 /* Changes parts of a string, for commands such as APPEND, SETRANGE and SETBIT. Private to
  * src/data.
  *
- *     struct edit e;
- *     if (!edit_begin(&e, call, &old, offset + part.len, part.len)) return;
- *     edit_write(&e, offset, part);
- *     edit_end(&e);
+ *     struct string_edit e;
+ *     if (!string_edit_begin(&e, call, &old, offset + part.len, part.len)) return;
+ *     string_edit_write(&e, offset, part);
+ *     string_edit_end(&e);
  *
  * An edit of a short string logs the whole new value. The first edit of a long string
  * splits it into chunks (chunks.h), which logs the whole value one last time. Later edits
  * log only the bytes that they write.
  *
  * A string is not split in MODE multi and paxos, below feature level 3, or if more than
- * EDIT_CUT_MAX bytes would have to be split in one step. */
+ * EDIT_SPLIT_MAX bytes would have to be split in one step. */
 #pragma once
 
 #include "data/eval.h"
@@ -21,45 +21,46 @@ enum {
     /* Strings up to this length are never split into chunks; each edit logs the whole
      * string. The limit is high enough that a string holding a number is never split, and
      * low enough that a dense HyperLogLog is. */
-    EDIT_WHOLE_MAX = 8 * 1024,
+    EDIT_UNCHUNKED_MAX = 8 * 1024,
     /* Maximum size of a string that is split into chunks. Each replica splits the whole
      * string in one event loop iteration, so a larger string would stall the server. */
-    EDIT_CUT_MAX = 16 << 20,
+    EDIT_SPLIT_MAX = 16 << 20,
 };
 
-struct edit {
+struct string_edit {
     const struct command_call *call;
     struct item old;
     uint64_t len; /* Length of the string after the edit. */
-    /* For a string that is stored in chunks: its length after the edit_write() calls so
+    /* For a string that is stored in chunks: its length after the string_edit_write() calls so
      * far. */
-    uint64_t reached;
+    uint64_t stored_len;
     bool in_chunks;
     /* For a string that is not stored in chunks: a buffer that holds the whole new value,
-     * starting at offset `begin` of the buffer. */
-    struct buf whole;
-    size_t begin;
+     * starting at offset `value_at` of the buffer. */
+    struct buf value_buf;
+    size_t value_at;
 };
 
-/* Begins an edit of the string in args[1]. `old` is the result of eval_key_find() for
+/* Begins an edit of the string in args[1]. `old` is the result of eval_lookup_key() for
  * that key. The string is padded with zeros to at least `end` bytes. `written` estimates
  * how many bytes the caller will write. Returns false after replying with an error. */
-bool edit_begin(struct edit *e, const struct command_call *call, const struct item *old,
-                uint64_t end, uint64_t written);
+bool string_edit_begin(struct string_edit *e, const struct command_call *call,
+                       const struct item *old, uint64_t end, uint64_t written);
 /* Overwrites the string at offset `from`. */
-void edit_write(struct edit *e, uint64_t from, struct bytes bytes);
+void string_edit_write(struct string_edit *e, uint64_t from, struct bytes bytes);
 /* Emits the remaining effects and frees the edit. */
-void edit_end(struct edit *e);
+void string_edit_end(struct string_edit *e);
 
 /* Appends `len` bytes of the string being edited to `out`, starting at offset `from`.
  * Bytes past the end read as zero. */
-void edit_read(const struct edit *e, uint64_t from, uint64_t len, struct buf *out);
-/* Works like edit_read() for the string `item` in args[1], when no edit has begun. */
-void edit_read_item(const struct command_call *call, const struct item *item, uint64_t from,
-                    uint64_t len, struct buf *out);
+void string_edit_read(const struct string_edit *e, uint64_t from, uint64_t len, struct buf *out);
+/* Works like string_edit_read() for the string `item` in args[1], when no edit has begun. */
+void string_read_zero_padded(const struct command_call *call, const struct item *item,
+                             uint64_t from, uint64_t len, struct buf *out);
 
-/* Returns the length of an ITEM_CHUNKS string. Used by eval_value_len(). */
-uint64_t edit_chunks_len(const struct command_call *call, const struct item *item);
-/* Appends a byte range of an ITEM_CHUNKS string to `out`. Used by eval_value_put(). */
-void edit_chunks_read(const struct command_call *call, const struct item *item, uint64_t from,
-                      uint64_t len, struct buf *out);
+/* Returns the length of an ITEM_CHUNKED_STRING string. Used by eval_string_len(). */
+uint64_t chunked_string_len(const struct command_call *call, const struct item *item);
+/* Appends a byte range of an ITEM_CHUNKED_STRING string to `out`. Used by
+ * eval_read_string_range(). */
+void chunked_string_read(const struct command_call *call, const struct item *item, uint64_t from,
+                         uint64_t len, struct buf *out);

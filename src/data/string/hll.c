@@ -6,8 +6,8 @@
 #include <math.h>
 
 enum {
-    FORM_AT = 4,
-    STALE = 0x80, /* Flag in the header's last byte: the cached count is invalid. */
+    ENCODING_OFFSET = 4,
+    CACHED_COUNT_STALE = 0x80, /* Flag in the header's last byte: the cached count is invalid. */
     RANK_BITS = 64 - HLL_INDEX_BITS,
     REGISTER_MAX = 63,
     SPARSE_BYTES_MAX = 3000, /* Redis' default for hll-sparse-max-bytes. */
@@ -16,36 +16,37 @@ enum {
 
 bool hll_is_dense(struct bytes value)
 {
-    return value.at[FORM_AT] == 0;
+    return value.at[ENCODING_OFFSET] == 0;
 }
 
-bool hll_is_sketch(struct bytes value)
+bool hll_has_valid_header(struct bytes value)
 {
-    if (value.len < HLL_HEAD || memcmp(value.at, "HYLL", FORM_AT) != 0) return false;
-    return hll_is_dense(value) ? value.len == HLL_DENSE_BYTES : value.at[FORM_AT] == 1;
+    if (value.len < HLL_HEADER_BYTES || memcmp(value.at, "HYLL", ENCODING_OFFSET) != 0)
+        return false;
+    return hll_is_dense(value) ? value.len == HLL_DENSE_BYTES : value.at[ENCODING_OFFSET] == 1;
 }
 
 /* ---- Dense encoding: four registers in three bytes ---- */
 
-static uint8_t dense_load(const uint8_t *value, size_t index)
+static uint8_t get_dense_register(const uint8_t *value, size_t index)
 {
-    const uint8_t *at = value + HLL_HEAD + index / 4 * 3;
+    const uint8_t *at = value + HLL_HEADER_BYTES + index / 4 * 3;
 
     return (at[0] | at[1] << 8 | at[2] << 16) >> index % 4 * 6 & REGISTER_MAX;
 }
 
-static void dense_store(uint8_t *value, size_t index, uint8_t rank)
+static void set_dense_register(uint8_t *value, size_t index, uint8_t rank)
 {
-    const uint32_t flips = (uint32_t)(dense_load(value, index) ^ rank) << index % 4 * 6;
+    const uint32_t flips = (uint32_t)(get_dense_register(value, index) ^ rank) << index % 4 * 6;
 
     for (size_t i = 0; i < 3; i++)
-        value[HLL_HEAD + index / 4 * 3 + i] ^= (uint8_t)(flips >> 8 * i);
+        value[HLL_HEADER_BYTES + index / 4 * 3 + i] ^= (uint8_t)(flips >> 8 * i);
 }
 
 /* ---- Adding elements ---- */
 
 /* Returns MurmurHash64A of the bytes, with the seed that Redis uses. */
-static uint64_t murmur(struct bytes b)
+static uint64_t murmur_hash64a(struct bytes b)
 {
     const uint64_t m = UINT64_C(0xc6a4a7935bd1e995);
     uint64_t h = UINT64_C(0xadc83b19) ^ b.len * m;
@@ -64,12 +65,12 @@ static uint64_t murmur(struct bytes b)
     return h ^ h >> 47;
 }
 
-static uint8_t rank_of(uint64_t hash)
+static uint8_t register_value_of_hash(uint64_t hash)
 {
     return (uint8_t)(1 + __builtin_ctzll(hash >> HLL_INDEX_BITS | UINT64_C(1) << RANK_BITS));
 }
 
-static bool lift(struct hll *h, size_t index, uint8_t rank)
+static bool raise_register(struct hll *h, size_t index, uint8_t rank)
 {
     const bool grows = rank > h->registers[index];
 
@@ -79,18 +80,19 @@ static bool lift(struct hll *h, size_t index, uint8_t rank)
 
 bool hll_add(struct hll *h, struct bytes element)
 {
-    const uint64_t hash = murmur(element);
+    const uint64_t hash = murmur_hash64a(element);
 
-    return lift(h, hash % HLL_REGISTERS, rank_of(hash));
+    return raise_register(h, hash % HLL_REGISTERS, register_value_of_hash(hash));
 }
 
 bool hll_add_dense(uint8_t value[HLL_DENSE_BYTES], struct bytes element)
 {
-    const uint64_t hash = murmur(element);
+    const uint64_t hash = murmur_hash64a(element);
 
-    if (rank_of(hash) <= dense_load(value, hash % HLL_REGISTERS)) return false;
-    dense_store(value, hash % HLL_REGISTERS, rank_of(hash));
-    value[HLL_HEAD - 1] |= STALE;
+    if (register_value_of_hash(hash) <= get_dense_register(value, hash % HLL_REGISTERS))
+        return false;
+    set_dense_register(value, hash % HLL_REGISTERS, register_value_of_hash(hash));
+    value[HLL_HEADER_BYTES - 1] |= CACHED_COUNT_STALE;
     return true;
 }
 
@@ -111,7 +113,7 @@ static bool merge_sparse(struct hll *h, struct cursor in)
         }
         if (++n > HLL_REGISTERS - index) return false;
         for (size_t i = 0; rank > 0 && i < n; i++)
-            lift(h, index + i, rank);
+            raise_register(h, index + i, rank);
         index += n;
     }
     return index == HLL_REGISTERS;
@@ -120,60 +122,63 @@ static bool merge_sparse(struct hll *h, struct cursor in)
 bool hll_merge(struct hll *h, struct bytes value)
 {
     if (!hll_is_dense(value))
-        return merge_sparse(h, (struct cursor){value.at + HLL_HEAD, value.at + value.len});
+        return merge_sparse(h, (struct cursor){value.at + HLL_HEADER_BYTES, value.at + value.len});
     for (size_t i = 0; i < HLL_REGISTERS; i++)
-        lift(h, i, dense_load(value.at, i));
+        raise_register(h, i, get_dense_register(value.at, i));
     h->dense = true;
     return true;
 }
 
 /* Returns the number of equal registers starting at `index`, up to the most that one
  * sparse run can encode. */
-static size_t run_len(const struct hll *h, size_t index)
+static size_t sparse_run_len(const struct hll *h, size_t index)
 {
     const uint8_t *at = h->registers + index;
-    const size_t rest = HLL_REGISTERS - index, most = at[0] > 0 && rest > 4 ? 4 : rest;
+    const size_t rest = HLL_REGISTERS - index, max_len = at[0] > 0 && rest > 4 ? 4 : rest;
     size_t n = 1;
 
-    while (n + 8 <= most && load_u64le(at + n) == 0)
+    while (n + 8 <= max_len && load_u64le(at + n) == 0)
         n += 8;
-    while (n < most && at[n] == at[0])
+    while (n < max_len && at[n] == at[0])
         n++;
     return n;
 }
 
-static bool put_sparse(const struct hll *h, struct buf *out)
+static bool encode_sparse(const struct hll *h, struct buf *out)
 {
     for (size_t index = 0; index < HLL_REGISTERS;) {
-        const size_t rank = h->registers[index], more = run_len(h, index) - 1;
+        const size_t rank = h->registers[index], run_minus_one = sparse_run_len(h, index) - 1;
 
-        if (more > 63) buf_put_u8(out, (uint8_t)(0x40 | more >> 8));
-        buf_put_u8(out, (uint8_t)(rank > 0 ? 0x80 | (rank - 1) << 2 | more : more));
+        if (run_minus_one > 63) buf_put_u8(out, (uint8_t)(0x40 | run_minus_one >> 8));
+        buf_put_u8(out,
+                   (uint8_t)(rank > 0 ? 0x80 | (rank - 1) << 2 | run_minus_one : run_minus_one));
         if (rank > SPARSE_VALUE_MAX || out->len > SPARSE_BYTES_MAX) return false;
-        index += more + 1;
+        index += run_minus_one + 1;
     }
     return true;
 }
 
 void hll_encode(const struct hll *h, struct buf *out)
 {
-    static const uint8_t head[HLL_HEAD] = {'H', 'Y', 'L', 'L', 1, [HLL_HEAD - 1] = STALE};
+    static const uint8_t head[HLL_HEADER_BYTES] = {
+        'H', 'Y', 'L', 'L', 1, [HLL_HEADER_BYTES - 1] = CACHED_COUNT_STALE};
 
     check(out->len == 0);
     buf_put(out, head, sizeof head);
-    if (!h->dense && put_sparse(h, out)) return;
-    out->len = HLL_HEAD;
-    out->at[FORM_AT] = 0;
-    memset(buf_extend(out, HLL_DENSE_BYTES - HLL_HEAD), 0, HLL_DENSE_BYTES - HLL_HEAD);
+    if (!h->dense && encode_sparse(h, out)) return;
+    out->len = HLL_HEADER_BYTES;
+    out->at[ENCODING_OFFSET] = 0;
+    memset(buf_extend(out, HLL_DENSE_BYTES - HLL_HEADER_BYTES), 0,
+           HLL_DENSE_BYTES - HLL_HEADER_BYTES);
     for (size_t i = 0; i < HLL_REGISTERS; i++)
-        dense_store(out->at, i, h->registers[i]);
+        set_dense_register(out->at, i, h->registers[i]);
 }
 
 /* ---- The estimator ---- */
 
 /* Returns the estimator's correction for the fraction x < 1 of registers that are zero.
  * The series is summed until the result stops changing. */
-static double sigma(double x)
+static double estimator_sigma(double x)
 {
     double sum = x, before = -1, weight = 1;
 
@@ -188,7 +193,7 @@ static double sigma(double x)
 
 /* Returns the estimator's correction for the fraction 1 - x of registers that are at
  * their maximum. */
-static double tau(double x)
+static double estimator_tau(double x)
 {
     double sum = 1 - x, before = -1, weight = 1;
 
@@ -211,10 +216,10 @@ int64_t hll_count(const struct hll *h)
         with_rank[h->registers[i]]++;
     if (with_rank[0] == HLL_REGISTERS) return 0;
 
-    double z = m * tau(1 - with_rank[RANK_BITS + 1] / m);
+    double z = m * estimator_tau(1 - with_rank[RANK_BITS + 1] / m);
     for (size_t rank = RANK_BITS; rank > 0; rank--)
         z = (z + with_rank[rank]) / 2;
-    z += m * sigma(with_rank[0] / m);
+    z += m * estimator_sigma(with_rank[0] / m);
     /* The estimate can exceed INT64_MAX only for hand-crafted registers. */
     return z * 0x1p63 > alpha * m * m ? (int64_t)(alpha * m * m / z + 0.5) : INT64_MAX;
 }

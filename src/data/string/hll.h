@@ -18,10 +18,10 @@
 enum {
     HLL_INDEX_BITS = 14,
     HLL_REGISTERS = 1 << HLL_INDEX_BITS,
-    HLL_HEAD = 16,
-    HLL_DENSE_BYTES = HLL_HEAD + HLL_REGISTERS * 6 / 8,
+    HLL_HEADER_BYTES = 16,
+    HLL_DENSE_BYTES = HLL_HEADER_BYTES + HLL_REGISTERS * 6 / 8,
     /* The longest possible sketch: sparse, with two bytes for every register. */
-    HLL_BYTES_MAX = HLL_HEAD + 2 * HLL_REGISTERS,
+    HLL_BYTES_MAX = HLL_HEADER_BYTES + 2 * HLL_REGISTERS,
 };
 
 struct hll { /* A decoded sketch. A zeroed struct is an empty sketch. */
@@ -33,7 +33,7 @@ struct hll { /* A decoded sketch. A zeroed struct is an empty sketch. */
 
 /* Returns whether a string has the header and length of a sketch. The other functions
  * accept only strings that pass this check. */
-MUST_USE bool hll_is_sketch(struct bytes value);
+MUST_USE bool hll_has_valid_header(struct bytes value);
 /* Returns whether the sketch uses the dense encoding. */
 bool hll_is_dense(struct bytes value);
 /* Merges an encoded sketch into `h`. Returns false if its sparse runs are corrupt. */

@@ -18,15 +18,15 @@ enum {
 
 struct lcs {
     const struct command_call *call;
-    bool only_len, indexes, with_len;
-    int64_t match_min;
+    bool only_len, with_indexes, with_len;
+    int64_t min_match_len;
     struct buf a, b;
     uint64_t *rows;
     /* Number of 64-bit words in each row of the dynamic programming table. */
-    size_t words;
+    size_t words_per_row;
 };
 
-static bool options_read(struct lcs *l)
+static bool parse_lcs_options(struct lcs *l)
 {
     const struct command_call *call = l->call;
 
@@ -36,52 +36,52 @@ static bool options_read(struct lcs *l)
         if (bytes_equal_nocase(word, "len"))
             l->only_len = true;
         else if (bytes_equal_nocase(word, "idx"))
-            l->indexes = true;
+            l->with_indexes = true;
         else if (bytes_equal_nocase(word, "withmatchlen"))
             l->with_len = true;
         else if (!bytes_equal_nocase(word, "minmatchlen") || i + 1 == call->n_args)
-            return eval_refused(call, ERROR_SYNTAX);
-        else if (!eval_arg_i64(call, ++i, &l->match_min))
+            return eval_fail(call, ERROR_SYNTAX);
+        else if (!eval_parse_int_arg(call, ++i, &l->min_match_len))
             return false;
     }
-    return !(l->only_len && l->indexes) || eval_refused(call, ERROR_LCS_BOTH);
+    return !(l->only_len && l->with_indexes) || eval_fail(call, ERROR_LCS_BOTH);
 }
 
-static bool string_read(const struct command_call *call, struct bytes key, struct buf *out)
+static bool read_lcs_input(const struct command_call *call, struct bytes key, struct buf *out)
 {
     struct item item;
 
-    if (!eval_key_find(call, key, &item)) return true;
-    if (!item_is_string(item.type)) return eval_refused(call, ERROR_LCS_TYPE);
-    const uint64_t len = eval_value_len(call, &item);
-    if (len > LENGTH_MAX) return eval_refused(call, ERROR_LCS_LONG);
-    eval_value_put(call, key, &item, 0, len, out);
+    if (!eval_lookup_key(call, key, &item)) return true;
+    if (!item_is_string(item.type)) return eval_fail(call, ERROR_LCS_TYPE);
+    const uint64_t len = eval_string_len(call, &item);
+    if (len > LENGTH_MAX) return eval_fail(call, ERROR_LCS_LONG);
+    eval_read_string_range(call, key, &item, 0, len, out);
     return true;
 }
 
 /* Fills the dynamic programming table for the strings a and b. The same allocation has
  * 256 more rows after the table, one per byte value. Each is a bit mask of the positions
  * at which that byte occurs in b. */
-static void fill(const struct lcs *l)
+static void fill_lcs_table(const struct lcs *l)
 {
-    uint64_t *places = l->rows + (l->a.len + 1) * l->words;
+    uint64_t *byte_masks = l->rows + (l->a.len + 1) * l->words_per_row;
 
     for (size_t j = 0; j < l->b.len; j++)
-        places[l->b.at[j] * l->words + j / 64] |= UINT64_C(1) << j % 64;
-    memset(l->rows, 0xff, l->words * sizeof *l->rows);
+        byte_masks[l->b.at[j] * l->words_per_row + j / 64] |= UINT64_C(1) << j % 64;
+    memset(l->rows, 0xff, l->words_per_row * sizeof *l->rows);
     for (size_t i = 0; i < l->a.len; i++) {
-        const uint64_t *equal = places + l->a.at[i] * l->words;
-        uint64_t *row = l->rows + i * l->words, carry = 0;
+        const uint64_t *equal = byte_masks + l->a.at[i] * l->words_per_row;
+        uint64_t *row = l->rows + i * l->words_per_row, carry = 0;
 
-        for (size_t w = 0; w < l->words; w++) {
+        for (size_t w = 0; w < l->words_per_row; w++) {
             const uint64_t part = row[w] + (row[w] & equal[w]), sum = part + carry;
             carry = part < row[w] || sum < part;
-            row[l->words + w] = sum | (row[w] & ~equal[w]);
+            row[l->words_per_row + w] = sum | (row[w] & ~equal[w]);
         }
     }
 }
 
-static void reply_range(struct reply *reply, size_t first, size_t len)
+static void reply_match_range(struct reply *reply, size_t first, size_t len)
 {
     reply_array(reply, 2);
     reply_int(reply, (int64_t)first);
@@ -91,7 +91,7 @@ static void reply_range(struct reply *reply, size_t first, size_t len)
 /* Backtracks through the table and returns the subsequence. With IDX, also writes the
  * matching ranges. The subsequence is built in the tail of `a`, which the backtracking
  * has already passed. */
-static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *n_matches)
+static struct bytes backtrack_lcs(const struct lcs *l, struct reply *matches, uint64_t *n_matches)
 {
     size_t i = l->a.len, j = l->b.len, len = 0;
 
@@ -101,13 +101,14 @@ static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *
         for (; i > 0 && j > 0 && l->a.at[i - 1] == l->b.at[j - 1]; i--, j--, run++)
             l->a.at[l->a.len - ++len] = l->b.at[j - 1];
         if (run == 0) {
-            const bool needed = (l->rows[i * l->words + (j - 1) / 64] >> (j - 1) % 64 & 1) == 0;
+            const bool needed = (l->rows[i * l->words_per_row + (j - 1) / 64] >> (j - 1) % 64 &
+                                 1) == 0;
             i -= needed;
             j -= !needed;
-        } else if (l->indexes && (int64_t)run >= l->match_min) {
+        } else if (l->with_indexes && (int64_t)run >= l->min_match_len) {
             reply_array(matches, l->with_len ? 3 : 2);
-            reply_range(matches, i, run);
-            reply_range(matches, j, run);
+            reply_match_range(matches, i, run);
+            reply_match_range(matches, j, run);
             if (l->with_len) reply_int(matches, (int64_t)run);
             ++*n_matches;
         }
@@ -115,19 +116,19 @@ static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *
     return len > 0 ? (struct bytes){l->a.at + l->a.len - len, len} : BYTES_OF("");
 }
 
-static void answer(const struct lcs *l)
+static void reply_lcs_result(const struct lcs *l)
 {
     struct reply *reply = l->call->reply;
-    struct buf matches = scratch_new(l->call);
+    struct buf matches = eval_scratch_buf(l->call);
     uint64_t n = 0;
-    const struct bytes common = trace(l, &(struct reply){&matches, reply->version}, &n);
+    const struct bytes common = backtrack_lcs(l, &(struct reply){&matches, reply->version}, &n);
 
-    if (l->indexes) {
+    if (l->with_indexes) {
         reply_map(reply, 2);
         reply_bulk_str(reply, "matches");
         reply_array(reply, n);
         buf_put(reply->out, matches.at, matches.len);
-        reply_pair_uint(reply, "len", common.len);
+        reply_map_field_uint(reply, "len", common.len);
     } else if (l->only_len) {
         reply_int(reply, (int64_t)common.len);
     } else {
@@ -136,29 +137,29 @@ static void answer(const struct lcs *l)
     buf_free(&matches);
 }
 
-static void compare(struct lcs *l)
+static void compute_lcs_and_reply(struct lcs *l)
 {
-    l->words = l->b.len / 64 + 1;
-    const size_t size = (l->a.len + 1 + 256) * l->words * sizeof *l->rows;
+    l->words_per_row = l->b.len / 64 + 1;
+    const size_t size = (l->a.len + 1 + 256) * l->words_per_row * sizeof *l->rows;
 
     if ((l->a.len + 1) * (l->b.len + 1) > CELLS_MAX) {
-        eval_refuse(l->call, ERROR_LCS_CELLS);
-    } else if (size <= REPLY_BYTES_FREE || eval_room(l->call, size)) {
-        eval_spend(l->call, size);
-        l->rows = mem_zero(l->a.mem, size);
-        fill(l);
-        answer(l);
+        eval_reply_error(l->call, ERROR_LCS_CELLS);
+    } else if (size <= REPLY_UNCHECKED_BYTES || eval_require_memory(l->call, size)) {
+        eval_charge_script_work(l->call, size);
+        l->rows = mem_alloc_zeroed(l->a.mem, size);
+        fill_lcs_table(l);
+        reply_lcs_result(l);
         mem_free(l->a.mem, l->rows, size);
     }
 }
 
 void eval_lcs(const struct command_call *call)
 {
-    struct lcs l = {.call = call, .a = scratch_new(call), .b = scratch_new(call)};
+    struct lcs l = {.call = call, .a = eval_scratch_buf(call), .b = eval_scratch_buf(call)};
 
-    if (string_read(call, call->args[1], &l.a) && string_read(call, call->args[2], &l.b) &&
-        options_read(&l))
-        compare(&l);
+    if (read_lcs_input(call, call->args[1], &l.a) && read_lcs_input(call, call->args[2], &l.b) &&
+        parse_lcs_options(&l))
+        compute_lcs_and_reply(&l);
     buf_free(&l.a);
     buf_free(&l.b);
 }

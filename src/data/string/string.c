@@ -10,8 +10,8 @@
 
 /* ---- Options of SET and GETEX ---- */
 
-enum condition { ALWAYS, IF_ABSENT, IF_PRESENT, IF_EQUAL };
-enum expiry {
+enum set_condition { ALWAYS, IF_ABSENT, IF_PRESENT, IF_EQUAL };
+enum expiry_option {
     EXPIRY_NONE,
     EXPIRY_EX,
     EXPIRY_PX,
@@ -21,42 +21,42 @@ enum expiry {
     EXPIRY_PERSIST,
 };
 
-struct options {
-    enum condition condition;
-    enum expiry expiry;
+struct set_options {
+    enum set_condition condition;
+    enum expiry_option expiry;
     bool get;
     struct bytes compare; /* The value that IFEQ compares with. */
     struct bytes time;    /* The argument of EX, PX, EXAT or PXAT. */
 };
 
-enum { OF_SET = 1, OF_GETEX = 2 };
+enum { FOR_SET = 1, FOR_GETEX = 2 };
 
 struct option_word {
     const char *word;
-    uint8_t of;
+    uint8_t commands;
     bool takes_value, get;
-    enum condition condition;
-    enum expiry expiry;
+    enum set_condition condition;
+    enum expiry_option expiry;
 };
 
 static const struct option_word option_words[] = {
-    {"nx", OF_SET, false, false, IF_ABSENT, EXPIRY_NONE},
-    {"xx", OF_SET, false, false, IF_PRESENT, EXPIRY_NONE},
-    {"ifeq", OF_SET, true, false, IF_EQUAL, EXPIRY_NONE},
-    {"get", OF_SET, false, true, ALWAYS, EXPIRY_NONE},
-    {"ex", OF_SET | OF_GETEX, true, false, ALWAYS, EXPIRY_EX},
-    {"px", OF_SET | OF_GETEX, true, false, ALWAYS, EXPIRY_PX},
-    {"exat", OF_SET | OF_GETEX, true, false, ALWAYS, EXPIRY_EXAT},
-    {"pxat", OF_SET | OF_GETEX, true, false, ALWAYS, EXPIRY_PXAT},
-    {"keepttl", OF_SET, false, false, ALWAYS, EXPIRY_KEEP},
-    {"persist", OF_GETEX, false, false, ALWAYS, EXPIRY_PERSIST},
+    {"nx", FOR_SET, false, false, IF_ABSENT, EXPIRY_NONE},
+    {"xx", FOR_SET, false, false, IF_PRESENT, EXPIRY_NONE},
+    {"ifeq", FOR_SET, true, false, IF_EQUAL, EXPIRY_NONE},
+    {"get", FOR_SET, false, true, ALWAYS, EXPIRY_NONE},
+    {"ex", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_EX},
+    {"px", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_PX},
+    {"exat", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_EXAT},
+    {"pxat", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_PXAT},
+    {"keepttl", FOR_SET, false, false, ALWAYS, EXPIRY_KEEP},
+    {"persist", FOR_GETEX, false, false, ALWAYS, EXPIRY_PERSIST},
 };
 
-static const struct option_word *option_find(struct bytes word, uint8_t of)
+static const struct option_word *find_option_word(struct bytes word, uint8_t command)
 {
     for (size_t i = 0; i < sizeof option_words / sizeof *option_words; i++) {
         const struct option_word *w = &option_words[i];
-        if ((w->of & of) && bytes_equal_nocase(word, w->word)) return w;
+        if ((w->commands & command) && bytes_equal_nocase(word, w->word)) return w;
     }
     return NULL;
 }
@@ -64,12 +64,12 @@ static const struct option_word *option_find(struct bytes word, uint8_t of)
 /* Parses the options and returns false on a syntax error. If an option is repeated, the
  * last one applies. Two different conditions, or two different TTL options, are an
  * error. */
-static bool options_read(const struct command_call *call, uint32_t from, uint8_t of,
-                         struct options *o)
+static bool parse_set_options(const struct command_call *call, uint32_t from, uint8_t command,
+                              struct set_options *o)
 {
-    *o = (struct options){0};
+    *o = (struct set_options){0};
     for (uint32_t i = from; i < call->n_args; i++) {
-        const struct option_word *w = option_find(call->args[i], of);
+        const struct option_word *w = find_option_word(call->args[i], command);
 
         if (w == NULL || (w->takes_value && i + 1 == call->n_args)) return false;
         o->get |= w->get;
@@ -87,32 +87,32 @@ static bool options_read(const struct command_call *call, uint32_t from, uint8_t
     return true;
 }
 
-static bool expiry_is_time(enum expiry e)
+static bool has_expiry_time(enum expiry_option e)
 {
     return e >= EXPIRY_EX && e <= EXPIRY_PXAT;
 }
 
 /* Converts the TTL option to a Unix time in ms. Returns false after replying with an
  * error if the time is invalid. */
-static bool expiry_read(const struct command_call *call, const struct options *o,
-                        int64_t *deadline_ms)
+static bool parse_expiry_time(const struct command_call *call, const struct set_options *o,
+                              int64_t *expires_at_ms)
 {
     const bool seconds = o->expiry == EXPIRY_EX || o->expiry == EXPIRY_EXAT;
     const bool from_now = o->expiry == EXPIRY_EX || o->expiry == EXPIRY_PX;
     int64_t v;
 
     if (!parse_i64(o->time, &v)) {
-        eval_refuse(call, ERROR_NOT_INT);
+        eval_reply_error(call, ERROR_NOT_INT);
         return false;
     }
-    bool fits = v > 0 && (!seconds || v <= INT64_MAX / 1000);
-    if (fits && seconds) v *= 1000;
-    if (fits && from_now) fits = !__builtin_add_overflow(v, call->now.ms, &v) && v > 0;
-    if (!fits) {
-        eval_refuse_name(call, ERROR_EXPIRE_TIME);
+    bool is_valid = v > 0 && (!seconds || v <= INT64_MAX / 1000);
+    if (is_valid && seconds) v *= 1000;
+    if (is_valid && from_now) is_valid = !__builtin_add_overflow(v, call->now.ms, &v) && v > 0;
+    if (!is_valid) {
+        eval_reply_error_with_command(call, ERROR_EXPIRE_TIME);
         return false;
     }
-    *deadline_ms = v;
+    *expires_at_ms = v;
     return true;
 }
 
@@ -120,9 +120,9 @@ static bool expiry_read(const struct command_call *call, const struct options *o
 
 /* Replies with the string, or with null if it is absent. Returns false if the reply is an
  * error. */
-static bool reply_item(const struct command_call *call, const struct item *item)
+static bool reply_string_or_null(const struct command_call *call, const struct item *item)
 {
-    if (item->type != ITEM_NONE) return eval_reply_value(call, call->args[1], item);
+    if (item->type != ITEM_NONE) return eval_reply_string(call, call->args[1], item);
     reply_null(call->reply);
     return true;
 }
@@ -131,133 +131,135 @@ void eval_get(const struct command_call *call)
 {
     struct item item;
 
-    eval_key_find(call, call->args[1], &item);
-    if (eval_is_string(call, &item)) reply_item(call, &item);
+    eval_lookup_key(call, call->args[1], &item);
+    if (eval_require_string(call, &item)) reply_string_or_null(call, &item);
 }
 
-static bool equals(const struct command_call *call, const struct item *old, struct bytes other)
+static bool string_value_equals(const struct command_call *call, const struct item *old,
+                                struct bytes other)
 {
-    if (eval_value_len(call, old) != other.len) return false;
-    if (eval_text(old).at != NULL) return bytes_equal(old->value, other);
+    if (eval_string_len(call, old) != other.len) return false;
+    if (eval_string_in_memory(old).at != NULL) return bytes_equal(old->value, other);
 
-    struct buf whole = scratch_new(call);
-    eval_value_put(call, call->args[1], old, 0, other.len, &whole);
-    const bool yes = bytes_equal(buf_bytes(&whole), other);
-    buf_free(&whole);
-    return yes;
+    struct buf value = eval_scratch_buf(call);
+    eval_read_string_range(call, call->args[1], old, 0, other.len, &value);
+    const bool is_equal = bytes_equal(buf_bytes(&value), other);
+    buf_free(&value);
+    return is_equal;
 }
 
-static bool condition_holds(const struct command_call *call, const struct options *o,
-                            const struct item *old)
+static bool set_condition_holds(const struct command_call *call, const struct set_options *o,
+                                const struct item *old)
 {
     switch (o->condition) {
     case ALWAYS: return true;
     case IF_ABSENT: return old->type == ITEM_NONE;
     case IF_PRESENT: return old->type != ITEM_NONE;
-    case IF_EQUAL: return item_is_string(old->type) && equals(call, old, o->compare);
+    case IF_EQUAL: return item_is_string(old->type) && string_value_equals(call, old, o->compare);
     }
     return false;
 }
 
-static void set_with(const struct command_call *call, const struct options *o, struct bytes value)
+static void set_with_options(const struct command_call *call, const struct set_options *o,
+                             struct bytes value)
 {
     const struct bytes key = call->args[1];
-    int64_t deadline_ms = 0;
+    int64_t expires_at_ms = 0;
     struct item old;
 
-    if (expiry_is_time(o->expiry) && !expiry_read(call, o, &deadline_ms)) return;
-    if (o->condition == IF_ABSENT && !eval_knows_absence(call)) return;
+    if (has_expiry_time(o->expiry) && !parse_expiry_time(call, o, &expires_at_ms)) return;
+    if (o->condition == IF_ABSENT && !eval_check_set_if_absent(call)) return;
 
-    eval_key_find(call, key, &old);
-    if ((o->get || o->condition == IF_EQUAL) && !eval_is_string(call, &old)) return;
-    if (o->get && !reply_item(call, &old)) return;
-    if (!condition_holds(call, o, &old)) {
+    eval_lookup_key(call, key, &old);
+    if ((o->get || o->condition == IF_EQUAL) && !eval_require_string(call, &old)) return;
+    if (o->get && !reply_string_or_null(call, &old)) return;
+    if (!set_condition_holds(call, o, &old)) {
         if (!o->get) reply_null(call->reply);
         return;
     }
-    if (o->expiry == EXPIRY_KEEP) deadline_ms = old.deadline_ms;
-    eval_key_put(call, key, &old, value, deadline_ms);
+    if (o->expiry == EXPIRY_KEEP) expires_at_ms = old.expires_at_ms;
+    eval_set_string(call, key, &old, value, expires_at_ms);
     if (!o->get) reply_ok(call->reply);
 }
 
 void eval_set(const struct command_call *call)
 {
-    struct options o;
+    struct set_options o;
 
-    if (!options_read(call, 3, OF_SET, &o)) {
-        eval_refuse(call, ERROR_SYNTAX);
+    if (!parse_set_options(call, 3, FOR_SET, &o)) {
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    set_with(call, &o, call->args[2]);
+    set_with_options(call, &o, call->args[2]);
 }
 
 /* Implements SETEX and PSETEX. */
 void eval_setex(const struct command_call *call)
 {
     const bool seconds = call->command->id == COMMAND_SETEX;
-    const struct options o = {.expiry = seconds ? EXPIRY_EX : EXPIRY_PX, .time = call->args[2]};
+    const struct set_options o = {.expiry = seconds ? EXPIRY_EX : EXPIRY_PX, .time = call->args[2]};
 
-    set_with(call, &o, call->args[3]);
+    set_with_options(call, &o, call->args[3]);
 }
 
 void eval_setnx(const struct command_call *call)
 {
     struct item old;
 
-    if (!eval_knows_absence(call)) return;
-    const bool found = eval_key_find(call, call->args[1], &old);
-    if (!found) eval_key_put(call, call->args[1], &old, call->args[2], 0);
+    if (!eval_check_set_if_absent(call)) return;
+    const bool found = eval_lookup_key(call, call->args[1], &old);
+    if (!found) eval_set_string(call, call->args[1], &old, call->args[2], 0);
     reply_int(call->reply, !found);
 }
 
 void eval_getset(const struct command_call *call)
 {
-    const struct options o = {.get = true};
+    const struct set_options o = {.get = true};
 
-    set_with(call, &o, call->args[2]);
+    set_with_options(call, &o, call->args[2]);
 }
 
 void eval_getdel(const struct command_call *call)
 {
     struct item old;
-    const bool found = eval_key_find(call, call->args[1], &old);
+    const bool found = eval_lookup_key(call, call->args[1], &old);
 
-    if (!eval_is_string(call, &old)) return;
-    if (!reply_item(call, &old)) return;
-    if (found) eval_key_clear(call, call->args[1], old.type);
+    if (!eval_require_string(call, &old)) return;
+    if (!reply_string_or_null(call, &old)) return;
+    if (found) eval_delete_key(call, call->args[1], old.type);
 }
 
 void eval_getex(const struct command_call *call)
 {
     const struct bytes key = call->args[1];
-    int64_t deadline_ms = 0;
-    struct options o;
+    int64_t expires_at_ms = 0;
+    struct set_options o;
     struct item old;
 
-    if (!options_read(call, 2, OF_GETEX, &o)) {
-        eval_refuse(call, ERROR_SYNTAX);
+    if (!parse_set_options(call, 2, FOR_GETEX, &o)) {
+        eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
-    if (!eval_key_find(call, key, &old)) {
+    if (!eval_lookup_key(call, key, &old)) {
         reply_null(call->reply);
         return;
     }
-    if (!eval_is_string(call, &old)) return;
-    if (expiry_is_time(o.expiry) && !expiry_read(call, &o, &deadline_ms)) return;
+    if (!eval_require_string(call, &old)) return;
+    if (has_expiry_time(o.expiry) && !parse_expiry_time(call, &o, &expires_at_ms)) return;
 
-    if (!eval_reply_value(call, key, &old)) return;
-    if (expiry_is_time(o.expiry) && deadline_ms <= call_expiry_time(call).ms)
-        eval_key_clear(call, key, old.type);
-    else if (expiry_is_time(o.expiry))
-        eval_key_deadline(call, key, deadline_ms);
-    else if (o.expiry == EXPIRY_PERSIST && (old.deadline_ms != 0 || call->many_write))
-        eval_key_deadline(call, key, 0);
+    if (!eval_reply_string(call, key, &old)) return;
+    if (has_expiry_time(o.expiry) && expires_at_ms <= call_now_for_expiry(call).ms)
+        eval_delete_key(call, key, old.type);
+    else if (has_expiry_time(o.expiry))
+        eval_set_expiry(call, key, expires_at_ms);
+    else if (o.expiry == EXPIRY_PERSIST && (old.expires_at_ms != 0 || call->is_multi_master))
+        eval_set_expiry(call, key, 0);
 }
 
 /* Discards a partly written reply from offset `from`, so that an error can replace it. */
-static void reply_undo(const struct command_call *call, size_t from, bool drop_far)
+static void discard_partial_reply(const struct command_call *call, size_t from, bool drop_external)
 {
-    if (drop_far) far_drop(call->far);
+    if (drop_external) external_section_release(call->external);
     call->reply->out->len = from;
     if (from == 0) buf_free(call->reply->out);
 }
@@ -265,87 +267,88 @@ static void reply_undo(const struct command_call *call, size_t from, bool drop_f
 void eval_mget(const struct command_call *call)
 {
     const size_t from = call->reply->out->len;
-    const bool may_far = call->far != NULL && call->far->block == NULL;
+    const bool may_add_external = call->external != NULL && call->external->block == NULL;
 
     reply_array(call->reply, call->n_args - 1);
     for (uint32_t i = 1; i < call->n_args; i++) {
         struct item item;
-        enum error_code o = ERROR_NONE;
-        eval_key_find(call, call->args[i], &item);
+        enum error_code error = ERROR_NONE;
+        eval_lookup_key(call, call->args[i], &item);
         if (item_is_string(item.type))
-            o = eval_reply_put(call, call->args[i], &item);
+            error = eval_try_reply_string(call, call->args[i], &item);
         else
             reply_null(call->reply);
-        if (UNLIKELY(o != ERROR_NONE)) {
-            reply_undo(call, from, may_far);
-            eval_refuse(call, o);
+        if (UNLIKELY(error != ERROR_NONE)) {
+            discard_partial_reply(call, from, may_add_external);
+            eval_reply_error(call, error);
             return;
         }
     }
 }
 
-static bool pairs_whole(const struct command_call *call)
+static bool require_key_value_pairs(const struct command_call *call)
 {
     if (call->n_args % 2 == 1) return true;
-    eval_refuse_name(call, ERROR_ARITY);
+    eval_reply_error_with_command(call, ERROR_ARITY);
     return false;
 }
 
 /* Sets all key-value pairs. Each key is looked up after the earlier pairs are set, so a
  * key that appears twice is created only once. */
-static void put_pairs(const struct command_call *call)
+static void set_key_value_pairs(const struct command_call *call)
 {
     for (uint32_t i = 1; i < call->n_args; i += 2) {
         struct item old;
-        eval_key_find(call, call->args[i], &old);
-        eval_key_put(call, call->args[i], &old, call->args[i + 1], 0);
+        eval_lookup_key(call, call->args[i], &old);
+        eval_set_string(call, call->args[i], &old, call->args[i + 1], 0);
     }
 }
 
 void eval_mset(const struct command_call *call)
 {
-    if (!pairs_whole(call)) return;
-    put_pairs(call);
+    if (!require_key_value_pairs(call)) return;
+    set_key_value_pairs(call);
     reply_ok(call->reply);
 }
 
 void eval_msetnx(const struct command_call *call)
 {
-    if (!pairs_whole(call) || !eval_knows_absence(call)) return;
+    if (!require_key_value_pairs(call) || !eval_check_set_if_absent(call)) return;
     for (uint32_t i = 1; i < call->n_args; i += 2) {
         struct item old;
-        if (eval_key_find(call, call->args[i], &old)) {
+        if (eval_lookup_key(call, call->args[i], &old)) {
             reply_int(call->reply, 0);
             return;
         }
     }
-    put_pairs(call);
+    set_key_value_pairs(call);
     reply_int(call->reply, 1);
 }
 
 /* ---- Parts of values ---- */
 
-static void write_part(const struct command_call *call, const struct item *old, uint64_t from,
-                       struct bytes part)
+static void overwrite_range_and_reply(const struct command_call *call, const struct item *old,
+                                      uint64_t from, struct bytes part)
 {
-    struct edit e;
+    struct string_edit e;
 
-    if (!edit_begin(&e, call, old, from + part.len, part.len)) return;
-    edit_write(&e, from, part);
-    edit_end(&e);
+    if (!string_edit_begin(&e, call, old, from + part.len, part.len)) return;
+    string_edit_write(&e, from, part);
+    string_edit_end(&e);
     reply_int(call->reply, (int64_t)e.len);
 }
 
 void eval_append(const struct command_call *call)
 {
-    const struct bytes key = call->args[1], more = call->args[2];
+    const struct bytes key = call->args[1], suffix = call->args[2];
     struct item old;
 
-    if (eval_key_find(call, key, &old)) {
-        if (eval_is_string(call, &old)) write_part(call, &old, eval_value_len(call, &old), more);
-    } else if (eval_room(call, more.len)) {
-        eval_key_put(call, key, &old, more, 0);
-        reply_int(call->reply, (int64_t)more.len);
+    if (eval_lookup_key(call, key, &old)) {
+        if (eval_require_string(call, &old))
+            overwrite_range_and_reply(call, &old, eval_string_len(call, &old), suffix);
+    } else if (eval_require_memory(call, suffix.len)) {
+        eval_set_string(call, key, &old, suffix, 0);
+        reply_int(call->reply, (int64_t)suffix.len);
     }
 }
 
@@ -353,13 +356,14 @@ void eval_strlen(const struct command_call *call)
 {
     struct item item;
 
-    eval_key_find(call, call->args[1], &item);
-    if (eval_is_string(call, &item)) reply_int(call->reply, (int64_t)eval_value_len(call, &item));
+    eval_lookup_key(call, call->args[1], &item);
+    if (eval_require_string(call, &item))
+        reply_int(call->reply, (int64_t)eval_string_len(call, &item));
 }
 
 /* Converts a GETRANGE index to an offset. A negative index counts from the end of the
  * string, and is clamped to the start. */
-static int64_t position(int64_t at, int64_t len)
+static int64_t index_to_offset(int64_t at, int64_t len)
 {
     if (at >= 0) return at;
     return at + len > 0 ? at + len : 0;
@@ -370,25 +374,26 @@ void eval_getrange(const struct command_call *call)
     int64_t start, end;
     struct item item;
 
-    if (!eval_arg_i64(call, 2, &start) || !eval_arg_i64(call, 3, &end)) return;
-    eval_key_find(call, call->args[1], &item);
-    if (!eval_is_string(call, &item)) return;
+    if (!eval_parse_int_arg(call, 2, &start) || !eval_parse_int_arg(call, 3, &end)) return;
+    eval_lookup_key(call, call->args[1], &item);
+    if (!eval_require_string(call, &item)) return;
 
-    const int64_t len = (int64_t)eval_value_len(call, &item);
+    const int64_t len = (int64_t)eval_string_len(call, &item);
     uint64_t n = 0;
     if (!(start < 0 && end < 0 && start > end)) {
-        start = position(start, len);
-        end = position(end, len);
+        start = index_to_offset(start, len);
+        end = index_to_offset(end, len);
         if (end >= len) end = len - 1;
         if (start <= end) n = (uint64_t)(end - start + 1);
     }
-    const enum error_code o = eval_reply_room(call, n);
-    if (UNLIKELY(o != ERROR_NONE)) {
-        eval_refuse(call, o);
+    const enum error_code error = eval_check_reply_capacity(call, n);
+    if (UNLIKELY(error != ERROR_NONE)) {
+        eval_reply_error(call, error);
         return;
     }
     reply_bulk_begin(call->reply, n);
-    if (n > 0) eval_value_put(call, call->args[1], &item, (uint64_t)start, n, call->reply->out);
+    if (n > 0)
+        eval_read_string_range(call, call->args[1], &item, (uint64_t)start, n, call->reply->out);
     reply_bulk_end(call->reply);
 }
 
@@ -398,32 +403,33 @@ void eval_setrange(const struct command_call *call)
     int64_t offset;
     struct item old;
 
-    if (!eval_arg_i64(call, 2, &offset)) return;
+    if (!eval_parse_int_arg(call, 2, &offset)) return;
     if (offset < 0) {
-        eval_refuse(call, ERROR_OFFSET);
+        eval_reply_error(call, ERROR_OFFSET);
         return;
     }
-    eval_key_find(call, key, &old);
-    if (!eval_is_string(call, &old)) return;
-    eval_merge_by(call, MERGE_BITS, &(struct bit_range){(uint64_t)offset * 8, part.len * 8, false});
+    eval_lookup_key(call, key, &old);
+    if (!eval_require_string(call, &old)) return;
+    eval_set_merge_rule(call, MERGE_BITS,
+                        &(struct bit_range){(uint64_t)offset * 8, part.len * 8, false});
     if (part.len == 0)
-        reply_int(call->reply, (int64_t)eval_value_len(call, &old));
+        reply_int(call->reply, (int64_t)eval_string_len(call, &old));
     else
-        write_part(call, &old, (uint64_t)offset, part);
+        overwrite_range_and_reply(call, &old, (uint64_t)offset, part);
 }
 
 /* ---- Counters ---- */
 
-static bool delta_read(const struct command_call *call, int64_t *delta)
+static bool parse_increment(const struct command_call *call, int64_t *delta)
 {
     const enum command_id id = call->command->id;
 
     *delta = id == COMMAND_INCR ? 1 : -1;
     if (id != COMMAND_INCRBY && id != COMMAND_DECRBY) return true;
-    if (!eval_arg_i64(call, 2, delta)) return false;
+    if (!eval_parse_int_arg(call, 2, delta)) return false;
     if (id == COMMAND_INCRBY) return true;
     if (*delta == INT64_MIN) {
-        eval_refuse(call, ERROR_DECR_OVERFLOW);
+        eval_reply_error(call, ERROR_DECR_OVERFLOW);
         return false;
     }
     *delta = -*delta;
@@ -436,15 +442,15 @@ void eval_incr(const struct command_call *call)
     int64_t delta, v = 0;
     struct item old;
 
-    if (!delta_read(call, &delta)) return;
-    const bool found = eval_key_find(call, call->args[1], &old);
-    if (!eval_is_string(call, &old)) return;
-    if (found && !parse_i64(eval_text(&old), &v)) {
-        eval_refuse(call, ERROR_NOT_INT);
+    if (!parse_increment(call, &delta)) return;
+    const bool found = eval_lookup_key(call, call->args[1], &old);
+    if (!eval_require_string(call, &old)) return;
+    if (found && !parse_i64(eval_string_in_memory(&old), &v)) {
+        eval_reply_error(call, ERROR_NOT_INT);
         return;
     }
     if (__builtin_add_overflow(v, delta, &v)) {
-        eval_refuse(call, ERROR_OVERFLOW);
+        eval_reply_error(call, ERROR_OVERFLOW);
         return;
     }
 
@@ -455,7 +461,7 @@ void eval_incr(const struct command_call *call)
         .flags = found ? 0 : EFFECT_CREATED,
         .type = ITEM_STRING,
         .key = call->args[1],
-        .deadline_ms = old.deadline_ms,
+        .expires_at_ms = old.expires_at_ms,
         .delta = delta,
         .value = sum,
     };
@@ -467,28 +473,29 @@ void eval_incrbyfloat(const struct command_call *call)
 {
     long double v = 0, delta;
     struct item old;
-    const bool found = eval_key_find(call, call->args[1], &old);
+    const bool found = eval_lookup_key(call, call->args[1], &old);
 
-    if (!eval_is_string(call, &old)) return;
-    if ((found && !number_parse(eval_text(&old), &v)) || !number_parse(call->args[2], &delta)) {
-        eval_refuse(call, ERROR_NOT_FLOAT);
+    if (!eval_require_string(call, &old)) return;
+    if ((found && !number_parse_long_double(eval_string_in_memory(&old), &v)) ||
+        !number_parse_long_double(call->args[2], &delta)) {
+        eval_reply_error(call, ERROR_NOT_FLOAT);
         return;
     }
     v += delta;
     if (!isfinite(v)) {
-        eval_refuse(call, ERROR_NOT_FINITE);
+        eval_reply_error(call, ERROR_NOT_FINITE);
         return;
     }
 
     char text[NUMBER_TEXT_MAX];
     const struct bytes sum = {(const uint8_t *)text, number_format(text, v)};
     const struct effect e = {
-        .kind = call->many_write && isfinite((double)delta) ? EFFECT_ADD : EFFECT_PUT,
+        .kind = call->is_multi_master && isfinite((double)delta) ? EFFECT_ADD : EFFECT_PUT,
         .flags = found ? 0 : EFFECT_CREATED,
         .type = ITEM_STRING,
         .key = call->args[1],
-        .deadline_ms = old.deadline_ms,
-        .part = (double)delta,
+        .expires_at_ms = old.expires_at_ms,
+        .float_delta = (double)delta,
         .value = sum,
     };
     reply_bulk(call->reply, sum);

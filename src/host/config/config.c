@@ -63,7 +63,7 @@ void config_default(struct config *c)
         .client = {"127.0.0.1", 6379},
         .io_threads = 1,
         .log_level = LOG_INFO,
-        .tls_auto_reload_ns = 60 * SEC_NS,
+        .tls_auto_reload_ns = 60 * NS_PER_SEC,
         .client_output_limits = limits.client_output_limits,
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)

@@ -180,13 +180,13 @@ static int write_back(int fd, uint64_t upto)
  *
  * fallocate() comes first, so that a full disk fails immediately. Writing the zeros makes
  * later syncs faster, because overwriting a block commits no file system metadata. No
- * zeros are written to a file that will not be recycled (op->once). The writes are small,
+ * zeros are written to a file that will not be recycled (op->is_oversized). The writes are small,
  * because a kernel without preemption does not yield the CPU during a write. */
 static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
 {
     int error = fallocate(fd, 0, 0, (off_t)op->length) == 0 ? 0 : errno;
 
-    if (error == 0 && op->once) return 0;
+    if (error == 0 && op->is_oversized) return 0;
     if (error != ENOSPC && error != EDQUOT && error != EFBIG)
         error = 0; /* The file system does not support fallocate(). */
     for (uint64_t at = 0; error == 0 && at < op->length; at += WAL_ZEROS_BYTES) {
@@ -293,7 +293,7 @@ int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got)
         (void)reserve_used(d, error);
         /* Close this thread's descriptor. Another thread will delete the segment, and an
          * open descriptor would keep its disk space in use. */
-        if (op->beside) forget_fd(d, op->file);
+        if (op->is_background) forget_fd(d, op->file);
         return error;
     }
     case WAL_OP_CREATE:

@@ -17,7 +17,7 @@
  * instead of waking the WAL thread. Copying this many bytes to the page cache takes a few
  * microseconds. */
 enum { SHORT_BYTES = 16 << 10 };
-#define SLOW_NS (1 * MS_NS)
+#define SLOW_NS (1 * NS_PER_MS)
 /* After a slow write by the event loop itself, the loop watches its writes for
  * SLOW_REST_TIMES times the duration of that write. If another write is slow meanwhile, and
  * not merely because the loop was preempted, the loop passes all writes to the WAL thread

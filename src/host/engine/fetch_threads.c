@@ -69,7 +69,7 @@ static void wake_if_needed(struct fetch_threads *t, bool is_stalled)
     }
 }
 
-static uint64_t take_next(struct fetch_threads *t, struct ekey *key)
+static uint64_t take_next(struct fetch_threads *t, struct engine_key *key)
 {
     struct cursor in = cursor_of(
         (struct bytes){t->queue.at + t->queue_at, t->queue.len - t->queue_at});
@@ -77,10 +77,10 @@ static uint64_t take_next(struct fetch_threads *t, struct ekey *key)
     uint64_t tag;
 
     check(get_u64(&in, &tag) && get_blob(&in, &bytes));
-    ekey_set(key, bytes);
-    t->queue_at = t->queue.len - cursor_left(&in);
+    engine_key_set(key, bytes);
+    t->queue_at = t->queue.len - cursor_remaining(&in);
     if (t->queue_at >= t->queue.len / 2) {
-        buf_cut_front(&t->queue, t->queue_at);
+        buf_remove_prefix(&t->queue, t->queue_at);
         t->queue_at = 0;
     }
     t->n_queued--;
@@ -91,13 +91,13 @@ static uint64_t take_next(struct fetch_threads *t, struct ekey *key)
 /* Runs the next fetch. The caller holds the lock, which is released meanwhile. */
 static void fetch_next(struct fetch_threads *t)
 {
-    struct ekey key;
+    struct engine_key key;
     const uint64_t tag = take_next(t, &key);
 
     wake_if_needed(t, false);
     check(pthread_mutex_unlock(&t->lock) == 0);
     const uint64_t start_ns = clock_monotonic_ns();
-    t->config.fetch(t->config.engine, ekey_bytes(&key));
+    t->config.fetch(t->config.engine, engine_key_bytes(&key));
     const bool is_slow = clock_monotonic_ns() - start_ns >= SLOW_NS;
     check(pthread_mutex_lock(&t->lock) == 0);
     t->slowness = is_slow ? SLOW_READS : t->slowness - (t->slowness > 0);

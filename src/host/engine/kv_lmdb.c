@@ -23,7 +23,7 @@ struct kv_lmdb {
 struct kv_reader {
     MDB_txn *txn;
     struct lmdb_cursor at;
-    struct ekey prefix;
+    struct engine_key prefix;
 };
 
 struct kv_txn {
@@ -104,7 +104,7 @@ static bool give(const struct kv_reader *r, struct bytes *key, struct bytes *val
 static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
                            struct bytes *key, struct bytes *value)
 {
-    ekey_set(&r->prefix, (struct bytes){from.at, prefix_len});
+    engine_key_set(&r->prefix, (struct bytes){from.at, prefix_len});
     return lmdb_cursor_seek(&r->at, from) && give(r, key, value);
 }
 
@@ -126,7 +126,7 @@ static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *va
     return lmdb_cursor_next(&r->at) && give(r, key, value);
 }
 
-static enum kv_check reader_last_check(const struct kv_reader *r)
+static enum kv_check_result reader_last_check(const struct kv_reader *r)
 {
     return r->at.check;
 }

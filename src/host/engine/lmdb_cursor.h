@@ -18,7 +18,7 @@ struct lmdb_cursor {
     /* The current record. `key` is the restored key or a substitute if the stored key has
      * changed. */
     struct bytes key, value;
-    enum kv_check check;
+    enum kv_check_result check;
     uint8_t room[KV_KEY_MAX];
 };
 

@@ -52,7 +52,7 @@ struct maintenance {
     uint64_t written_bytes;
     uint64_t garbage_bytes_at_open; /* 0 after a compaction has succeeded. */
     uint32_t quiet_ticks, rest_ticks, stuck_ticks;
-    struct ekey next_filter_key;
+    struct engine_key next_filter_key;
 };
 
 /* ---- disk space ---- */

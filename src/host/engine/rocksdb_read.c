@@ -24,17 +24,17 @@ struct iteration {
     bool is_mirror;    /* The iterator reads mirrors, whose first byte is not returned. */
     bool is_valid;     /* The iterator is on the record that was returned last. */
     /* No record exists from `from` up to the iterator's position. */
-    struct ekey from;
+    struct engine_key from;
 };
 
 struct kv_reader {
     struct kv_rocksdb *e;
     struct snapshot *snapshot;
     struct iteration *iteration; /* NULL until the first seek. */
-    enum kv_check last_check;
+    enum kv_check_result last_check;
     struct mem mem;
     struct held_records held;
-    struct ekey *absent; /* The last key that is_cached() has not found, or NULL. */
+    struct engine_key *absent; /* The last key that is_cached() has not found, or NULL. */
 };
 
 /* ---- snapshots ---- */
@@ -148,7 +148,7 @@ struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice)
 static bool is_known_absent(const struct kv_reader *r, struct bytes key)
 {
     return key_filter_excludes(r->snapshot->filter, r->snapshot->serial, key) ||
-           (r->absent != NULL && bytes_equal(ekey_bytes(r->absent), key));
+           (r->absent != NULL && bytes_equal(engine_key_bytes(r->absent), key));
 }
 
 static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool is_transient)
@@ -193,7 +193,7 @@ static bool search_cache(struct kv_reader *r, struct bytes key)
     }
     if (slice == NULL) {
         if (r->absent == NULL) r->absent = mem_alloc(&r->mem, sizeof *r->absent);
-        ekey_set(r->absent, key);
+        engine_key_set(r->absent, key);
         return true;
     }
     const struct bytes stored = rocks_bytes(slice);
@@ -259,7 +259,7 @@ static struct iteration *iteration_for(struct kv_reader *r, struct bytes prefix)
 
     if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0) return i;
     iteration_end(r);
-    i = r->iteration = mem_zero(&r->mem, sizeof *i);
+    i = r->iteration = mem_alloc_zeroed(&r->mem, sizeof *i);
     i->end = end;
     i->options = rocksdb_readoptions_create();
     rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
@@ -293,9 +293,9 @@ static enum step result_of_step(struct kv_reader *r)
 /* Continues an iteration over one kind of control record among the mirrors. */
 static enum step seek_mirror(struct kv_reader *r)
 {
-    const struct ekey from = r->iteration->from;
+    const struct engine_key from = r->iteration->from;
     uint8_t scratch[KV_KEY_MAX + 1];
-    const struct bytes mirror = mirror_of(ekey_bytes(&from), scratch);
+    const struct bytes mirror = mirror_of(engine_key_bytes(&from), scratch);
     struct iteration *i = iteration_for(r, (struct bytes){mirror.at, 2});
 
     i->is_mirror = true;
@@ -311,11 +311,11 @@ static bool return_record(struct kv_reader *r, enum step step, struct bytes *key
     struct bytes stored;
 
     if (step == STEP_FAILED && r->iteration->end.len == 1 && r->iteration->end.at[0] != OWN_BYTE &&
-        kv_is_control_key(ekey_bytes(&r->iteration->from)))
+        kv_is_control_key(engine_key_bytes(&r->iteration->from)))
         step = seek_mirror(r);
     if (step == STEP_END) return false;
     if (step == STEP_FAILED) {
-        held = held_records_add_lost(&r->held, ekey_bytes(&r->iteration->from));
+        held = held_records_add_lost(&r->held, engine_key_bytes(&r->iteration->from));
         /* An iterator that has failed once may skip records later. */
         iteration_end(r);
     } else {
@@ -332,7 +332,7 @@ static enum step step_forward(struct kv_reader *r)
 {
     struct iteration *i = r->iteration;
 
-    ekey_set(&i->from, current_key(i));
+    engine_key_set(&i->from, current_key(i));
     if (i->from.len < KV_KEY_MAX) i->from.at[i->from.len++] = 0;
     rocksdb_iter_next(i->it);
     return result_of_step(r);
@@ -346,7 +346,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     if (from.len == 0 || from.at[0] <= MIRROR_BYTE) from = BYTES_OF("\x02");
     struct iteration *i = iteration_for(r, (struct bytes){from.at, prefix_len});
 
-    if (i->is_valid && bytes_compare(ekey_bytes(&i->from), from) <= 0) {
+    if (i->is_valid && bytes_compare(engine_key_bytes(&i->from), from) <= 0) {
         const enum step step = bytes_compare(current_key(i), from) >= 0 ? STEP_RECORD
                                                                         : step_forward(r);
         if (step == STEP_END || (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
@@ -354,7 +354,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
         if (step == STEP_FAILED) iteration_end(r);
         i = iteration_for(r, (struct bytes){from.at, prefix_len});
     }
-    ekey_set(&i->from, from);
+    engine_key_set(&i->from, from);
     rocksdb_iter_seek(i->it, chars(from), from.len);
     return return_record(r, result_of_step(r), key, value);
 }
@@ -371,7 +371,7 @@ static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *va
            return_record(r, step_forward(r), key, value);
 }
 
-static enum kv_check reader_last_check(const struct kv_reader *r)
+static enum kv_check_result reader_last_check(const struct kv_reader *r)
 {
     return r->last_check;
 }
@@ -420,7 +420,7 @@ static void reader_close(void *engine, struct kv_reader *r)
 
 /* Each step may use a newer snapshot. A key of the last snapshot has either existed during all
  * steps, or its commit has added it. */
-bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
+bool rocks_fill_filter(struct kv_rocksdb *e, struct engine_key *next)
 {
     struct kv_reader *r = reader_open(e);
     struct key_filter *f = r->snapshot->filter;
@@ -428,7 +428,8 @@ bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
     uint64_t bytes = 0;
     const bool is_incomplete = f != NULL && f->first_serial == 0;
     bool more = is_incomplete &&
-                reader_seek(r, next->len > 0 ? ekey_bytes(next) : BYTES_OF("D"), &key, &value);
+                reader_seek(r, next->len > 0 ? engine_key_bytes(next) : BYTES_OF("D"), &key,
+                            &value);
 
     for (; more && key.at[0] == 'D' && bytes < FILTER_STEP_BYTES;
          more = reader_next(r, &key, &value)) {
@@ -437,7 +438,7 @@ bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
         reader_release(r, NULL, 0);
     }
     more = more && key.at[0] == 'D';
-    ekey_set(next, more ? key : BYTES_OF(""));
+    engine_key_set(next, more ? key : BYTES_OF(""));
     if (is_incomplete && !more && !e->has_corrupt_file) f->first_serial = r->snapshot->serial;
     reader_close(e, r);
     return more;

@@ -105,7 +105,7 @@ void rocks_set_read_ops(struct kv_ops *ops);
 void rocks_publish_snapshot(struct kv_rocksdb *e);
 /* Adds some more of the store's keys to the newest snapshot's filter, from the key *next on.
  * *next must start empty. Returns whether keys are left. */
-bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next);
+bool rocks_fill_filter(struct kv_rocksdb *e, struct engine_key *next);
 /* Frees the last snapshot. All readers must be closed. */
 void rocks_free_snapshots(struct kv_rocksdb *e);
 /* Looks up `key`, or its mirror if `key` is unreadable. Returns NULL if the key does not exist,

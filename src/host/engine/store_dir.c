@@ -133,7 +133,7 @@ static void on_progress(void *ctx, struct bytes next, uint64_t copied_bytes)
     const uint64_t now_ns = clock_monotonic_ns();
 
     if (s->source != NULL) kv_rocksdb_discard_before(s->source, next);
-    if (now_ns < s->logged_ns + PROGRESS_EVERY_S * SEC_NS) return;
+    if (now_ns < s->logged_ns + PROGRESS_EVERY_S * NS_PER_SEC) return;
     s->logged_ns = now_ns;
     log_linef(s->config->log, LOG_INFO, "copying the store: %llu MB done",
               (unsigned long long)copied_bytes >> 20);
@@ -303,8 +303,8 @@ static int replace(struct store_dir *s)
     struct kv_rocksdb *to = open_engine(s, s->new, ROCKSDB_FILL);
     if (to == NULL) return s->error.code;
     struct engine_copy copy = copy_of(s, (struct kv){0}, kv_rocksdb_kv(to), kv_rocksdb_run);
-    int rc = engine_copy_identity(&copy, (struct bytes){f->record, f->record_len},
-                                  f->has_checksums);
+    int rc = engine_init_replacement(&copy, (struct bytes){f->record, f->record_len},
+                                     f->has_checksums);
     if (rc == 0) rc = kv_rocksdb_seal(to, f->commit);
     kv_rocksdb_close(to);
     return rc == 0 ? switch_to_new(s) : note(s, rc);

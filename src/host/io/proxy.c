@@ -35,7 +35,7 @@ struct client {
     bool uses_tls, is_paused, has_input_ended;
     size_t lent_bytes; /* The size of the send that awaits IO_SENT, or 0. */
     struct buf held;   /* Input that arrived while the connection was paused. */
-    struct chain_link in_due;
+    struct dlist_link in_due;
     char address[NET_ADDRESS_TEXT];
 };
 
@@ -46,7 +46,7 @@ struct io_proxy {
     /* The clients for which the next io_proxy_receive() may have held input or a close to
      * report. The delay gives the core an iteration between the last input and the
      * close, in which the core can reply. */
-    struct chain due;
+    struct dlist due;
     /* A struct sent for each send that was copied in this iteration. */
     struct buf copied;
     bool has_handshakes;
@@ -118,7 +118,7 @@ void io_proxy_end_handshake(struct io_proxy *p)
 
 static void free_client(struct io_proxy *p, struct client *c)
 {
-    chain_remove(&p->due, &c->in_due);
+    dlist_remove(&p->due, &c->in_due);
     check(hmap_remove(&p->clients, c->id.v) == c);
     buf_free(&c->held);
     free(c);
@@ -133,7 +133,7 @@ static void mark_closed(struct io_proxy *p, struct client *c)
     if (c->has_socket)
         request(c, IO_CLOSE, (struct bytes){0});
     else
-        chain_add(&p->due, &c->in_due);
+        dlist_append(&p->due, &c->in_due);
 }
 
 void io_proxy_close(struct io_proxy *p, struct conn_id id)
@@ -203,7 +203,7 @@ bool io_proxy_report_sent(struct io_proxy *p)
 static void end_loan(struct io_proxy *p, struct client *c, size_t taken)
 {
     c->lent_bytes = 0;
-    if (c->has_input_ended) chain_add(&p->due, &c->in_due);
+    if (c->has_input_ended) dlist_append(&p->due, &c->in_due);
     if (loop_event(p->loop, "sent", c->id.v, taken))
         (void)server_sent(p->loop->server, c->id, taken);
 }
@@ -223,7 +223,7 @@ void io_proxy_pause(struct io_proxy *p, struct conn_id id, bool is_paused)
     if (c == NULL || c->is_closed) return;
     c->is_paused = is_paused;
     request(c, is_paused ? IO_PAUSE : IO_RESUME, (struct bytes){0});
-    if (!is_paused && (c->held.len > 0 || c->has_input_ended)) chain_add(&p->due, &c->in_due);
+    if (!is_paused && (c->held.len > 0 || c->has_input_ended)) dlist_append(&p->due, &c->in_due);
 }
 
 static void deliver(struct io_proxy *p, struct client *c, struct bytes in)
@@ -269,7 +269,7 @@ static void handle_due(struct io_proxy *p, struct client *c)
     if (c->held.len > 0 && !c->is_paused) {
         deliver(p, c, buf_bytes(&c->held));
         buf_free(&c->held);
-        if (c->has_input_ended || !c->has_socket) chain_add(&p->due, &c->in_due);
+        if (c->has_input_ended || !c->has_socket) dlist_append(&p->due, &c->in_due);
         return;
     }
     if (must_report_close(p, c)) {
@@ -283,14 +283,14 @@ static void handle_due(struct io_proxy *p, struct client *c)
 /* Handles the clients that were due before this call. */
 static void handle_all_due(struct io_proxy *p)
 {
-    const struct chain_link *last = p->due.last;
+    const struct dlist_link *last = p->due.last;
 
     for (bool is_last = last == NULL; !is_last;) {
-        struct chain_link *link = p->due.first;
+        struct dlist_link *link = p->due.first;
 
         is_last = link == last;
-        chain_remove(&p->due, link);
-        handle_due(p, OWNER_OF(link, struct client, in_due));
+        dlist_remove(&p->due, link);
+        handle_due(p, CONTAINER_OF(link, struct client, in_due));
     }
 }
 
@@ -307,7 +307,7 @@ static void on_closed(struct io_proxy *p, struct client *c)
         end_handshake(p, c);
     if (c->lent_bytes > 0) end_loan(p, c, c->lent_bytes);
     if (c->is_opened && !c->is_closed)
-        chain_add(&p->due, &c->in_due);
+        dlist_append(&p->due, &c->in_due);
     else
         free_client(p, c);
 }
@@ -344,7 +344,7 @@ static void handle(struct io_proxy *p, const struct io_message *m, struct bytes 
     case IO_TLS_FAILED: on_tls_failed(p, c, payload); break;
     case IO_INPUT_ENDED:
         c->has_input_ended = true;
-        chain_add(&p->due, &c->in_due);
+        dlist_append(&p->due, &c->in_due);
         break;
     case IO_CLOSED: on_closed(p, c); break;
     }

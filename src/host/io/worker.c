@@ -45,7 +45,7 @@ struct io_worker {
 
 static struct io_worker *worker_of(const struct host_conn *c)
 {
-    return OWNER_OF(c->net, struct io_worker, net);
+    return CONTAINER_OF(c->net, struct io_worker, net);
 }
 
 /* Returns the header of an event, which carries the connection's credit. */
@@ -146,7 +146,7 @@ static void settle_send(struct host_conn *c, size_t taken)
     } else {
         client->credit += (uint32_t)taken;
         if (client->sending == SEND_BACKLOG)
-            buf_cut_front(&client->backlog, taken);
+            buf_remove_prefix(&client->backlog, taken);
         else if (c->unsent.len > 0)
             buf_put(&client->backlog, c->unsent.at, c->unsent.len);
         if (client->backlog.len == 0) buf_free(&client->backlog);

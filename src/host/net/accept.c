@@ -18,7 +18,7 @@ static void log_accept_error(struct loop *loop, int status)
     const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
     uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
 
-    if (*logged_ns != 0 && now_ns - *logged_ns < 60 * SEC_NS) return;
+    if (*logged_ns != 0 && now_ns - *logged_ns < 60 * NS_PER_SEC) return;
     *logged_ns = now_ns;
     log_linef(loop->log, LOG_WARNING, "cannot accept a connection: %s%s", uv_strerror(status),
               no_descriptors ? "; raise the limit of open files (ulimit -n) or lower --maxclients"

@@ -61,7 +61,7 @@ static uint64_t read_clock_ns(clockid_t clock)
     struct timespec t;
 
     check(clock_gettime(clock, &t) == 0);
-    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+    return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
 }
 
 static struct sample take_sample(struct busy_thread *t)
@@ -100,7 +100,7 @@ static void send_notice(const struct target *to)
 /* Waits until `until_ns`. Returns false if the thread must stop. */
 static bool wait_until(struct busy_thread *t, uint64_t until_ns)
 {
-    const struct timespec until = {(time_t)(until_ns / SEC_NS), (long)(until_ns % SEC_NS)};
+    const struct timespec until = {(time_t)(until_ns / NS_PER_SEC), (long)(until_ns % NS_PER_SEC)};
     int error = 0;
 
     while (!t->stopping && error == 0)
@@ -111,12 +111,12 @@ static bool wait_until(struct busy_thread *t, uint64_t until_ns)
 static void *work(void *arg)
 {
     /* A longer gap between two samples means that the whole process was stopped. */
-    const uint64_t gap_max_ns = 10 * BUSY_NOTICE_MS * MS_NS;
+    const uint64_t gap_max_ns = 10 * BUSY_NOTICE_MS * NS_PER_MS;
     struct busy_thread *t = arg;
     struct sample last = take_sample(t);
 
     busy_thread_lock(t);
-    while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * MS_NS)) {
+    while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * NS_PER_MS)) {
         const struct sample now = take_sample(t);
         const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
                              now.cpu_ns > last.cpu_ns && now.at_ns - last.at_ns < gap_max_ns;

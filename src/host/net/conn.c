@@ -45,7 +45,7 @@ void conn_set_deadline(struct host_conn *c, uint64_t ms)
     struct net *net = c->net;
 
     conn_clear_deadline(c);
-    c->deadline_ns = clock_monotonic_ns() + ms * MS_NS;
+    c->deadline_ns = clock_monotonic_ns() + ms * NS_PER_MS;
     c->timed_next = net->timed;
     c->timed_link = &net->timed;
     if (c->timed_next != NULL) c->timed_next->timed_link = &c->timed_next;

@@ -20,7 +20,7 @@ static const struct {
 
 static struct loop *loop_of(struct net *net)
 {
-    return OWNER_OF(net, struct loop, net);
+    return CONTAINER_OF(net, struct loop, net);
 }
 
 /* ---- opening ---- */

@@ -64,8 +64,8 @@ struct handshake {
     enum phase phase;
     uint32_t n_steps;
     uint64_t started_ns; /* 0 unless the handshake is in the list `started`. */
-    struct chain *queue; /* Set in the phase QUEUED. */
-    struct chain_link in_all, in_started, in_queue;
+    struct dlist *queue; /* Set in the phase QUEUED. */
+    struct dlist_link in_all, in_started, in_queue;
 };
 
 static struct handshakes *group_of(const struct handshake *h)
@@ -82,7 +82,7 @@ static enum tls_mode mode_of(const struct host_conn *c)
 
 static void set_phase(struct handshake *h, enum phase phase)
 {
-    if (h->phase == QUEUED) chain_remove(h->queue, &h->in_queue);
+    if (h->phase == QUEUED) dlist_remove(h->queue, &h->in_queue);
     h->phase = phase;
     uv_read_stop((uv_stream_t *)&h->conn->tcp);
 }
@@ -92,17 +92,17 @@ static void enqueue(struct handshake *h)
     set_phase(h, QUEUED);
     h->queue = h->started_ns != 0 && h->n_steps < PRIORITY_STEPS_MAX ? &group_of(h)->urgent
                                                                      : &group_of(h)->ordinary;
-    chain_add(h->queue, &h->in_queue);
+    dlist_append(h->queue, &h->in_queue);
     h->conn->net->tls.is_due = true;
 }
 
 /* Returns the handshake that gets CPU time next, or NULL. */
 static struct handshake *first_queued(const struct handshakes *group)
 {
-    struct chain_link *first = group->urgent.first != NULL ? group->urgent.first
+    struct dlist_link *first = group->urgent.first != NULL ? group->urgent.first
                                                            : group->ordinary.first;
 
-    return first != NULL ? OWNER_OF(first, struct handshake, in_queue) : NULL;
+    return first != NULL ? CONTAINER_OF(first, struct handshake, in_queue) : NULL;
 }
 
 static void leave_started(struct handshake *h)
@@ -111,7 +111,7 @@ static void leave_started(struct handshake *h)
 
     if (h->started_ns == 0) return;
     h->started_ns = 0;
-    chain_remove(&group->started, &h->in_started);
+    dlist_remove(&group->started, &h->in_started);
     group->n_started--;
     if (first_queued(group) != NULL) h->conn->net->tls.is_due = true;
 }
@@ -129,7 +129,7 @@ void tls_handshake_end(struct host_conn *c)
     if (h == NULL) return;
     set_phase(h, REFUSED);
     leave_started(h);
-    chain_remove(&group_of(h)->all, &h->in_all);
+    dlist_remove(&group_of(h)->all, &h->in_all);
     group_of(h)->n--;
     c->handshake = NULL;
     free(h);
@@ -354,7 +354,7 @@ static bool start(struct handshake *h)
         return false;
     }
     h->started_ns = clock_monotonic_ns();
-    chain_add(&group_of(h)->started, &h->in_started);
+    dlist_append(&group_of(h)->started, &h->in_started);
     group_of(h)->n_started++;
     conn_set_deadline(c, HANDSHAKE_TIMEOUT_MS);
     return true;
@@ -448,7 +448,7 @@ static void on_due(uv_timer_t *timer)
 static void run_after(struct net *net, uint64_t ns)
 {
     uv_timer_t *timer = &net->tls.due_timer;
-    const uint64_t ms = (ns + MS_NS - 1) / MS_NS;
+    const uint64_t ms = (ns + NS_PER_MS - 1) / NS_PER_MS;
 
     uv_update_time(net->uv);
     if (!uv_is_active((uv_handle_t *)timer) || uv_timer_get_due_in(timer) > ms)
@@ -467,10 +467,10 @@ static bool step_next(struct net *net, enum tls_role role)
         step(next);
         return true;
     }
-    struct handshake *oldest = OWNER_OF(group->started.first, struct handshake, in_started);
+    struct handshake *oldest = CONTAINER_OF(group->started.first, struct handshake, in_started);
     const uint64_t age_ns = clock_monotonic_ns() - oldest->started_ns;
-    if (age_ns < STALLED_MS * MS_NS) {
-        run_after(net, STALLED_MS * MS_NS - age_ns);
+    if (age_ns < STALLED_MS * NS_PER_MS) {
+        run_after(net, STALLED_MS * NS_PER_MS - age_ns);
         return false;
     }
     give_up_overloaded(oldest);
@@ -491,7 +491,7 @@ void tls_handshakes_run(struct net *net)
         run_after(net, t->pause_until_ns - now_ns);
         return;
     }
-    while (has_more && now_ns - start_ns < SLICE_MS * MS_NS) {
+    while (has_more && now_ns - start_ns < SLICE_MS * NS_PER_MS) {
         has_more = false;
         for (size_t i = 0; i < TLS_ROLES; i++)
             if (step_next(net, order[i]) && first_queued(&t->roles[order[i]]) != NULL)
@@ -522,10 +522,10 @@ static bool is_full(struct net *net, enum tls_role role)
 
 void tls_handshakes_end_oldest(struct net *net, enum tls_role role)
 {
-    struct chain_link *first = net->tls.roles[role].all.first;
+    struct dlist_link *first = net->tls.roles[role].all.first;
 
     if (first == NULL) return;
-    struct handshake *oldest = OWNER_OF(first, struct handshake, in_all);
+    struct handshake *oldest = CONTAINER_OF(first, struct handshake, in_all);
     if (may_be_idle_plain_text(oldest))
         admit_plain_text(oldest->conn);
     else
@@ -548,7 +548,7 @@ bool tls_handshake_begin(struct host_conn *c)
     h->role = role_of(c);
     while (is_full(c->net, h->role))
         tls_handshakes_end_oldest(c->net, h->role);
-    chain_add(&group_of(h)->all, &h->in_all);
+    dlist_append(&group_of(h)->all, &h->in_all);
     group_of(h)->n++;
     c->handshake = h;
     c->state = CONN_HANDSHAKE;

@@ -31,7 +31,7 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
 
 void tls_report_fallback(struct host_conn *c)
 {
-    struct loop *loop = OWNER_OF(c->net, struct loop, net);
+    struct loop *loop = CONTAINER_OF(c->net, struct loop, net);
 
     if (!loop_event(loop, "tls fallback", c->id.v, 0)) return;
     notice_event(loop->server, NOTICE_REFUSED, subject_of(c->kind, true, c->address, "fallback"),

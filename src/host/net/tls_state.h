@@ -21,10 +21,10 @@ enum {
 
 /* The unfinished handshakes of one role. */
 struct handshakes {
-    struct chain all;     /* The oldest connection comes first. */
-    struct chain started; /* Those that have a session, the oldest first. */
+    struct dlist all;     /* The oldest connection comes first. */
+    struct dlist started; /* Those that have a session, the oldest first. */
     /* The two queues for CPU time. Those in `urgent` are served first. */
-    struct chain urgent, ordinary;
+    struct dlist urgent, ordinary;
     uint32_t n, n_started;
 };
 

@@ -46,7 +46,7 @@ struct audit_file {
         struct buf lines;
         /* The number of lines that were lost after `lines`, and the time of the first. */
         uint64_t n_lost;
-        struct wall lost_at;
+        struct wall_time lost_at;
         char server_name[META_NAME_MAX + 1];
     } batches[2], *queue;
 
@@ -57,26 +57,26 @@ struct audit_file {
 
 /* ---- lines ---- */
 
-static void put_time(struct buf *out, const char *name, struct wall at)
+static void put_time(struct buf *out, const char *name, struct wall_time at)
 {
     char text[LOG_TIME_MAX];
 
     log_format_time(text, at);
-    json_pair_str(out, name, text);
+    json_add_str(out, name, text);
 }
 
 static void begin_line(struct buf *out, const char *server_name)
 {
     json_open(out, NULL, '{');
     put_time(out, "time", clock_wall());
-    json_pair_str(out, "server", server_name);
+    json_add_str(out, "server", server_name);
 }
 
 static void put_loss(struct batch *b)
 {
     begin_line(&b->lines, b->server_name);
-    json_pair_str(&b->lines, "event", "lost");
-    json_pair_uint(&b->lines, "lines", b->n_lost);
+    json_add_str(&b->lines, "event", "lost");
+    json_add_uint(&b->lines, "lines", b->n_lost);
     put_time(&b->lines, "since", b->lost_at);
     buf_put(&b->lines, "}\n", 2);
     b->n_lost = 0;
@@ -344,7 +344,7 @@ void audit_file_close(struct audit_file *f)
 {
     struct timespec until;
 
-    f->give_up_ns = clock_monotonic_ns() + CLOSE_MS * MS_NS;
+    f->give_up_ns = clock_monotonic_ns() + CLOSE_MS * NS_PER_MS;
     wake_thread(f);
     check(clock_gettime(CLOCK_REALTIME, &until) == 0);
     until.tv_sec += 2 * CLOSE_MS / 1000;

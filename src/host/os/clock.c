@@ -11,7 +11,7 @@ uint64_t clock_monotonic_ns(void)
     struct timespec t;
 
     check(clock_gettime(CLOCK_BOOTTIME, &t) == 0);
-    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+    return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
 }
 
 uint64_t clock_coarse_ns(void)
@@ -19,7 +19,7 @@ uint64_t clock_coarse_ns(void)
     struct timespec t;
 
     check(clock_gettime(CLOCK_MONOTONIC_COARSE, &t) == 0);
-    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+    return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
 }
 
 /* Reading the CPU clock is a system call, so the result is reused until the coarse clock
@@ -33,18 +33,19 @@ uint64_t clock_run_time_ns(void)
 
     if (gap_ns == 0) return total_ns;
     check(clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t) == 0);
-    const uint64_t cpu_ns = (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
-    const uint64_t least_ns = (gap_ns < GAP_MAX_MS * MS_NS ? gap_ns : GAP_MAX_MS * MS_NS) * 2 / 3;
+    const uint64_t cpu_ns = (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
+    const uint64_t least_ns = (gap_ns < GAP_MAX_MS * NS_PER_MS ? gap_ns : GAP_MAX_MS * NS_PER_MS) *
+                              2 / 3;
     total_ns += cpu_ns - last_cpu_ns > least_ns ? cpu_ns - last_cpu_ns : least_ns;
     last_ns = now_ns;
     last_cpu_ns = cpu_ns;
     return total_ns;
 }
 
-struct wall clock_wall(void)
+struct wall_time clock_wall(void)
 {
     struct timespec t;
 
     check(clock_gettime(CLOCK_REALTIME, &t) == 0);
-    return (struct wall){(int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000};
+    return (struct wall_time){(int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000};
 }

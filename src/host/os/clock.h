@@ -17,4 +17,4 @@ uint64_t clock_coarse_ns(void);
  * The result advances in steps of a few milliseconds. */
 uint64_t clock_run_time_ns(void);
 /* Returns the wall-clock time in milliseconds since 1970. */
-struct wall clock_wall(void);
+struct wall_time clock_wall(void);

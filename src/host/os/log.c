@@ -20,7 +20,7 @@ const char *log_level_name(enum server_log_level level)
     return names[level];
 }
 
-size_t log_format_time(char text[LOG_TIME_MAX], struct wall at)
+size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at)
 {
     const time_t seconds = (time_t)(at.ms / 1000);
     struct tm tm;
@@ -30,7 +30,7 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall at)
     return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
-size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,
+size_t log_format(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
                   const char *text)
 {
     size_t len = log_format_time(line, at);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The memory allocator of the server process. Three sizes of allocation get special
- * handling: a whole 2 MB huge page (MEM_HUGE bytes); a "part", which is a block of about
- * 64 KB (MEM_PART bytes) cut from a huge page; and small blocks, which are reused through
+ * handling: a whole 2 MB huge page (MEM_HUGE_PAGE_BYTES bytes); a "part", which is a block of about
+ * 64 KB (MEM_SLAB_BYTES bytes) cut from a huge page; and small blocks, which are reused through
  * free lists. All other sizes go directly to malloc(). */
 #include "host/os/memory.h"
 
@@ -62,9 +62,9 @@ static struct {
 
 static void *page_new(void)
 {
-    uint8_t *page = aligned_alloc(MEM_HUGE, MEM_HUGE);
+    uint8_t *page = aligned_alloc(MEM_HUGE_PAGE_BYTES, MEM_HUGE_PAGE_BYTES);
 
-    if (page != NULL) advise(page, MEM_HUGE);
+    if (page != NULL) advise(page, MEM_HUGE_PAGE_BYTES);
     return page;
 }
 
@@ -78,7 +78,7 @@ static void *pages_prepare(void *arg)
          * advance. Once no prepared page is left, page_take() allocates a page itself and
          * handles the failure. */
         if (page == NULL) return NULL;
-        for (size_t at = 0; at < MEM_HUGE; at += SMALL_PAGE)
+        for (size_t at = 0; at < MEM_HUGE_PAGE_BYTES; at += SMALL_PAGE)
             page[at] = 0;
         check(pthread_mutex_lock(&pages.lock) == 0);
         while (pages.n == PAGES_READY)
@@ -107,7 +107,7 @@ static void *page_take(void)
  * realloc() grew to this size may be unaligned, and is then not kept. */
 static bool page_put(void *page)
 {
-    if ((uintptr_t)page % MEM_HUGE != 0) return false;
+    if ((uintptr_t)page % MEM_HUGE_PAGE_BYTES != 0) return false;
     check(pthread_mutex_lock(&pages.lock) == 0);
     const bool kept = pages.n < PAGES_READY;
     if (kept) pages.ready[pages.n++] = page;
@@ -117,10 +117,10 @@ static bool page_put(void *page)
 
 /* ---- parts of huge pages ---- */
 
-enum { PARTS = 32, PARTS_AT = MEM_HUGE - PARTS * MEM_PART };
+enum { PARTS = 32, PARTS_AT = MEM_HUGE_PAGE_BYTES - PARTS * MEM_SLAB_BYTES };
 
 /* The header at the start of a huge page that is divided into PARTS blocks ("parts") of
- * MEM_PART bytes. */
+ * MEM_SLAB_BYTES bytes. */
 struct parted {
     struct parted *next, *prev;
     uint32_t free; /* Bit i is set if block (part) i of this huge page is free. */
@@ -129,7 +129,7 @@ static_assert(sizeof(struct parted) <= PARTS_AT, "the header must end before PAR
 
 static struct {
     pthread_mutex_t lock;
-    /* List of the huge pages that have at least one free block of MEM_PART bytes. */
+    /* List of the huge pages that have at least one free block of MEM_SLAB_BYTES bytes. */
     struct parted *first;
 } parts = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -163,7 +163,7 @@ static void *part_take(void)
     struct parted *page = parts.first;
     uint8_t *part = NULL;
     if (page != NULL) {
-        part = (uint8_t *)page + PARTS_AT + __builtin_ctz(page->free) * MEM_PART;
+        part = (uint8_t *)page + PARTS_AT + __builtin_ctz(page->free) * MEM_SLAB_BYTES;
         page->free &= page->free - 1;
         if (page->free == 0) parted_remove(page);
     }
@@ -171,17 +171,17 @@ static void *part_take(void)
     return part;
 }
 
-/* Returns a block of MEM_PART bytes (a part) to the huge page that it was cut from. A
+/* Returns a block of MEM_SLAB_BYTES bytes (a part) to the huge page that it was cut from. A
  * huge page whose parts are all free is released, unless no other page has a free
  * part. */
 static void part_put(uint8_t *part)
 {
-    const size_t at = (uintptr_t)part % MEM_HUGE;
+    const size_t at = (uintptr_t)part % MEM_HUGE_PAGE_BYTES;
     struct parted *page = (struct parted *)(void *)(part - at);
 
     check(pthread_mutex_lock(&parts.lock) == 0);
     if (page->free == 0) parted_add(page);
-    page->free |= UINT32_C(1) << (at - PARTS_AT) / MEM_PART;
+    page->free |= UINT32_C(1) << (at - PARTS_AT) / MEM_SLAB_BYTES;
     const bool goes = page->free == UINT32_MAX && (page->next != NULL || page->prev != NULL);
     if (goes) parted_remove(page);
     check(pthread_mutex_unlock(&parts.lock) == 0);
@@ -246,21 +246,21 @@ static void give_back(void *old, size_t size)
 {
     if (size <= SMALL_BYTES)
         small_put(old, size);
-    else if (size == MEM_PART)
+    else if (size == MEM_SLAB_BYTES)
         part_put(old);
-    else if (size != MEM_HUGE || !page_put(old))
+    else if (size != MEM_HUGE_PAGE_BYTES || !page_put(old))
         free(old);
 }
 
 static void *allocate(size_t size)
 {
     if (size <= SMALL_BYTES) return small_take(size);
-    if (size == MEM_PART) return part_take();
-    return size == MEM_HUGE ? page_take() : malloc(size);
+    if (size == MEM_SLAB_BYTES) return part_take();
+    return size == MEM_HUGE_PAGE_BYTES ? page_take() : malloc(size);
 }
 
 /* Resizes a block by allocating a new block and copying. Used instead of realloc() if the
- * old or new block is cut from a huge page (MEM_PART bytes), or if the new block is small
+ * old or new block is cut from a huge page (MEM_SLAB_BYTES bytes), or if the new block is small
  * enough for the free lists. */
 static void *move(void *old, size_t size_old, size_t size_new)
 {
@@ -282,7 +282,7 @@ static NOT_INLINED void *resize_any(void *old, size_t size_old, size_t size_new)
     }
     if (old == NULL)
         fresh = allocate(size_new);
-    else if (size_old == MEM_PART || size_new == MEM_PART || size_new <= SMALL_BYTES)
+    else if (size_old == MEM_SLAB_BYTES || size_new == MEM_SLAB_BYTES || size_new <= SMALL_BYTES)
         fresh = move(old, size_old, size_new);
     else
         fresh = realloc(old, size_new);

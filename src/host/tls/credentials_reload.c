@@ -34,7 +34,7 @@ static struct loaded *load_once(const struct config *c, struct config_error *why
     struct loaded *l = calloc(1, sizeof *l);
 
     exit_unless_allocated(l);
-    l->interval_ms = c->tls_auto_reload_ns / MS_NS;
+    l->interval_ms = c->tls_auto_reload_ns / NS_PER_MS;
     l->credentials = tls_credentials_load(c, &l->problems);
     if (l->credentials != NULL) return l;
     unsigned first = 0;
@@ -52,7 +52,7 @@ static void *load(void *ctx, const struct config *c, struct config_error *why)
 
     (void)ctx;
     if (l != NULL) return l;
-    nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * MS_NS}, NULL);
+    nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * NS_PER_MS}, NULL);
     return load_once(c, why);
 }
 
@@ -137,7 +137,7 @@ struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *cre
     r->credentials = credentials;
     check(uv_timer_init(&loop->uv, &r->timer) == 0);
     r->timer.data = r;
-    set_interval(r, reload_config(loop->reload)->tls_auto_reload_ns / MS_NS);
+    set_interval(r, reload_config(loop->reload)->tls_auto_reload_ns / NS_PER_MS);
     reload_register(loop->reload, RELOAD_TLS,
                     &(struct reloader){.what = "the TLS files",
                                        .load = load,

@@ -12,12 +12,12 @@
 /* Prompt acknowledgements to a distant peer are batched for this part of a round trip. */
 enum { ROUND_TRIP_PARTS = 4 };
 
-static void send_seen(struct causal *c, struct causal_peer *p, const struct vector *seen)
+static void send_seen(struct causal *c, struct causal_peer *p, const struct version_vector *seen)
 {
     const size_t at = c->text.len;
 
     buf_put_u8(&c->text, CAUSAL_SEEN);
-    vector_encode(&c->text, seen);
+    version_vector_encode(&c->text, seen);
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
@@ -28,7 +28,7 @@ static void note_awaited(struct causal *c, struct causal_peer *p)
 
     for (uint32_t i = 0; i < c->untold.n; i++)
         if (relays || causal_server_of(c->untold.at[i].writer).v == p->id.v)
-            vector_raise(&p->untold, c->untold.at[i]);
+            version_vector_advance(&p->untold, c->untold.at[i]);
 }
 
 /* Acknowledges the remote entries that have become durable. The first acknowledgement
@@ -39,7 +39,7 @@ static void acknowledge_nearby(struct causal *c)
 
     if (c->untold.n == 0 || !causal_due(c, c->seen_at.ns)) return;
     buf_put_u8(&c->text, CAUSAL_SEEN);
-    vector_encode(&c->text, &c->untold);
+    version_vector_encode(&c->text, &c->untold);
     const size_t len = c->text.len - at;
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
@@ -74,7 +74,7 @@ static void acknowledge_distant(struct causal *c)
         struct causal_peer *p = &c->peers[i];
         if (!p->up || !p->is_distant) continue;
         if (sums_up)
-            vector_join(&p->untold, &c->summary);
+            version_vector_merge(&p->untold, &c->summary);
         else if (p->untold.n == 0 || !causal_due(c, p->seen_at.ns))
             continue;
         else

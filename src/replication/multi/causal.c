@@ -10,16 +10,16 @@
 static struct causal *new_core(const struct causal_config *config)
 {
     struct mem *mem = config->mem;
-    struct causal *c = mem_zero(mem, sizeof *c);
+    struct causal *c = mem_alloc_zeroed(mem, sizeof *c);
 
     check(config->start != 0 && config->self.v != 0);
     c->config = *config;
     c->mem = mem;
     c->vector = c->on_disk = c->before = c->grew = c->read = c->read_too = c->untold =
-        c->aside_last = c->summary = c->mark.vector = vector_new(mem);
+        c->aside_last = c->summary = c->mark.vector = version_vector_new(mem);
     c->aside = hmap_new(mem);
     c->window = config->flight_bytes_max;
-    c->writers = writers_new(mem);
+    c->writers = writer_table_new(mem);
     c->text = buf_new(mem);
     /* Each write is identified by a writer id and a sequence number. A new writer id is
      * the server id plus random bits, so a replica that was restored from an old disk
@@ -40,10 +40,10 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
         return NULL;
     }
     c->last = c->durable = c->saved = base;
-    vector_join(&c->on_disk, &c->vector);
+    version_vector_merge(&c->on_disk, &c->vector);
     /* c->grew lists the causal dependencies of the next local write. The first write
      * after startup depends on every write in the checkpoint. */
-    vector_join(&c->grew, &c->vector);
+    version_vector_merge(&c->grew, &c->vector);
     return c;
 }
 
@@ -59,32 +59,32 @@ void causal_begin(struct causal *c, struct instant now)
 static void free_peers(struct causal *c, struct causal_peer *peers, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
-        vector_free(&peers[i].vector);
-        vector_free(&peers[i].more);
-        vector_free(&peers[i].offers);
-        vector_free(&peers[i].wants);
-        vector_free(&peers[i].untold);
+        version_vector_free(&peers[i].vector);
+        version_vector_free(&peers[i].more);
+        version_vector_free(&peers[i].offers);
+        version_vector_free(&peers[i].wants);
+        version_vector_free(&peers[i].untold);
     }
     mem_free(c->mem, peers, n * sizeof *peers);
 }
 
 void causal_free(struct causal *c)
 {
-    struct vector *vectors[] = {&c->vector,     &c->on_disk,  &c->before, &c->grew,
-                                &c->read,       &c->read_too, &c->untold, &c->mark.vector,
-                                &c->aside_last, &c->summary};
+    struct version_vector *vectors[] = {&c->vector,     &c->on_disk,  &c->before, &c->grew,
+                                        &c->read,       &c->read_too, &c->untold, &c->mark.vector,
+                                        &c->aside_last, &c->summary};
 
     causal_discard(c, (struct server_id){0});
     hmap_free(&c->aside);
     for (uint32_t i = 0; i < sizeof vectors / sizeof *vectors; i++)
-        vector_free(vectors[i]);
+        version_vector_free(vectors[i]);
     for (uint32_t i = 0; i < c->n_spans; i++)
-        vector_free(&c->spans[i].grew);
+        version_vector_free(&c->spans[i].grew);
     mem_free(c->mem, c->spans, c->spans_cap * sizeof *c->spans);
     mem_free(c->mem, c->fresh, c->fresh_cap * sizeof *c->fresh);
     mem_free(c->mem, c->msgs, c->msgs_cap * sizeof *c->msgs);
     free_peers(c, c->peers, c->n_peers);
-    writers_free(&c->writers);
+    writer_table_free(&c->writers);
     buf_free(&c->text);
     mem_free(c->mem, c, sizeof *c);
 }
@@ -103,7 +103,7 @@ struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id
  * element is left with empty ones. */
 static struct causal_peer take_over(struct causal *c, struct server_id id)
 {
-    const struct vector none = vector_new(c->mem);
+    const struct version_vector none = version_vector_new(c->mem);
     struct causal_peer *old = causal_peer_find(c, id);
     const struct causal_peer empty = {
         .id = id, .vector = none, .more = none, .offers = none, .wants = none, .untold = none};
@@ -208,14 +208,15 @@ void causal_round_trip(struct causal *c, uint64_t rtt_ns)
  * other buffered entry is in its sender's version vector. */
 static bool may_keep_writer(const struct causal *c)
 {
-    const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
+    const uint64_t w = c->last_writer, n = version_vector_get(&c->vector, w);
     const uint64_t starts = causal_starts(c);
 
     if (w == 0 || c->members == 0 || c->config.needs_new_writer) return false;
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->starts != starts || p->members != c->members) return false;
-        if (vector_of(&p->vector, w) > n || vector_of(&p->more, w) > n) return false;
+        if (version_vector_get(&p->vector, w) > n || version_vector_get(&p->more, w) > n)
+            return false;
     }
     return true;
 }
@@ -235,13 +236,13 @@ void causal_require_new_writer(struct causal *c)
     c->config.needs_new_writer = true;
 }
 
-void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
+void causal_stamp(struct causal *c, struct wall_time wall, struct stamp *out)
 {
     const int64_t wall_us = wall.ms * 1000;
     const int64_t after = c->time > c->clock ? c->time : c->clock;
     const uint64_t writer = writer_of(c);
 
-    c->stamped = (struct dot){writer, vector_of(&c->vector, writer) + 1};
+    c->stamped = (struct dot){writer, version_vector_get(&c->vector, writer) + 1};
     *out = (struct stamp){
         .dot = c->stamped,
         .changes = 1,
@@ -257,25 +258,26 @@ void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
 
 void causal_logged(struct causal *c, struct log_index index, const struct stamp *s)
 {
-    const bool is_own = c->stamped.n > 0 && dot_order(s->dot, c->stamped) == 0;
+    const bool is_own = c->stamped.n > 0 && dot_compare(s->dot, c->stamped) == 0;
     const struct dot last = stamp_last(s);
 
     check(index.v > c->last.v);
-    check(vector_next(&c->vector, s->dot) || c->config.bug_no_holes || c->config.bug_new_writer);
+    check(version_vector_is_next(&c->vector, s->dot) || c->config.bug_no_holes ||
+          c->config.bug_new_writer);
     c->last = index;
     c->stamped.n = 0;
     if (s->time > c->time) c->time = s->time;
-    vector_raise(&c->vector, last);
-    writers_place(&c->writers, s->dot.writer);
-    c->fresh = rows_open(c->mem, c->fresh, &c->n_fresh, &c->fresh_cap, c->n_fresh,
-                         sizeof *c->fresh);
+    version_vector_advance(&c->vector, last);
+    writer_table_intern(&c->writers, s->dot.writer);
+    c->fresh = array_insert_gap(c->mem, c->fresh, &c->n_fresh, &c->fresh_cap, c->n_fresh,
+                                sizeof *c->fresh);
     c->fresh[c->n_fresh - 1] = (struct causal_fresh){index, last};
     if (s->dot.writer >> 32 == c->config.self.v) c->last_writer = s->dot.writer;
     if (is_own) {
         c->writer = s->dot.writer;
         c->grew.n = 0;
     } else {
-        vector_raise(&c->grew, last);
+        version_vector_advance(&c->grew, last);
     }
     /* An entry that is replayed at startup is already on disk. */
     if (!c->has_begun) causal_durable(c, index);
@@ -289,11 +291,11 @@ void causal_durable(struct causal *c, struct log_index upto)
     c->durable = upto;
     for (; n < c->n_fresh && c->fresh[n].index.v <= upto.v; n++) {
         const struct dot dot = c->fresh[n].dot;
-        vector_raise(&c->on_disk, dot);
+        version_vector_advance(&c->on_disk, dot);
         causal_reach_grows(c, c->fresh[n].index, dot);
-        if (c->uses_relays) vector_raise(&c->summary, dot);
+        if (c->uses_relays) version_vector_advance(&c->summary, dot);
         if (dot.writer != c->writer)
-            vector_raise(&c->untold, dot);
+            version_vector_advance(&c->untold, dot);
         else
             c->own_durable = c->fresh[n].index;
     }
@@ -321,13 +323,14 @@ bool causal_due(struct causal *c, uint64_t at_ns)
 }
 
 void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
-                 const struct far *far)
+                 const struct external_section *far)
 {
-    c->msgs = rows_open(c->mem, c->msgs, &c->n_msgs, &c->msgs_cap, c->n_msgs, sizeof *c->msgs);
+    c->msgs = array_insert_gap(c->mem, c->msgs, &c->n_msgs, &c->msgs_cap, c->n_msgs,
+                               sizeof *c->msgs);
     c->msgs[c->n_msgs - 1] = (struct causal_msg){
         .to = p->id,
         .body = {(const uint8_t *)at, len},
-        .far = far != NULL ? *far : (struct far){0},
+        .far = far != NULL ? *far : (struct external_section){0},
     };
 }
 
@@ -335,15 +338,16 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
  * `lag` tracks one write that the version vector `has` includes and the version vector
  * `lacks` does not. Once `lacks` includes that write, a missing write of the next writer
  * id is tracked. */
-static void watch(struct causal_lag *lag, const struct vector *has, const struct vector *lacks,
-                  struct instant now)
+static void watch(struct causal_lag *lag, const struct version_vector *has,
+                  const struct version_vector *lacks, struct instant now)
 {
     const struct dot old = lag->dot;
     struct dot next = {0};
 
-    if (old.n > 0 && vector_sees(has, old) && !vector_sees(lacks, old)) return;
+    if (old.n > 0 && version_vector_includes(has, old) && !version_vector_includes(lacks, old))
+        return;
     for (uint32_t i = 0; i < has->n; i++) {
-        const uint64_t writer = has->at[i].writer, n = vector_of(lacks, writer);
+        const uint64_t writer = has->at[i].writer, n = version_vector_get(lacks, writer);
         if (n < has->at[i].n && (next.n == 0 || (next.writer <= old.writer && writer > old.writer)))
             next = (struct dot){writer, n + 1};
     }
@@ -383,7 +387,7 @@ static void give(struct causal *c, struct causal_out *out)
     c->early.v = 0;
 }
 
-void causal_end_iteration(struct causal *c, struct instant now, struct wall wall, bool forgets,
+void causal_end_iteration(struct causal *c, struct instant now, struct wall_time wall, bool forgets,
                           struct causal_out *out)
 {
     *out = (struct causal_out){0};

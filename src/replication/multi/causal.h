@@ -83,7 +83,7 @@ struct dot stamp_last(const struct stamp *s);
 /* Decodes the entry header in `meta` into `out`. The causal dependencies replace the
  * contents of the initialized vector `grew`, and out->grew points into that vector.
  * Returns false if the header is malformed. */
-MUST_USE bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out);
+MUST_USE bool stamp_decode(struct bytes meta, struct version_vector *grew, struct stamp *out);
 
 struct causal_entry {
     struct stamp stamp;
@@ -182,7 +182,7 @@ void causal_save(struct causal *c, struct buf *out);
 /* Returns the table that maps 64-bit writer ids to the small numbers that stored values
  * use in their place. A writer id is added to the table when its first entry is
  * logged. */
-struct writers *causal_writers(struct causal *c);
+struct writer_table *causal_writers(struct causal *c);
 
 /* Sets the list of the shard's replicas to the `n` servers in `ids`. `version` is the
  * list's version number and starts at 1; a call with an older version is ignored. The
@@ -202,7 +202,7 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
 /* Fills `out` with the header (id, timestamp and dependencies) for the next local write.
  * The id counts as used only once the header is passed to causal_logged(). `out` is valid
  * until the next call to the core. */
-void causal_stamp(struct causal *c, struct wall wall, struct stamp *out);
+void causal_stamp(struct causal *c, struct wall_time wall, struct stamp *out);
 /* Sets causal_config.needs_new_writer. Call this before the first local write. */
 void causal_require_new_writer(struct causal *c);
 /* Reports that the entry with header `s` was appended to the log at `index`, or was
@@ -220,7 +220,7 @@ void causal_log_begins(struct causal *c, struct log_index first);
 /* Processes a message from the replica on server `from`. `block` is the reference-counted
  * buffer that contains `body`, or NULL. Returns false if the message is malformed. */
 MUST_USE bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
-                             struct block *block, struct instant now, struct wall wall);
+                             struct block *block, struct instant now, struct wall_time wall);
 /* Passes the buffered entries whose dependencies are satisfied to the take() callback. The
  * caller must call this function when it can accept an entry that take() has declined. */
 void causal_deliver(struct causal *c);
@@ -258,7 +258,7 @@ struct causal_msg {
     struct bytes body;
     /* A large payload from the log, to send after `body` without copying. far.block is
      * NULL if there is none. */
-    struct far far;
+    struct external_section far;
 };
 
 struct causal_out {
@@ -296,7 +296,7 @@ struct causal_out {
  * `forgets` must be true while tombstones or expired data are waiting for removal. Only
  * then does the core exchange the extra status messages (BEAT) that advance
  * causal_settled(), the point up to which removal is safe. */
-void causal_end_iteration(struct causal *c, struct instant now, struct wall wall, bool forgets,
+void causal_end_iteration(struct causal *c, struct instant now, struct wall_time wall, bool forgets,
                           struct causal_out *out);
 
 /* ---- status ---- */
@@ -312,15 +312,15 @@ struct settled {
 /* Returns the current causally stable point, up to which tombstones can be removed. */
 struct settled causal_settled(const struct causal *c);
 /* Returns the version vector of all logged entries, durable or not. */
-const struct vector *causal_vector(const struct causal *c);
+const struct version_vector *causal_vector(const struct causal *c);
 /* Returns the version vector of the durable entries. */
-const struct vector *causal_durable_vector(const struct causal *c);
+const struct version_vector *causal_durable_vector(const struct causal *c);
 /* Returns the version vector of the changes that can no longer be found in the log, including
  * those that came with a state transfer. */
-const struct vector *causal_before_log(const struct causal *c);
+const struct version_vector *causal_before_log(const struct causal *c);
 /* Returns a log index at or before the first entry that `seen` does not include, apart from the
  * entries in causal_before_log(). */
-struct log_index causal_first_unseen(const struct causal *c, const struct vector *seen);
+struct log_index causal_first_unseen(const struct causal *c, const struct version_vector *seen);
 /* Returns the id of the last change that this replica wrote. The id's sequence number `n`
  * is 0 if the replica has not written since startup. */
 struct dot causal_last(const struct causal *c);
@@ -331,9 +331,10 @@ struct log_index causal_own_durable(const struct causal *c);
  * id `own`, a write that this replica made. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 /* Adds to `out` the version vectors that the other replicas have reported as durable. */
-void causal_join_peer_vectors(const struct causal *c, bool only_connected, struct vector *out);
+void causal_join_peer_vectors(const struct causal *c, bool only_connected,
+                              struct version_vector *out);
 /* Returns the version vector that the `i`th other replica has reported as durable. */
-const struct vector *causal_peer_vector(const struct causal *c, uint32_t i);
+const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t i);
 
 /* The replication status of one other replica (site). */
 struct causal_site {

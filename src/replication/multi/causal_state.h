@@ -109,9 +109,9 @@ struct causal_peer {
     /* The version of the peer's member list. 0 if the peer is new and still catching up,
      * or if the peer's clock is too far ahead of ours. */
     uint64_t members;
-    struct vector vector; /* The version vector of the peer's durable entries. */
+    struct version_vector vector; /* The version vector of the peer's durable entries. */
     /* The version vector of entries that the peer has logged but not synced. */
-    struct vector more;
+    struct version_vector more;
 
     struct causal_lag lacks;  /* A change that is durable here and missing on the peer. */
     struct causal_lag brings; /* A change that the peer has and that is missing here. */
@@ -158,11 +158,11 @@ struct causal_peer {
     /* From the peer's last BEAT: whether the peer receives our writes through a relay, the
      * servers whose writes it offers, and the servers whose writes it wants from us. */
     bool has_relay;
-    struct vector offers, wants;
+    struct version_vector offers, wants;
 
     /* The next fields belong to acknowledge.c, and are used only for a distant peer. */
-    struct vector untold;   /* Durable entries whose acknowledgement the peer waits for. */
-    struct instant seen_at; /* The earliest time to send that acknowledgement. */
+    struct version_vector untold; /* Durable entries whose acknowledgement the peer waits for. */
+    struct instant seen_at;       /* The earliest time to send that acknowledgement. */
     /* Until this time, the peer counts as sending us other sites' entries too. */
     struct instant relays_until;
 };
@@ -179,7 +179,7 @@ struct causal_fresh {
 struct causal_span {
     struct log_index from;
     /* For each writer id, the highest sequence number in this range of the log. */
-    struct vector grew;
+    struct version_vector grew;
 };
 
 /* A buffered entry that arrived before its causal dependencies, or that the take()
@@ -205,7 +205,7 @@ struct causal_mark {
     bool is_kept;
     int64_t clock;
     struct log_index index;
-    struct vector vector;
+    struct version_vector vector;
 };
 
 struct causal {
@@ -217,15 +217,15 @@ struct causal {
     /* The state of the local log. `last` is the index of the last replicated entry, and
      * `durable` is the index up to which the log is on disk. */
     struct log_index last, durable;
-    struct vector vector, on_disk;
-    struct writers writers;
+    struct version_vector vector, on_disk;
+    struct writer_table writers;
     struct causal_fresh *fresh;
     uint32_t n_fresh, fresh_cap;
     struct log_index first; /* The first index that is still in the log. */
     struct log_index saved; /* The log index of the last checkpoint. */
     /* The version vector of the entries that can no longer be sent to peers from the log,
      * because they are older than the first indexed log range in `spans`. */
-    struct vector before;
+    struct version_vector before;
     struct causal_span *spans;
     uint32_t n_spans, spans_cap;
 
@@ -251,7 +251,7 @@ struct causal {
     struct dot stamped;
     /* The remote changes logged since the last local write. They are the dependencies of
      * the next local write. */
-    struct vector grew;
+    struct version_vector grew;
 
     /* The next fields describe the list of the shard's replicas. */
     uint64_t members; /* The version of the member list, or 0 if none is known yet. */
@@ -263,7 +263,7 @@ struct causal {
      * causal_aside. */
     struct hmap aside;
     /* For each writer, the highest dot since `aside` was last empty. */
-    struct vector aside_last;
+    struct version_vector aside_last;
     /* The index in `aside_last` of the writer whose entry was delivered last. */
     uint32_t aside_turn;
     /* The arguments of the last causal_window(). */
@@ -272,7 +272,7 @@ struct causal {
     uint64_t rtt_ns;            /* The argument of the last causal_round_trip(). */
     uint64_t dropped, repeated; /* See struct causal_out. */
     /* Scratch vectors for decoding and encoding messages. */
-    struct vector read, read_too;
+    struct version_vector read, read_too;
     /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
     uint32_t asked;
     /* True if the peer that was last asked for missing entries, peers[asked], has since
@@ -302,13 +302,13 @@ struct causal {
     /* Output of the current event loop iteration. */
     /* Remote changes that became durable here and have not yet been acknowledged to the
      * peers. */
-    struct vector untold;
+    struct version_vector untold;
     /* The earliest time to send the peers the next acknowledgement of received entries
      * (SEEN). */
     struct instant seen_at;
     /* The changes that became durable since the last summary to the distant peers, and the
      * earliest time for the next summary (acknowledge.c). */
-    struct vector summary;
+    struct version_vector summary;
     struct instant summary_at;
     struct log_index load; /* The first log index to read back from disk, or 0. */
     /* True while the caller is reading log entries from disk, starting at index
@@ -347,7 +347,7 @@ static inline uint64_t causal_cost(struct bytes payload)
 }
 
 /* Returns true if timestamp `time` is too far ahead of the wall clock to be accepted. */
-static inline bool causal_is_early(const struct causal *c, int64_t time, struct wall wall)
+static inline bool causal_is_early(const struct causal *c, int64_t time, struct wall_time wall)
 {
     return time > wall.ms * 1000 + c->config.ahead_us_max;
 }
@@ -361,12 +361,13 @@ bool causal_due(struct causal *c, uint64_t at_ns);
 /* Queues a message to peer `p`. Its body is the `len` bytes at offset `at` of c->text,
  * followed by the payload `far` if that is not NULL. */
 void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
-                 const struct far *far);
+                 const struct external_section *far);
 
 /* ---- stamp.c ---- */
 /* Decodes the header (struct stamp) at the start of the log entry `payload`, like
  * stamp_decode(). Returns false if the header is missing or malformed. */
-MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew, struct stamp *out);
+MUST_USE bool causal_read_stamp(struct bytes payload, struct version_vector *grew,
+                                struct stamp *out);
 /* Returns the id (writer id, sequence number) of an entry from the local log. The entry
  * must have a valid header. */
 struct dot causal_dot_of(struct bytes payload);
@@ -381,7 +382,8 @@ struct causal_span *causal_span_new(struct causal *c, struct log_index from);
 void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
 /* Returns true if the version vector `v` includes a change that peer `p` is missing and
  * that this replica should send. */
-bool causal_lacks(const struct causal *c, const struct causal_peer *p, const struct vector *v);
+bool causal_lacks(const struct causal *c, const struct causal_peer *p,
+                  const struct version_vector *v);
 /* Returns the first log index, at or after `from`, that may hold an entry to send to peer
  * `p`. Returns durable + 1 if there is none. */
 struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
@@ -405,12 +407,12 @@ bool causal_send_all(struct causal *c, struct causal_peer *p);
 /* Handles the body of an ENTRIES message by delivering or buffering each entry. Returns
  * false if the message is malformed. */
 MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
-                          struct block *block, struct wall wall);
+                          struct block *block, struct wall_time wall);
 /* Sets `out` to the version vector of the entries that need not be requested. These are
  * the logged entries, and all entries of a writer for which this replica itself causes
  * the delay: the writer's next entry is buffered, or its last entry is not durable and
  * therefore not acknowledged yet. */
-void causal_arrived(const struct causal *c, struct vector *out);
+void causal_arrived(const struct causal *c, struct version_vector *out);
 
 /* ---- relay.c ---- */
 /* Decides which writes this site offers, and from which peer it receives the writes of
@@ -444,17 +446,17 @@ uint64_t causal_acknowledgement_delay_ns(const struct causal *c, const struct ca
 uint64_t causal_starts(const struct causal *c);
 /* Advances the replica's clock to the wall clock and returns the new value, in
  * microseconds. The result never decreases. */
-int64_t causal_clock(struct causal *c, struct wall wall);
+int64_t causal_clock(struct causal *c, struct wall_time wall);
 /* Queues the acknowledgements (SEEN), requests for missing entries (ASK), windows and
  * status messages (BEAT) that are due. If the missing entries are in no peer's log any more,
  * sets *cut to a peer whose checkpoint must be fetched instead. */
-void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
+void causal_tell(struct causal *c, struct wall_time wall, struct server_id *cut);
 
 /* ---- settled.c ---- */
 /* Runs the protocol that decides when tombstones can be removed (causal stability).
  * `forgets` is true if any are waiting for removal. Returns true if c->settled has
  * advanced. */
-bool causal_settle(struct causal *c, struct wall wall, bool forgets);
+bool causal_settle(struct causal *c, struct wall_time wall, bool forgets);
 /* Checks whether a status message (BEAT) from peer `p` reports a clock and version vector
  * beyond c->mark, the next point up to which tombstones are to be removed. Records the
  * result in p->passed. `clock` is the peer's clock. The message's version vectors must be
@@ -469,8 +471,8 @@ bool causal_has_joined(struct causal *c);
 
 /* ---- status.c ---- */
 /* Updates `age` from the version vectors of the peer and of this replica. */
-void causal_age_update(struct causal_age *age, const struct vector *peer, const struct vector *own,
-                       struct instant now);
+void causal_age_update(struct causal_age *age, const struct version_vector *peer,
+                       const struct version_vector *own, struct instant now);
 /* Returns how long ago this replica is last known to have had the peer's writes, or 0 if
  * no write is missing. For a steady backlog, the result is one to two times its age. */
 uint64_t causal_age_ns(const struct causal_age *age, struct instant now);

@@ -26,12 +26,12 @@ void causal_save(struct causal *c, struct buf *out)
     buf_put_varint(out, c->on_disk.n);
     for (uint32_t i = 0; i < c->on_disk.n; i++) {
         buf_put_u64(out, c->writers.at[i]);
-        buf_put_varint(out, vector_of(&c->before, c->writers.at[i]));
+        buf_put_varint(out, version_vector_get(&c->before, c->writers.at[i]));
     }
     buf_put_varint(out, c->n_spans);
     for (uint32_t i = 0; i < c->n_spans; i++) {
         buf_put_varint(out, c->spans[i].from.v);
-        vector_encode(out, &c->spans[i].grew);
+        version_vector_encode(out, &c->spans[i].grew);
     }
     c->saved = c->durable;
 }
@@ -44,9 +44,9 @@ static bool load_spans(struct causal *c, struct cursor *in, struct log_index bas
     if (!get_varint(in, &n)) return false;
     for (; n > 0; n--, before = from) {
         if (!get_varint(in, &from.v) || from.v <= before.v || from.v > base.v) return false;
-        struct vector *grew = &causal_span_new(c, from)->grew;
-        if (!vector_decode(in, grew)) return false;
-        vector_join(&c->vector, grew);
+        struct version_vector *grew = &causal_span_new(c, from)->grew;
+        if (!version_vector_decode(in, grew)) return false;
+        version_vector_merge(&c->vector, grew);
     }
     return true;
 }
@@ -59,10 +59,10 @@ static bool load_writers(struct causal *c, struct cursor *in)
     if (!get_varint(in, &n)) return false;
     for (uint64_t i = 0; i < n; i++) {
         if (!get_u64(in, &d.writer) || !get_varint(in, &d.n)) return false;
-        if (writers_place(&c->writers, d.writer) != i) return false;
-        vector_raise(&c->before, d);
+        if (writer_table_intern(&c->writers, d.writer) != i) return false;
+        version_vector_advance(&c->before, d);
     }
-    vector_join(&c->vector, &c->before);
+    version_vector_merge(&c->vector, &c->before);
     return true;
 }
 
@@ -73,13 +73,14 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
 
     if (!get_u64(&in, &time) || !get_u64(&in, &clock) || !get_u64(&in, &c->last_writer))
         return false;
-    if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_left(&in) > 0) return false;
+    if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_remaining(&in) > 0)
+        return false;
     c->time = (int64_t)time;
     c->clock = (int64_t)clock;
     /* The table of writer ids and the version vector must list the same ids (N2 in
      * causal_state.h). */
     for (uint32_t i = 0; i < c->writers.n; i++)
-        if (vector_of(&c->vector, c->writers.at[i]) == 0) return false;
+        if (version_vector_get(&c->vector, c->writers.at[i]) == 0) return false;
     return c->vector.n == c->writers.n;
 }
 
@@ -94,15 +95,15 @@ struct causal *causal_joined(const struct causal *a, const struct causal *b, str
     c->time = a->time > b->time ? a->time : b->time;
     c->clock = a->clock > b->clock ? a->clock : b->clock;
     c->last_writer = a->last_writer;
-    vector_join(&c->before, &a->vector);
-    vector_join(&c->before, &b->vector);
+    version_vector_merge(&c->before, &a->vector);
+    version_vector_merge(&c->before, &b->vector);
     /* Give every writer id in the merged version vector an index in the table of writer
      * ids (N2 in causal_state.h). */
     for (uint32_t i = 0; i < c->before.n; i++)
-        (void)writers_place(&c->writers, c->before.at[i].writer);
-    vector_join(&c->vector, &c->before);
-    vector_join(&c->on_disk, &c->before);
-    vector_join(&c->grew, &c->before);
+        (void)writer_table_intern(&c->writers, c->before.at[i].writer);
+    version_vector_merge(&c->vector, &c->before);
+    version_vector_merge(&c->on_disk, &c->before);
+    version_vector_merge(&c->grew, &c->before);
     causal_log_begins(c, (struct log_index){base.v + 1});
     return c;
 }

@@ -55,7 +55,7 @@ static bool on_window(struct causal_peer *p, struct cursor *in)
 {
     uint64_t bytes;
 
-    if (!get_varint(in, &bytes) || bytes == 0 || cursor_left(in) > 0) return false;
+    if (!get_varint(in, &bytes) || bytes == 0 || cursor_remaining(in) > 0) return false;
     p->window = bytes;
     return true;
 }
@@ -75,7 +75,7 @@ uint64_t causal_starts(const struct causal *c)
     return sum;
 }
 
-int64_t causal_clock(struct causal *c, struct wall wall)
+int64_t causal_clock(struct causal *c, struct wall_time wall)
 {
     /* The replica's clock never decreases, even if the wall clock does (N6 in
      * causal_state.h). */
@@ -83,21 +83,21 @@ int64_t causal_clock(struct causal *c, struct wall wall)
     return c->clock;
 }
 
-static void say_beat(struct causal *c, struct causal_peer *p, struct wall wall, bool asks)
+static void say_beat(struct causal *c, struct causal_peer *p, struct wall_time wall, bool asks)
 {
     const size_t at = c->text.len;
 
     c->read.n = 0;
     for (uint32_t i = 0; i < c->n_fresh; i++)
-        vector_raise(&c->read, c->fresh[i].dot);
+        version_vector_advance(&c->read, c->fresh[i].dot);
     buf_put_u8(&c->text, CAUSAL_BEAT);
     buf_put_u8(&c->text, asks);
     buf_put_u64(&c->text, c->config.start);
     buf_put_u64(&c->text, causal_starts(c));
     buf_put_varint(&c->text, c->ready ? c->members : 0);
     buf_put_u64(&c->text, (uint64_t)causal_clock(c, wall));
-    vector_encode(&c->text, &c->on_disk);
-    vector_encode(&c->text, &c->read);
+    version_vector_encode(&c->text, &c->on_disk);
+    version_vector_encode(&c->text, &c->read);
     causal_relay_put(c, p);
     causal_post(c, p, at, c->text.len - at, NULL);
 }
@@ -111,7 +111,7 @@ static uint64_t beat_due(const struct causal *c, const struct causal_peer *p)
     return later(p->beat_at.ns, p->lacks.since.ns + causal_beat_ns(c));
 }
 
-static void say_beats(struct causal *c, struct wall wall)
+static void say_beats(struct causal *c, struct wall_time wall)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
@@ -136,8 +136,8 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
 {
     return get_u8(in, &out->asks) && out->asks <= 1 && get_u64(in, &out->start) &&
            out->start != 0 && get_u64(in, &out->starts) && get_varint(in, &out->members) &&
-           get_u64(in, &out->clock) && vector_decode(in, &c->read) &&
-           vector_decode(in, &c->read_too);
+           get_u64(in, &out->clock) && version_vector_decode(in, &c->read) &&
+           version_vector_decode(in, &c->read_too);
 }
 
 /* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
@@ -163,7 +163,7 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t st
  * whose clock is too far ahead is treated as having a different member list. Reports from
  * such a peer do not count towards removing tombstones. */
 static void on_clock(struct causal *c, struct causal_peer *p, const struct beat *b,
-                     struct wall wall)
+                     struct wall_time wall)
 {
     const int64_t clock = (int64_t)b->clock;
     const bool is_early = causal_is_early(c, clock, wall);
@@ -180,13 +180,14 @@ static void on_clock(struct causal *c, struct causal_peer *p, const struct beat 
 
 static bool on_vector(struct causal *c, struct causal_peer *p)
 {
-    vector_join(&p->vector, &c->read);
+    version_vector_merge(&p->vector, &c->read);
     causal_send_heard(c, p);
     c->progressed = true;
     return true;
 }
 
-static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in, struct wall wall)
+static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
+                    struct wall_time wall)
 {
     struct beat b;
 
@@ -195,7 +196,7 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in, 
     if (p->cursor == CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
     p->starts = b.starts;
     p->answer = p->answer || b.asks;
-    vector_join(&p->more, &c->read_too);
+    version_vector_merge(&p->more, &c->read_too);
     on_clock(c, p, &b, wall);
     return on_vector(c, p);
 }
@@ -318,13 +319,13 @@ static void say_ask(struct causal *c, struct server_id *cut)
     c->asked = (uint32_t)(p - c->peers);
     p->asked_at = c->now;
     buf_put_u8(&c->text, CAUSAL_ASK);
-    vector_encode(&c->text, &c->on_disk);
+    version_vector_encode(&c->text, &c->on_disk);
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
 /* ---- entry points ---- */
 
-void causal_tell(struct causal *c, struct wall wall, struct server_id *cut)
+void causal_tell(struct causal *c, struct wall_time wall, struct server_id *cut)
 {
     causal_acknowledge(c);
     say_ask(c, cut);
@@ -333,7 +334,7 @@ void causal_tell(struct causal *c, struct wall wall, struct server_id *cut)
 
 static bool get_vector(struct causal *c, struct cursor *in)
 {
-    return vector_decode(in, &c->read) && cursor_left(in) == 0;
+    return version_vector_decode(in, &c->read) && cursor_remaining(in) == 0;
 }
 
 static bool on_cut(struct causal *c, struct causal_peer *p)
@@ -345,7 +346,7 @@ static bool on_cut(struct causal *c, struct causal_peer *p)
 }
 
 bool causal_receive(struct causal *c, struct server_id from, struct bytes body, struct block *block,
-                    struct instant now, struct wall wall)
+                    struct instant now, struct wall_time wall)
 {
     struct cursor in = cursor_of(body);
     struct causal_peer *p = causal_peer_find(c, from);
@@ -366,7 +367,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
     case CAUSAL_BEAT: return on_beat(c, p, &in, wall);
     case CAUSAL_SEEN: return get_vector(c, &in) && on_vector(c, p);
     case CAUSAL_ASK: return get_vector(c, &in) && on_vector(c, p) && causal_send_all(c, p);
-    case CAUSAL_CUT: return cursor_left(&in) == 0 && on_cut(c, p);
+    case CAUSAL_CUT: return cursor_remaining(&in) == 0 && on_cut(c, p);
     case CAUSAL_WINDOW: return on_window(p, &in);
     }
     return false;

@@ -17,9 +17,9 @@
  * tests/model/README.md). */
 static bool may_come(const struct causal *c, const struct stamp *s)
 {
-    if (!c->config.bug_no_holes && !vector_next(&c->vector, s->dot)) return false;
+    if (!c->config.bug_no_holes && !version_vector_is_next(&c->vector, s->dot)) return false;
     for (uint32_t i = 0; i < s->n_grew && !c->config.bug_causal_order; i++)
-        if (!vector_sees(&c->vector, s->grew[i])) return false;
+        if (!version_vector_includes(&c->vector, s->grew[i])) return false;
     return true;
 }
 
@@ -42,7 +42,7 @@ static bool take(struct causal *c, const struct causal_entry *e)
     c->declined_since.ns = 0;
     /* The take() callback must have reported the entry with causal_logged(), which adds
      * the entry to this replica's version vector. */
-    check(vector_sees(&c->vector, e->stamp.dot));
+    check(version_vector_includes(&c->vector, e->stamp.dot));
     return true;
 }
 
@@ -66,7 +66,7 @@ static struct causal_aside *find_aside(const struct causal *c, struct dot dot)
  * NULL. */
 static struct causal_aside *next_of(const struct causal *c, uint64_t writer)
 {
-    return find_aside(c, (struct dot){writer, vector_of(&c->vector, writer) + 1});
+    return find_aside(c, (struct dot){writer, version_vector_get(&c->vector, writer) + 1});
 }
 
 static size_t aside_size(struct bytes payload, const struct block *block)
@@ -93,7 +93,7 @@ static void put_aside(struct causal *c, struct causal_peer *p, const struct caus
     *a = (struct causal_aside){e->stamp.dot, p->id, e->payload, block_ref(e->block)};
     if (e->block == NULL) a->payload.at = memcpy(a + 1, e->payload.at, e->payload.len);
     hmap_put(&c->aside, key, a);
-    vector_raise(&c->aside_last, a->dot);
+    version_vector_advance(&c->aside_last, a->dot);
     p->aside_bytes += causal_cost(a->payload);
 }
 
@@ -160,16 +160,16 @@ void causal_deliver(struct causal *c)
     }
 }
 
-void causal_arrived(const struct causal *c, struct vector *out)
+void causal_arrived(const struct causal *c, struct version_vector *out)
 {
     out->n = 0;
-    vector_join(out, &c->vector);
+    version_vector_merge(out, &c->vector);
     for (uint32_t i = 0; i < c->aside_last.n; i++)
         if (next_of(c, c->aside_last.at[i].writer) != NULL)
-            vector_raise(out, (struct dot){c->aside_last.at[i].writer, UINT64_MAX});
+            version_vector_advance(out, (struct dot){c->aside_last.at[i].writer, UINT64_MAX});
     for (uint32_t i = 0; i < c->vector.n; i++)
-        if (!vector_sees(&c->on_disk, c->vector.at[i]))
-            vector_raise(out, (struct dot){c->vector.at[i].writer, UINT64_MAX});
+        if (!version_vector_includes(&c->on_disk, c->vector.at[i]))
+            version_vector_advance(out, (struct dot){c->vector.at[i].writer, UINT64_MAX});
 }
 
 /* ---- handling an ENTRIES message ---- */
@@ -202,19 +202,20 @@ static void on_repeat(struct causal *c, const struct causal_peer *p, struct dot 
 }
 
 static void on_entry(struct causal *c, struct causal_peer *p, const struct causal_entry *e,
-                     struct wall wall)
+                     struct wall_time wall)
 {
     const struct dot dot = e->stamp.dot;
     const uint32_t server = (uint32_t)(dot.writer >> 32);
 
     /* The sender has this entry, and therefore all earlier entries with the same writer
      * id. */
-    if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
+    if (p != NULL) version_vector_advance(&p->vector, stamp_last(&e->stamp));
     if (p != NULL && server != p->id.v) p->relays_until.ns = c->now.ns + causal_resend_ns(c);
-    if (vector_sees(&c->vector, dot)) {
+    if (version_vector_includes(&c->vector, dot)) {
         /* The entry is a duplicate. Acknowledge the entry again, because the sender may
          * have missed the first acknowledgement. */
-        vector_raise(&c->untold, (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
+        version_vector_advance(
+            &c->untold, (struct dot){dot.writer, version_vector_get(&c->on_disk, dot.writer)});
         on_repeat(c, p, dot);
         return;
     }
@@ -240,15 +241,15 @@ static void on_entry(struct causal *c, struct causal_peer *p, const struct causa
     put_aside(c, p, e);
     /* The sender also has the entry's dependencies, and can be asked for them. */
     for (uint32_t i = 0; i < e->stamp.n_grew; i++)
-        vector_raise(&p->vector, e->stamp.grew[i]);
+        version_vector_advance(&p->vector, e->stamp.grew[i]);
 }
 
 bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in, struct block *block,
-                 struct wall wall)
+                 struct wall_time wall)
 {
     struct causal_entry e;
 
-    while (cursor_left(in) > 0) {
+    while (cursor_remaining(in) > 0) {
         if (!get_blob(in, &e.payload) || !causal_read_stamp(e.payload, &c->read, &e.stamp))
             return false;
         e.block = e.payload.len >= BLOCK_BYTES_MIN ? block : NULL;

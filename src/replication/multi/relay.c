@@ -26,14 +26,14 @@
 /* ---- sets of servers ---- */
 
 /* A set of servers is stored as a version vector, with the server id as the writer. */
-static bool has_server(const struct vector *set, struct server_id id)
+static bool has_server(const struct version_vector *set, struct server_id id)
 {
-    return vector_of(set, id.v) > 0;
+    return version_vector_get(set, id.v) > 0;
 }
 
-static void add_server(struct vector *set, struct server_id id)
+static void add_server(struct version_vector *set, struct server_id id)
 {
-    vector_raise(set, (struct dot){id.v, 1});
+    version_vector_advance(set, (struct dot){id.v, 1});
 }
 
 /* ---- choosing ---- */
@@ -74,18 +74,19 @@ static bool has_caught_up(const struct causal *c)
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->is_distant || p->cursor == CAUSAL_WAITS) continue;
-        if (!vector_covers(&c->vector, &p->vector)) return false;
+        if (!version_vector_covers(&c->vector, &p->vector)) return false;
         has_any_report = true;
     }
     return has_any_report;
 }
 
 /* Returns true if `other` includes a distant peer's write that is missing here. */
-static bool lacks_distant_write(const struct causal *c, const struct vector *other)
+static bool lacks_distant_write(const struct causal *c, const struct version_vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++) {
         const struct causal_peer *p = causal_peer_find(c, causal_server_of(other->at[i].writer));
-        if (p != NULL && p->is_distant && !vector_sees(&c->vector, other->at[i])) return true;
+        if (p != NULL && p->is_distant && !version_vector_includes(&c->vector, other->at[i]))
+            return true;
     }
     return false;
 }
@@ -139,7 +140,7 @@ struct server_id causal_source(const struct causal_peer *writer)
 
 void causal_relay_put(struct causal *c, const struct causal_peer *to)
 {
-    struct vector *offers = &c->read, *wants = &c->read_too;
+    struct version_vector *offers = &c->read, *wants = &c->read_too;
 
     offers->n = wants->n = 0;
     for (uint32_t i = 0; i < c->n_peers && c->uses_relays && !to->is_distant; i++) {
@@ -149,18 +150,18 @@ void causal_relay_put(struct causal *c, const struct causal_peer *to)
     }
     if (to->relay.v == 0 && offers->n + wants->n == 0) return;
     buf_put_u8(&c->text, to->relay.v != 0);
-    vector_encode(&c->text, offers);
-    vector_encode(&c->text, wants);
+    version_vector_encode(&c->text, offers);
+    version_vector_encode(&c->text, wants);
 }
 
-static bool get_servers(struct cursor *in, struct vector *out)
+static bool get_servers(struct cursor *in, struct version_vector *out)
 {
-    return vector_decode(in, out) && out->n <= CAUSAL_SITES_MAX;
+    return version_vector_decode(in, out) && out->n <= CAUSAL_SITES_MAX;
 }
 
-static void swap(struct vector *a, struct vector *b)
+static void swap(struct version_vector *a, struct version_vector *b)
 {
-    const struct vector old = *a;
+    const struct version_vector old = *a;
 
     *a = *b;
     *b = old;
@@ -168,15 +169,16 @@ static void swap(struct vector *a, struct vector *b)
 
 bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in)
 {
-    struct vector offers = vector_new(c->mem), wants = vector_new(c->mem);
+    struct version_vector offers = version_vector_new(c->mem), wants = version_vector_new(c->mem);
     uint8_t has_relay = 0;
-    const bool is_valid = cursor_left(in) == 0 ||
+    const bool is_valid = cursor_remaining(in) == 0 ||
                           (get_u8(in, &has_relay) && has_relay <= 1 && get_servers(in, &offers) &&
-                           get_servers(in, &wants) && cursor_left(in) == 0);
+                           get_servers(in, &wants) && cursor_remaining(in) == 0);
 
     if (is_valid) {
         /* The cursor has passed entries that the peer did not want until now. */
-        const bool wants_more = (p->has_relay && !has_relay) || !vector_covers(&p->wants, &wants);
+        const bool wants_more = (p->has_relay && !has_relay) ||
+                                !version_vector_covers(&p->wants, &wants);
         if (wants_more && p->cursor != CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
         /* A nearby peer that connects later than the others may be ahead of them. */
         if (p->cursor == CAUSAL_WAITS && !p->is_distant && c->can_relay)
@@ -185,8 +187,8 @@ bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in
         swap(&p->offers, &offers);
         swap(&p->wants, &wants);
     }
-    vector_free(&offers);
-    vector_free(&wants);
+    version_vector_free(&offers);
+    version_vector_free(&wants);
     return is_valid;
 }
 

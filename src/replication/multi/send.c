@@ -19,8 +19,8 @@ enum {
     LOST_NS_PER_BYTE = 1000,
 };
 
-#define ASKED_NS (3 * SEC_NS)
-#define CONGESTED_NS (100 * MS_NS)
+#define ASKED_NS (3 * NS_PER_SEC)
+#define CONGESTED_NS (100 * NS_PER_MS)
 
 /* One ENTRIES message, built from the log entries from index `from` to just before
  * `next`. */
@@ -28,7 +28,7 @@ struct parcel {
     struct log_index from, next;
     /* The offset and length of the encoded message in the output buffer c->text. */
     size_t at, len;
-    struct far far;
+    struct external_section far;
     /* The ids of the message's first and last entry. Their sequence numbers are 0 if the
      * message is empty. */
     struct dot first, last;
@@ -88,7 +88,7 @@ static void fly(const struct causal *c, struct causal_peer *p, const struct parc
 
 void causal_send_heard(struct causal *c, struct causal_peer *p)
 {
-    while (p->n_flights > 0 && vector_sees(&p->vector, p->flight[0].last)) {
+    while (p->n_flights > 0 && version_vector_includes(&p->vector, p->flight[0].last)) {
         p->n_flights--;
         memmove(p->flight, p->flight + 1, p->n_flights * sizeof *p->flight);
         wait_for_it(c, p);
@@ -145,7 +145,7 @@ static bool add(struct causal *c, const struct causal_peer *p, struct parcel *pa
     const struct dot dot = causal_dot_of(e->payload);
 
     if (!causal_is_for(c, p, dot.writer)) return true;
-    if (vector_sees(&p->vector, dot)) {
+    if (version_vector_includes(&p->vector, dot)) {
         parcel->is_plain = false;
         return true;
     }
@@ -163,11 +163,11 @@ static bool add(struct causal *c, const struct causal_peer *p, struct parcel *pa
         return true;
     }
     buf_put_varint(&c->text, e->payload.len);
-    parcel->far = (struct far){
+    parcel->far = (struct external_section){
         .block = e->block,
-        .from = (uint64_t)(e->payload.at - e->block->bytes.at),
+        .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
         .len = e->payload.len,
-        .at = c->text.len - parcel->at,
+        .insert_offset = c->text.len - parcel->at,
     };
     return true;
 }
@@ -226,7 +226,7 @@ static bool suits(const struct causal *c, const struct causal_peer *p, const str
 {
     return parcel->is_plain && parcel->from.v == p->next.v && gets_own_only(c, p) &&
            parcel->cost <= window_left(c, p) &&
-           (parcel->first.n == 0 || !vector_sees(&p->vector, parcel->first));
+           (parcel->first.n == 0 || !version_vector_includes(&p->vector, parcel->first));
 }
 
 static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parcel)

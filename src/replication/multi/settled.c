@@ -31,8 +31,8 @@ static void join(struct causal *c)
     if (m->is_set) return;
     m->is_set = true;
     m->vector.n = 0;
-    vector_join(&m->vector, &c->read);
-    vector_join(&m->vector, &c->read_too);
+    version_vector_merge(&m->vector, &c->read);
+    version_vector_merge(&m->vector, &c->read_too);
     causal_join_peer_vectors(c, true, &m->vector);
     c->mark_at.ns = c->now.ns + causal_beat_ns(c);
 }
@@ -47,7 +47,7 @@ static bool awaits_first_beat(struct causal *c)
 
 bool causal_has_joined(struct causal *c)
 {
-    return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector) &&
+    return !c->ready && c->mark.is_set && version_vector_covers(&c->on_disk, &c->mark.vector) &&
            !awaits_first_beat(c);
 }
 
@@ -67,7 +67,7 @@ void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
     if (!c->ready)
         join(c);
     else if (p->starts == causal_starts(c) && (clock > m->clock || bug->bug_settled_clocks) &&
-             (vector_covers(&c->read, &m->vector) || bug->bug_settled_there))
+             (version_vector_covers(&c->read, &m->vector) || bug->bug_settled_there))
         p->passed = true;
 }
 
@@ -76,7 +76,7 @@ bool causal_settle_waits(const struct causal *c, const struct causal_peer *p)
     return c->ready ? c->mark.is_set && !p->passed : !c->mark.is_set;
 }
 
-static void set_mark(struct causal *c, struct wall wall)
+static void set_mark(struct causal *c, struct wall_time wall)
 {
     struct causal_mark *m = &c->mark;
 
@@ -90,7 +90,7 @@ static void set_mark(struct causal *c, struct wall wall)
      * index is compared with m->index. */
     m->index = c->durable.v > c->last.v ? c->durable : c->last;
     m->vector.n = 0;
-    vector_join(&m->vector, &c->vector);
+    version_vector_merge(&m->vector, &c->vector);
     for (uint32_t i = 0; i < c->n_peers; i++)
         c->peers[i].passed = false;
 }
@@ -104,13 +104,13 @@ static bool have_passed(struct causal *c)
     for (uint32_t i = 0; i < c->n_peers; i++)
         if (!c->peers[i].passed) return false;
     for (uint32_t i = 0; i < c->n_peers; i++) {
-        vector_join(&c->mark.vector, &c->peers[i].vector);
-        vector_join(&c->mark.vector, &c->peers[i].more);
+        version_vector_merge(&c->mark.vector, &c->peers[i].vector);
+        version_vector_merge(&c->mark.vector, &c->peers[i].more);
     }
     return true;
 }
 
-bool causal_settle(struct causal *c, struct wall wall, bool forgets)
+bool causal_settle(struct causal *c, struct wall_time wall, bool forgets)
 {
     struct causal_mark *m = &c->mark;
 
@@ -123,7 +123,8 @@ bool causal_settle(struct causal *c, struct wall wall, bool forgets)
     if (!m->is_set) set_mark(c, wall);
     m->is_kept = m->is_kept || have_passed(c);
     if (!m->is_kept) return false;
-    if (!vector_covers(&c->on_disk, &m->vector) && !c->config.bug_settled_here) return false;
+    if (!version_vector_covers(&c->on_disk, &m->vector) && !c->config.bug_settled_here)
+        return false;
     c->settled = (struct settled){m->clock / 1000, m->index};
     m->is_set = false;
     c->mark_at.ns = c->now.ns + causal_beat_ns(c);

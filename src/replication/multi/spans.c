@@ -21,7 +21,7 @@ enum { SPAN_PART = 2 };
 
 static void drop(struct causal *c, uint32_t i)
 {
-    vector_free(&c->spans[i].grew);
+    version_vector_free(&c->spans[i].grew);
     c->n_spans--;
     memmove(&c->spans[i], &c->spans[i + 1], (c->n_spans - i) * sizeof *c->spans);
 }
@@ -53,17 +53,17 @@ static void thin_out(struct causal *c)
             i++;
             continue;
         }
-        vector_join(&s->grew, &s[1].grew);
+        version_vector_merge(&s->grew, &s[1].grew);
         drop(c, i + 1);
     }
 }
 
 struct causal_span *causal_span_new(struct causal *c, struct log_index from)
 {
-    c->spans = rows_open(c->mem, c->spans, &c->n_spans, &c->spans_cap, c->n_spans,
-                         sizeof *c->spans);
+    c->spans = array_insert_gap(c->mem, c->spans, &c->n_spans, &c->spans_cap, c->n_spans,
+                                sizeof *c->spans);
     struct causal_span *s = &c->spans[c->n_spans - 1];
-    *s = (struct causal_span){from, vector_new(c->mem)};
+    *s = (struct causal_span){from, version_vector_new(c->mem)};
     return s;
 }
 
@@ -76,7 +76,7 @@ void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot
         thin_out(c);
         s = causal_span_new(c, index);
     }
-    vector_raise(&s->grew, dot);
+    version_vector_advance(&s->grew, dot);
 }
 
 void causal_log_begins(struct causal *c, struct log_index first)
@@ -87,7 +87,7 @@ void causal_log_begins(struct causal *c, struct log_index first)
     /* Drop the summary of every log range (span) that starts before `first`, because some
      * or all of its entries have been removed. */
     while (c->n_spans > 0 && c->spans[0].from.v < first.v) {
-        vector_join(&c->before, &c->spans[0].grew);
+        version_vector_merge(&c->before, &c->spans[0].grew);
         drop(c, 0);
     }
     for (uint32_t i = 0; i < c->n_peers; i++) {
@@ -96,10 +96,12 @@ void causal_log_begins(struct causal *c, struct log_index first)
     }
 }
 
-bool causal_lacks(const struct causal *c, const struct causal_peer *p, const struct vector *v)
+bool causal_lacks(const struct causal *c, const struct causal_peer *p,
+                  const struct version_vector *v)
 {
     for (uint32_t i = 0; i < v->n; i++)
-        if (causal_is_for(c, p, v->at[i].writer) && !vector_sees(&p->vector, v->at[i])) return true;
+        if (causal_is_for(c, p, v->at[i].writer) && !version_vector_includes(&p->vector, v->at[i]))
+            return true;
     return false;
 }
 
@@ -115,14 +117,14 @@ struct log_index causal_first_for(const struct causal *c, const struct causal_pe
     return (struct log_index){c->durable.v + 1};
 }
 
-const struct vector *causal_before_log(const struct causal *c)
+const struct version_vector *causal_before_log(const struct causal *c)
 {
     return &c->before;
 }
 
-struct log_index causal_first_unseen(const struct causal *c, const struct vector *seen)
+struct log_index causal_first_unseen(const struct causal *c, const struct version_vector *seen)
 {
     for (uint32_t i = 0; i < c->n_spans; i++)
-        if (!vector_covers(seen, &c->spans[i].grew)) return c->spans[i].from;
+        if (!version_vector_covers(seen, &c->spans[i].grew)) return c->spans[i].from;
     return (struct log_index){c->durable.v + 1};
 }

@@ -30,7 +30,7 @@ static bool get_dot(struct cursor *in, struct dot *out)
     return get_u64(in, &out->writer) && get_varint(in, &out->n) && out->n > 0;
 }
 
-bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out)
+bool stamp_decode(struct bytes meta, struct version_vector *grew, struct stamp *out)
 {
     struct cursor in = cursor_of(meta);
     struct dot dot, d;
@@ -41,10 +41,10 @@ bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out)
     if (!get_u16(&in, &changes) || changes == 0) return false;
     if (!get_dot(&in, &dot) || dot.n > UINT64_MAX - changes) return false;
     if (!get_u64(&in, &time)) return false;
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         if (!get_dot(&in, &d)) return false;
         if (grew->n > 0 && grew->at[grew->n - 1].writer >= d.writer) return false;
-        vector_raise(grew, d);
+        version_vector_advance(grew, d);
     }
     *out = (struct stamp){dot, changes, (int64_t)time, grew->at, grew->n};
     return true;
@@ -60,7 +60,7 @@ static bool get_meta(struct bytes payload, struct bytes *meta)
     return get_u8(&in, &kind) && kind == 0 && get_blob(&in, meta);
 }
 
-bool causal_read_stamp(struct bytes payload, struct vector *grew, struct stamp *out)
+bool causal_read_stamp(struct bytes payload, struct version_vector *grew, struct stamp *out)
 {
     struct bytes meta;
 

@@ -8,24 +8,24 @@ struct settled causal_settled(const struct causal *c)
     return c->settled;
 }
 
-const struct vector *causal_vector(const struct causal *c)
+const struct version_vector *causal_vector(const struct causal *c)
 {
     return &c->vector;
 }
 
-const struct vector *causal_durable_vector(const struct causal *c)
+const struct version_vector *causal_durable_vector(const struct causal *c)
 {
     return &c->on_disk;
 }
 
-struct writers *causal_writers(struct causal *c)
+struct writer_table *causal_writers(struct causal *c)
 {
     return &c->writers;
 }
 
 struct dot causal_last(const struct causal *c)
 {
-    return (struct dot){c->writer, vector_of(&c->vector, c->writer)};
+    return (struct dot){c->writer, version_vector_get(&c->vector, c->writer)};
 }
 
 struct log_index causal_own_durable(const struct causal *c)
@@ -38,17 +38,18 @@ uint32_t causal_copies(const struct causal *c, struct dot own)
     uint32_t copies = 0;
 
     for (uint32_t i = 0; i < c->n_peers; i++)
-        copies += vector_sees(&c->peers[i].vector, own);
+        copies += version_vector_includes(&c->peers[i].vector, own);
     return copies;
 }
 
-void causal_join_peer_vectors(const struct causal *c, bool only_connected, struct vector *out)
+void causal_join_peer_vectors(const struct causal *c, bool only_connected,
+                              struct version_vector *out)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (c->peers[i].up || !only_connected) vector_join(out, &c->peers[i].vector);
+        if (c->peers[i].up || !only_connected) version_vector_merge(out, &c->peers[i].vector);
 }
 
-const struct vector *causal_peer_vector(const struct causal *c, uint32_t i)
+const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t i)
 {
     return &c->peers[i].vector;
 }
@@ -66,12 +67,12 @@ static uint64_t lag_ns(const struct causal *c, const struct causal_peer *p, stru
 
 /* Returns the number of changes that the version vector `has` covers and `lacks` does
  * not. */
-static uint64_t count(const struct vector *has, const struct vector *lacks)
+static uint64_t count(const struct version_vector *has, const struct version_vector *lacks)
 {
     uint64_t sum = 0;
 
     for (uint32_t i = 0; i < has->n; i++) {
-        const uint64_t n = vector_of(lacks, has->at[i].writer);
+        const uint64_t n = version_vector_get(lacks, has->at[i].writer);
         if (n < has->at[i].n) sum += has->at[i].n - n;
     }
     return sum;
@@ -86,8 +87,8 @@ static uint64_t count_to_come(const struct causal *c, const struct causal_peer *
 
     for (uint32_t i = 0; i < p->more.n; i++) {
         const struct dot logged = p->more.at[i];
-        const uint64_t synced = vector_of(&p->vector, logged.writer);
-        const uint64_t here = vector_of(&c->on_disk, logged.writer);
+        const uint64_t synced = version_vector_get(&p->vector, logged.writer);
+        const uint64_t here = version_vector_get(&c->on_disk, logged.writer);
         const uint64_t counted = synced > here ? synced : here;
         if (logged.n > counted) sum += logged.n - counted;
     }
@@ -97,7 +98,8 @@ static uint64_t count_to_come(const struct causal *c, const struct causal_peer *
 static bool lacks_received(const struct causal *c, const struct causal_peer *p)
 {
     for (uint32_t i = 0; i < c->vector.n; i++)
-        if (c->vector.at[i].writer != c->writer && !vector_sees(&p->vector, c->vector.at[i]))
+        if (c->vector.at[i].writer != c->writer &&
+            !version_vector_includes(&p->vector, c->vector.at[i]))
             return true;
     return false;
 }
@@ -122,16 +124,17 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now, struct 
     return true;
 }
 
-void causal_age_update(struct causal_age *age, const struct vector *peer, const struct vector *own,
-                       struct instant now)
+void causal_age_update(struct causal_age *age, const struct version_vector *peer,
+                       const struct version_vector *own, struct instant now)
 {
     const struct dot old = age->target;
     uint64_t largest_gap = 0;
 
-    if (old.n > 0 && vector_sees(peer, old) && !vector_sees(own, old)) return;
+    if (old.n > 0 && version_vector_includes(peer, old) && !version_vector_includes(own, old))
+        return;
     *age = (struct causal_age){.target_at = now, .current_at = old.n > 0 ? age->target_at : now};
     for (uint32_t i = 0; i < peer->n; i++) {
-        const uint64_t n = vector_of(own, peer->at[i].writer);
+        const uint64_t n = version_vector_get(own, peer->at[i].writer);
         if (peer->at[i].n <= n + largest_gap) continue;
         largest_gap = peer->at[i].n - n;
         age->target = peer->at[i];
@@ -189,15 +192,16 @@ struct server_id causal_waits_for(const struct causal *c)
 
 static void verify_log(const struct causal *c)
 {
-    struct vector all = vector_copy(c->mem, &c->on_disk), spans = vector_copy(c->mem, &c->before);
+    struct version_vector all = version_vector_copy(c->mem, &c->on_disk),
+                          spans = version_vector_copy(c->mem, &c->before);
 
     /* The version vector of all logged entries equals that of the durable entries plus
      * the entries not yet synced (N1 in causal_state.h). */
     for (uint32_t i = 0; i < c->n_fresh; i++) {
         check(c->fresh[i].index.v > (i > 0 ? c->fresh[i - 1].index : c->durable).v);
-        vector_raise(&all, c->fresh[i].dot);
+        version_vector_advance(&all, c->fresh[i].dot);
     }
-    check(vector_covers(&all, &c->vector) && vector_covers(&c->vector, &all));
+    check(version_vector_covers(&all, &c->vector) && version_vector_covers(&c->vector, &all));
     /* Each writer id in the version vector has an index in c->writers (N2 in
      * causal_state.h). */
     check(c->writers.n == c->vector.n);
@@ -207,11 +211,11 @@ static void verify_log(const struct causal *c)
     for (uint32_t i = 0; i < c->n_spans; i++) {
         check(i == 0 || c->spans[i].from.v > c->spans[i - 1].from.v);
         check(c->spans[i].from.v >= c->first.v);
-        vector_join(&spans, &c->spans[i].grew);
+        version_vector_merge(&spans, &c->spans[i].grew);
     }
-    check(vector_covers(&spans, &c->on_disk) && vector_covers(&c->on_disk, &spans));
-    vector_free(&all);
-    vector_free(&spans);
+    check(version_vector_covers(&spans, &c->on_disk) && version_vector_covers(&c->on_disk, &spans));
+    version_vector_free(&all);
+    version_vector_free(&spans);
 }
 
 /* Checks the accounting of the received entries that await delivery (N5 in
@@ -224,7 +228,7 @@ static void verify_aside(const struct causal *c)
     while (hmap_next(&c->aside, &at, &key, &value)) {
         const struct causal_aside *a = value;
         check(causal_peer_find(c, a->from) != NULL);
-        check(vector_sees(&c->aside_last, a->dot));
+        check(version_vector_includes(&c->aside_last, a->dot));
         bytes += causal_cost(a->payload);
     }
     check(bytes == causal_buffered(c));

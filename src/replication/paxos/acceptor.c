@@ -128,7 +128,7 @@ static bool on_accept(struct paxos *p, const struct paxos_heard *m, struct paxos
     struct paxos_stamp s;
     struct bytes meta;
 
-    (void)entry_effects(m->body, &meta);
+    (void)entry_effects_cursor(m->body, &meta);
     if (!paxos_stamp_get(meta, &s) || s.kind != PAXOS_WRITE || s.bucket != m->bucket ||
         is_absurd(b, s.ballot.round))
         return false;

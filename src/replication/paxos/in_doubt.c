@@ -65,7 +65,7 @@ void paxos_doubt_begin(struct paxos *p, struct paxos_bucket *b)
 
     if (o == NULL || o->writes == NULL || b->doubt != NULL || !paxos_keeps(p, RULE_IN_DOUBT))
         return;
-    struct paxos_doubt *d = b->doubt = mem_zero(p->mem, sizeof *d);
+    struct paxos_doubt *d = b->doubt = mem_alloc_zeroed(p->mem, sizeof *d);
     d->bucket = b;
     d->round = o->round;
     d->writes = o->writes;

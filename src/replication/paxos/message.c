@@ -91,7 +91,7 @@ bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out)
     out->bucket = (uint32_t)bucket;
     if (kind == PAXOS_WRITE && !ballot_get(&in, &out->base)) return false;
     if (kind == PAXOS_STATE && !ballot_get(&in, &out->deleted)) return false;
-    return cursor_left(&in) == 0;
+    return cursor_remaining(&in) == 0;
 }
 
 /* ---- sending ---- */
@@ -99,7 +99,7 @@ bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out)
 void paxos_given(struct paxos *p)
 {
     for (uint32_t i = 0; i < p->n_msgs; i++)
-        far_drop(&p->msgs[i].far);
+        external_section_release(&p->msgs[i].far);
     for (uint32_t i = 0; i < p->n_members; i++)
         p->members[i].text.len = p->members[i].posted = 0;
     p->n_msgs = 0;
@@ -133,7 +133,7 @@ void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m)
     if (to < p->n_members && p->members[to].up) say(p, to, m);
 }
 
-static void post(struct paxos *p, uint32_t to, struct far far)
+static void post(struct paxos *p, uint32_t to, struct external_section far)
 {
     struct paxos_member *m = &p->members[to];
 
@@ -142,7 +142,7 @@ static void post(struct paxos *p, uint32_t to, struct far far)
         p->msgs = mem_resize(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs, cap * sizeof *p->msgs);
         p->msgs_cap = cap;
     }
-    far.at = m->text.len - m->posted;
+    far.insert_offset = m->text.len - m->posted;
     /* The buffer may still be reallocated, so store an offset for now. paxos_give() turns
      * the offset into a pointer. */
     p->msgs[p->n_msgs++] = (struct paxos_msg){
@@ -172,9 +172,9 @@ void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket, struct byt
     buf_put_varint(out, bucket);
     buf_put_varint(out, payload.len);
     post(p, to,
-         (struct far){.block = block_ref(block),
-                      .from = (uint64_t)(payload.at - block->bytes.at),
-                      .len = payload.len});
+         (struct external_section){.block = block_ref(block),
+                                   .block_offset = (uint64_t)(payload.at - block->bytes.at),
+                                   .len = payload.len});
 }
 
 void paxos_hold(struct paxos *p, const struct paxos_held *h)
@@ -211,7 +211,7 @@ void paxos_give(struct paxos *p, struct paxos_out *out)
     if (p->gave) paxos_given(p);
     release(p);
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].text.len > p->members[i].posted) post(p, i, (struct far){0});
+        if (p->members[i].text.len > p->members[i].posted) post(p, i, (struct external_section){0});
     for (uint32_t i = 0; i < p->n_msgs; i++) {
         struct paxos_msg *m = &p->msgs[i];
         m->body.at = p->members[paxos_place(p, m->to)].text.at + (uintptr_t)m->body.at;
@@ -267,7 +267,7 @@ bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body, st
         p->members[place].silent = false;
         p->members[place].received_at = now;
     }
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         struct paxos_heard m = {.from = place, .block = block};
         if (!read_one(&in, &m)) return false;
         /* Ignore messages from a server that is not a member. */

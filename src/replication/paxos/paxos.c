@@ -46,7 +46,7 @@ void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out)
 
 struct paxos *paxos_new(const struct paxos_config *config)
 {
-    struct paxos *p = mem_zero(config->mem, sizeof *p);
+    struct paxos *p = mem_alloc_zeroed(config->mem, sizeof *p);
 
     p->config = *config;
     p->mem = config->mem;
@@ -100,7 +100,7 @@ struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number)
     struct paxos_bucket *b = hmap_find(&p->buckets, number);
 
     if (b != NULL) return b;
-    b = mem_zero(p->mem, sizeof *b);
+    b = mem_alloc_zeroed(p->mem, sizeof *b);
     b->number = number;
     (void)hmap_put(&p->buckets, number, b);
     return b;
@@ -325,7 +325,7 @@ void paxos_durable(struct paxos *p, struct log_index upto)
 
 struct paxos_ticket *paxos_ticket(struct paxos *p)
 {
-    struct paxos_ticket *t = mem_zero(p->mem, sizeof *t);
+    struct paxos_ticket *t = mem_alloc_zeroed(p->mem, sizeof *t);
 
     t->id = ++p->last_ticket;
     t->outcome = PAXOS_WAITS;
@@ -500,7 +500,8 @@ struct paxos_info paxos_info(const struct paxos *p, struct instant now)
 {
     struct paxos_info info = p->info;
 
-    info.ballot_conflicts_recent = minute_lately(p->ballot_conflicts, (int64_t)(now.ns / MS_NS));
+    info.ballot_conflicts_recent = minute_counter_estimate(p->ballot_conflicts,
+                                                           (int64_t)(now.ns / NS_PER_MS));
     return info;
 }
 

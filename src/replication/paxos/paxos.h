@@ -320,7 +320,7 @@ struct paxos_msg {
     struct bytes body;
     /* A large payload to send after `body` without copying. far.block is NULL if there is
      * none. */
-    struct far far;
+    struct external_section far;
 };
 struct paxos_out {
     const struct paxos_msg *msgs;

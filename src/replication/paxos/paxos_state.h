@@ -307,7 +307,7 @@ struct paxos {
      * info.ballot_conflicts_recent from `ballot_conflicts`, so the stored field is
      * unused. */
     struct paxos_info info;
-    struct minute ballot_conflicts;
+    struct minute_counter ballot_conflicts;
 };
 
 /* Returns true unless a test has disabled `rule`. */

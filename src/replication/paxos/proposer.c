@@ -54,7 +54,7 @@ static size_t owner_size(const struct paxos *p)
 
 static struct paxos_owner *owner_new(struct paxos *p, struct paxos_bucket *b)
 {
-    struct paxos_owner *o = mem_zero(p->mem, owner_size(p));
+    struct paxos_owner *o = mem_alloc_zeroed(p->mem, owner_size(p));
 
     o->bucket = b;
     o->writes_end = &o->writes;
@@ -91,7 +91,7 @@ bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o)
     if (o->phase == PHASE_OWNS && p->now.ns > o->since.ns + STABLE_PAUSES * p->pause_ns)
         return false;
     p->info.counts.ballot_conflicts++;
-    minute_count(&p->ballot_conflicts, (int64_t)(p->now.ns / MS_NS));
+    minute_counter_add(&p->ballot_conflicts, (int64_t)(p->now.ns / NS_PER_MS));
     return true;
 }
 
@@ -308,7 +308,7 @@ static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
 
     paxos_stamp_put(&meta, s);
     p->scratch.len = 0;
-    entry_put_meta(&p->scratch, buf_bytes(&meta));
+    entry_encode_meta(&p->scratch, buf_bytes(&meta));
     buf_free(&meta);
     return buf_bytes(&p->scratch);
 }
@@ -367,7 +367,7 @@ uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes 
     o->writes_end = &t->next;
     for (uint32_t i = 0; i < p->n_members; i++)
         if (i != p->self) paxos_say_payload(p, i, s->bucket, payload, block);
-    if (o->due.place == 0 || block != NULL || !o->wrote)
+    if (o->due.position == 0 || block != NULL || !o->wrote)
         paxos_due_in(p, o, p->resend_ns + payload.len * NS_PER_BYTE);
     o->wrote = true;
     return t->id;
@@ -591,7 +591,7 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
         if (!lacks(p, o, i)) continue;
         /* The ballot would overtake a large write that still waits for the link. The
          * member would then ask for the slot's whole state. */
-        if (backpressure_space(&p->config.backpressure, p->members[i].id) > 0)
+        if (backpressure_allowed_bytes(&p->config.backpressure, p->members[i].id) > 0)
             say_ballot(p, i, o->bucket->number, ballot, ballot);
         else if (o->writes != NULL)
             o->tries = 0; /* Nothing was sent, and a client waits, so do not back off. */

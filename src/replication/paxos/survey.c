@@ -136,7 +136,7 @@ static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
                                        const struct paxos_range_read *read)
 {
     const uint32_t n = read->last - read->first + 1;
-    struct paxos_survey *v = mem_zero(p->mem, survey_size(n));
+    struct paxos_survey *v = mem_alloc_zeroed(p->mem, survey_size(n));
 
     v->ticket = t;
     v->range = (struct paxos_catch_up){read->first, read->last, p->epoch, p->now};
@@ -236,7 +236,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
     if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & member_bit(m->from)))
         return true;
     if (v->occupied != NULL && !m->agrees) return true;
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         if (!get_varint(&in, &bucket) || bucket < v->range.first || bucket > v->range.last ||
             !ballot_get(&in, &accepted) || !ballot_get(&in, &previous))
             return false;

@@ -223,7 +223,7 @@ void paxos_schedule_release(struct paxos *p, struct paxos_owner *o)
 {
     if (!may_release(p, o)) return;
     const uint64_t at_ns = o->since.ns + keeps_for_ns(p, o);
-    if (o->due.place == 0 || at_ns < o->due.key) heap_set(&p->dues, &o->due, at_ns);
+    if (o->due.position == 0 || at_ns < o->due.key) heap_set(&p->dues, &o->due, at_ns);
 }
 
 bool paxos_release(struct paxos *p, struct paxos_owner *o)

@@ -34,8 +34,8 @@
  * would need a snapshot. */
 enum { LOG_SPARE_MAX = 4, LOG_REST_BYTES = 2048, LOG_REST_STEP = 4 << 20 };
 /* Number of entry descriptors in one full-size descriptor array (piece). */
-enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) };
-static_assert(LOG_PIECE * sizeof(struct raft_entry) == MEM_PART, "a piece is a part");
+enum { LOG_PIECE = MEM_SLAB_BYTES / sizeof(struct raft_entry) };
+static_assert(LOG_PIECE * sizeof(struct raft_entry) == MEM_SLAB_BYTES, "a piece is a part");
 
 /* A run of consecutive log entries with the same term. The run starts at index `from` and
  * ends before the start of the next run. */
@@ -55,7 +55,7 @@ struct log_chunk {
     uint8_t data[];
 };
 /* The number of payload bytes that a full-size struct log_chunk holds. */
-enum { LOG_CHUNK_BYTES = MEM_PART - sizeof(struct log_chunk) };
+enum { LOG_CHUNK_BYTES = MEM_SLAB_BYTES - sizeof(struct log_chunk) };
 
 struct log {
     struct mem *mem;

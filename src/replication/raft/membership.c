@@ -368,7 +368,7 @@ static void rebuild_peers(struct raft *raft)
     struct raft_progress *fresh = NULL;
     uint32_t n = 0;
 
-    if (n_most > 0) fresh = mem_zero(raft->mem, n_most * sizeof *fresh);
+    if (n_most > 0) fresh = mem_alloc_zeroed(raft->mem, n_most * sizeof *fresh);
     for (uint16_t i = 0; i < c->n_voters; i++)
         add_peer(raft, fresh, &n, c->voters[i]);
     for (uint16_t i = 0; i < c->n_old; i++)

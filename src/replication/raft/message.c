@@ -107,7 +107,7 @@ bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft_entry *e
     m.entries = n > 0 ? entries : NULL;
     for (uint32_t i = 0; i < m.n_entries; i++)
         if (!get_entry(&c, &m, i, &entries[i])) return false;
-    if (!get_blob(&c, &m.data) || cursor_left(&c) > 0) return false;
+    if (!get_blob(&c, &m.data) || cursor_remaining(&c) > 0) return false;
 
     *out = m;
     return true;
@@ -266,7 +266,7 @@ bool raft_config_decode(struct bytes in, struct raft_config *out)
     struct cursor c = cursor_of(in);
     struct raft_config config;
 
-    if (!raft_config_get(&c, &config) || cursor_left(&c) > 0) return false;
+    if (!raft_config_get(&c, &config) || cursor_remaining(&c) > 0) return false;
     *out = config;
     return true;
 }
@@ -313,7 +313,7 @@ bool raft_state_decode(struct bytes in, struct raft_state *out)
         if (verdict == RAFT_VERDICT_NONE || verdict >= RAFT_VERDICT_END) return false;
         s.verdict = (enum raft_verdict)verdict;
     }
-    if (cursor_left(&c) > 0) return false;
+    if (cursor_remaining(&c) > 0) return false;
 
     *out = s;
     return true;

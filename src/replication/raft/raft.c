@@ -78,7 +78,7 @@ struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind, struc
     if (block == NULL && payload.len >= BLOCK_BYTES_MIN) {
         struct buf copy = buf_new(raft->mem);
         buf_put(&copy, payload.at, payload.len);
-        block = made = block_take(&copy);
+        block = made = block_from_buf(&copy);
         payload = buf_bytes(&made->bytes);
     }
     const struct log_index index = log_append(&raft->log, term, kind, payload, block);
@@ -557,7 +557,7 @@ static bool note_is_due(const struct raft *raft)
  * persisted index in rollback/. */
 static bool periodic_note_is_due(const struct raft *raft)
 {
-    return raft->now.ns >= raft->noted_at.ns + SEC_NS && raft_answers_early(raft) &&
+    return raft->now.ns >= raft->noted_at.ns + NS_PER_SEC && raft_answers_early(raft) &&
            noted_commit(raft).v > raft->state.commit.v;
 }
 
@@ -665,7 +665,7 @@ static void tell_role(struct raft *raft, struct raft_out *out)
  * free below half of the limit, which leaves the other half for any number of groups. */
 static uint64_t log_bytes_max(const struct raft *raft)
 {
-    const uint64_t left = mem_left(raft->mem), half = raft->mem->limit / 2;
+    const uint64_t left = mem_available_bytes(raft->mem), half = raft->mem->limit / 2;
     const uint64_t share = left > half ? (left - half) / LOG_ROOM_PART : 0;
     const uint64_t most = raft->settings.log_bytes_max;
 
@@ -717,7 +717,7 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
 
 struct raft *raft_new(const struct raft_settings *settings, const struct raft_start *start)
 {
-    struct raft *raft = mem_zero(settings->mem, sizeof *raft);
+    struct raft *raft = mem_alloc_zeroed(settings->mem, sizeof *raft);
 
     check(settings->self.v != 0);
     check(settings->inflight_max > 0);

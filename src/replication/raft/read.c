@@ -100,7 +100,7 @@ static bool replaces_newest(const struct raft *raft, const struct raft_progress 
     if (peer->n_reads == 0) return false;
     if (peer->reads[peer->n_reads - 1].round == raft->round + 1) return true;
     if (peer->n_reads == 1) return false;
-    const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * MS_NS, 1) /
+    const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * NS_PER_MS, 1) /
                                 (RAFT_READS_MAX - 1);
     return peer->n_reads == RAFT_READS_MAX || raft->now.ns < peer->read_added.ns + spacing_ns;
 }

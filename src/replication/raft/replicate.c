@@ -53,7 +53,7 @@ static bool is_large(const struct raft *raft, uint64_t bytes)
  * earlier appends are still queued, and that an empty append would overtake them. */
 static uint64_t send_space(const struct raft *raft, const struct raft_progress *peer)
 {
-    return backpressure_space(&raft->settings.backpressure, peer->id);
+    return backpressure_allowed_bytes(&raft->settings.backpressure, peer->id);
 }
 
 static bool large_is_under_way(const struct raft_progress *peer)
@@ -63,7 +63,7 @@ static bool large_is_under_way(const struct raft_progress *peer)
 
 static uint32_t window_max(const struct raft *raft, const struct raft_progress *peer)
 {
-    return raft_inflight_max(raft, rtt_of(raft->settings.rtts, peer->id));
+    return raft_inflight_max(raft, rtt_estimate_ns(raft->settings.rtts, peer->id));
 }
 
 static bool window_has_room(const struct raft *raft, const struct raft_progress *peer)
@@ -203,7 +203,7 @@ static void on_accepted(struct raft *raft, struct raft_progress *peer, const str
     }
     if (peer->filling && peer->doubt == RAFT_REPAIR_NONE &&
         peer->match.v + rtt_window(NEARLY_WHOLE_ENTRIES, RAFT_APPENDS_PER_SECOND,
-                                   rtt_of(raft->settings.rtts, peer->id)) >=
+                                   rtt_estimate_ns(raft->settings.rtts, peer->id)) >=
             raft->log.last.v) {
         peer->filling = false;
         peer->whole_at = raft->log.last;
@@ -308,7 +308,7 @@ static void keep_loaded(struct raft *raft, const struct raft_entry *entries, uin
 
     const uint8_t *at = raft->loaded_bytes.at;
     if (raft->loaded_bytes.len >= BLOCK_BYTES_MIN)
-        raft->loaded_block = block_take(&raft->loaded_bytes);
+        raft->loaded_block = block_from_buf(&raft->loaded_bytes);
     for (uint32_t i = 0; i < n; i++) {
         raft->loaded[i] = entries[i];
         raft->loaded[i].payload.at = at;
@@ -445,8 +445,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     uint64_t n, bytes = 0;
     const struct raft_entry *entries = sendable(raft, peer->next, &n);
     uint32_t taken = entries != NULL ? take(raft, entries, n, &bytes) : 0;
-    const bool is_early = peer->probe_sent &&
-                          rtt_of(raft->settings.rtts, peer->id) > raft->settings.heartbeat_ns;
+    const bool is_early = peer->probe_sent && rtt_estimate_ns(raft->settings.rtts, peer->id) >
+                                                  raft->settings.heartbeat_ns;
 
     if (is_early || is_large(raft, bytes) || send_space(raft, peer) == 0 ||
         !raft_pause_allows(raft, peer, taken, bytes))
@@ -467,7 +467,7 @@ static void await_large(const struct raft *raft, struct raft_progress *peer, uin
  * acknowledgement does. */
 static void send_pipelined(struct raft *raft, struct raft_progress *peer)
 {
-    const bool has_backpressure = raft->settings.backpressure.space != NULL;
+    const bool has_backpressure = raft->settings.backpressure.allowed_bytes != NULL;
     bool follows_large = !has_backpressure && large_is_under_way(peer);
     uint64_t space = peer->next.v <= raft->log.last.v ? send_space(raft, peer) : 0;
 

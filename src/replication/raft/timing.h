@@ -21,7 +21,7 @@ static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t 
     if (rtts == NULL || round_trips * rtts->max_ns <= base_ns) return base_ns;
     for (uint32_t i = 0; i < raft->n_peers; i++)
         if (raft->peers[i].voter || raft->settings.bug_learners_slow_elections)
-            ns = rtt_timeout_ns(ns, round_trips, rtt_of(rtts, raft->peers[i].id));
+            ns = rtt_timeout_ns(ns, round_trips, rtt_estimate_ns(rtts, raft->peers[i].id));
     return ns;
 }
 
@@ -36,7 +36,7 @@ static inline uint64_t raft_peer_timeout_ns(const struct raft *raft,
                                             const struct raft_progress *peer)
 {
     return rtt_timeout_ns(raft->settings.election_ns, RAFT_ELECTION_ROUND_TRIPS,
-                          rtt_of(raft->settings.rtts, peer->id));
+                          rtt_estimate_ns(raft->settings.rtts, peer->id));
 }
 
 /* Returns whether `peer` has replied to the leader within its timeout. */

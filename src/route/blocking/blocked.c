@@ -17,11 +17,11 @@ enum {
 
 /* A shard at which clients of this server are blocked. */
 struct blocked_shard {
-    struct chain_link link;
+    struct dlist_link link;
     struct group_state *gs;
     /* The blocking commands that wait at this shard, oldest first. Each entry is a struct
      * leg: a command, or one key of a command that spans shards. */
-    struct chain legs;
+    struct dlist legs;
     uint64_t n_legs;
     uint64_t lease;
     /* Some of this server's blocked commands may be missing from the leader's queues, or
@@ -43,7 +43,7 @@ enum leg_next { LEG_SLEEPS = 0, LEG_LOOKS, LEG_TAKES };
 /* The part of a blocking command that waits at one leader. This is the whole command, or
  * one key of a pop whose keys are in several shards. */
 struct leg {
-    struct chain_link link;
+    struct dlist_link link;
     struct blocked *of;
     struct blocked_shard *shard;
     /* Version of the cluster metadata that was used to map the command's keys to
@@ -63,12 +63,12 @@ struct leg {
 
 /* A blocking command of one client. */
 struct blocked {
-    struct chain_link due;
+    struct dlist_link due;
     struct heap_node end;
     struct pending_reply *answer;
     /* The parsed command. call.args is NULL once blocked_command() has copied the
      * arguments into `legs`. */
-    struct blocking call;
+    struct blocking_call call;
     uint8_t resp, database;
     /* The client gave the command a request id for deduplication (CLIENT REQUEST). */
     bool dedup;
@@ -98,7 +98,7 @@ struct blocked {
 
 static void make_due(struct server *s, struct blocked *b)
 {
-    chain_add(&s->route->blocked.due, &b->due);
+    dlist_append(&s->route->blocked.due, &b->due);
 }
 
 /* ---- legs ---- */
@@ -111,11 +111,11 @@ static void leg_join(struct server *s, struct leg *leg, struct group_id group)
     if (shard == NULL) {
         shard = gs->route->blocked = mem_alloc(s->mem, sizeof *shard);
         *shard = (struct blocked_shard){.gs = gs, .renewed = s->now};
-        chain_add(&s->route->blocked.shards, &shard->link);
+        dlist_append(&s->route->blocked.shards, &shard->link);
     }
     leg->shard = shard;
     leg->routed = s->meta.version;
-    chain_add(&shard->legs, &leg->link);
+    dlist_append(&shard->legs, &leg->link);
     shard->n_legs++;
 }
 
@@ -129,7 +129,7 @@ static void leg_unqueue(struct server *s, struct leg *leg)
 static void leg_leave(struct server *s, struct leg *leg)
 {
     leg_unqueue(s, leg);
-    chain_remove(&leg->shard->legs, &leg->link);
+    dlist_remove(&leg->shard->legs, &leg->link);
     leg->shard->n_legs--;
 }
 
@@ -182,7 +182,7 @@ static bool placed_read(const struct forward_reply *reply, enum error_code o, st
     struct cursor in = cursor_of(reply->bytes);
     return get_u8(&in, &p->result) && (p->result == TRY_SLEEP || p->result == TRY_COME) &&
            get_u32(&in, &p->leader.v) && get_u64(&in, &p->lease) &&
-           get_bytes(&in, cursor_left(&in), &p->rest);
+           get_bytes(&in, cursor_remaining(&in), &p->rest);
 }
 
 static void on_placed(struct leg *leg, const struct placed *p)
@@ -197,7 +197,7 @@ static void on_placed(struct leg *leg, const struct placed *p)
     if (p->result == TRY_COME) leg->next = LEG_TAKES;
     if (!forward_decode(p->rest, &pinned) || pinned.n_commands != 1) return;
     leg->command.len = 0;
-    buf_put(&leg->command, pinned.commands.at, cursor_left(&pinned.commands));
+    buf_put(&leg->command, pinned.commands.at, cursor_remaining(&pinned.commands));
 }
 
 /* Returns the error code if a request failed because of a cluster problem, such as a
@@ -211,7 +211,8 @@ static enum error_code trouble_of(const struct forward_reply *reply, enum error_
 
     if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-')) return ERROR_NONE;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        if (o == ERROR_NONE ? error_is_reply(all[i], reply->bytes) : o == all[i]) return all[i];
+        if (o == ERROR_NONE ? error_matches_reply(all[i], reply->bytes) : o == all[i])
+            return all[i];
     return ERROR_NONE;
 }
 
@@ -235,7 +236,7 @@ static bool may_wait_on(const struct server *s, const struct blocked *b, const s
 
 static void refuse(struct blocked *b, enum error_code o)
 {
-    reply_error(&(struct reply){&b->answer->bytes, b->resp}, error_row(o)->text);
+    reply_error(&(struct reply){&b->answer->bytes, b->resp}, error_by_code(o)->text);
     b->answered = true;
 }
 
@@ -291,7 +292,7 @@ struct client_ctx *blocked_client(const struct request *r)
 static struct request *request_of(struct server *s, const struct blocked_shard *shard,
                                   struct forward head, uint8_t flags, uint64_t number)
 {
-    struct request *r = request_new(s, FORWARD_BLOCK, shard->gs->group, head.resp);
+    struct request *r = request_new(s, FORWARD_BLOCK, shard->gs->group, head.resp_version);
 
     head.kind = FORWARD_BLOCK;
     head.n_watches = 1;
@@ -308,8 +309,8 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
     const bool looks = writes && leg->next == LEG_LOOKS;
     const uint8_t flags = (uint8_t)((looks ? TRY_LOOKS : 0) |
                                     (b->slept && leg->placed ? TRY_AGAIN : 0));
-    const struct forward head = {.resp = b->resp,
-                                 .dedup = client_ctx_dedup(c),
+    const struct forward head = {.resp_version = b->resp,
+                                 .dedup_id = client_ctx_dedup(c),
                                  .no_touch = client_ctx_no_touch(c),
                                  .n_commands = 1};
 
@@ -357,7 +358,7 @@ static void command_free(struct server *s, struct blocked *b)
         buf_free(&b->legs[i].command);
     }
     buf_free(&b->denial);
-    chain_remove(&s->route->blocked.due, &b->due);
+    dlist_remove(&s->route->blocked.due, &b->due);
     heap_remove(&s->route->blocked.ends, &b->end);
     mem_free(s->mem, b, sizeof *b + b->n_legs * sizeof *b->legs);
 }
@@ -383,11 +384,11 @@ static void finish(struct server *s, struct blocked *b)
             refuse(b, b->failure);
         else
             reply_null_array(&(struct reply){&a->bytes, b->resp});
-    } else if (gone && b->call.pops && !b->dedup) {
+    } else if (gone && b->call.is_pop && !b->dedup) {
         /* The client has disconnected, so push the popped elements back (B3 in
          * blocked.h). */
-        undo_pop(s, b->tried->shard->gs->group, (struct popped){b->call.type, b->call.low},
-                 buf_bytes(&a->bytes));
+        undo_pop(s, b->tried->shard->gs->group,
+                 (struct pop_source){b->call.type, b->call.is_low_end}, buf_bytes(&a->bytes));
     }
     let_go(s, b);
     command_free(s, b);
@@ -439,7 +440,7 @@ static bool step(struct server *s, struct blocked *b)
         if (b->slept) calls_restart(s, b->answer);
         try_leg(s, b, leg);
     }
-    chain_remove(&s->route->blocked.due, &b->due);
+    dlist_remove(&s->route->blocked.due, &b->due);
     if (b->out == NULL && (b->answered || is_over(b))) {
         finish(s, b);
         return false;
@@ -447,7 +448,7 @@ static bool step(struct server *s, struct blocked *b)
     /* Resume reading the client's later commands before the pop is committed, so that
      * pipelined pops share one log write. MODE paxos may still discard the pop, and the
      * command must then be able to continue waiting. */
-    if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops &&
+    if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.is_pop &&
         !is_in_paxos(s, b->out->group))
         let_go(s, b);
     return true;
@@ -458,17 +459,17 @@ static bool step(struct server *s, struct blocked *b)
  * ordinary command path then reports the error. Sets `*gs` to the shard, or to NULL if
  * the keys are in several shards. */
 static uint32_t count_legs(struct server *s, const struct client_ctx *c,
-                           const struct blocking *call, struct group_state **gs)
+                           const struct blocking_call *call, struct group_state **gs)
 {
     const struct meta_keyspace *keyspace;
     enum error_code o;
 
     if (request_route(s, c->database, call->command, call->args, call->n_args, gs, &keyspace, &o))
         return 1;
-    if (o != ERROR_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX || c->dedup_len > 0 ||
+    if (o != ERROR_CROSSSLOT || !call->is_pop || call->n_keys > LEGS_MAX || c->dedup_len > 0 ||
         s->config.limits.cross_shard == 0)
         return 0;
-    for (uint32_t i = call->first; i < call->first + call->n_keys; i++)
+    for (uint32_t i = call->first_key; i < call->first_key + call->n_keys; i++)
         if (call->args[i].len > KEY_MAX || meta_route(&s->meta, c->database, call->args[i]) == NULL)
             return 0;
     return call->n_keys;
@@ -481,8 +482,8 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
 static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 {
     const struct client_ctx *c = b->answer->client_ctx;
-    const struct blocking *call = &b->call;
-    struct bytes narrow[BLOCKING_NARROW_ARGS];
+    const struct blocking_call *call = &b->call;
+    struct bytes narrow[BLOCKING_SINGLE_KEY_ARGS_MAX];
     struct leg *leg = &b->legs[nth];
 
     leg->of = b;
@@ -492,17 +493,18 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
     if (b->n_legs == 1)
         forward_put_command(&leg->command, call->args, call->n_args);
     else
-        forward_put_command(&leg->command, narrow, blocking_narrow(call, nth, narrow));
+        forward_put_command(&leg->command, narrow, blocking_single_key_args(call, nth, narrow));
     hmap_put(&s->route->blocked.legs, leg->ticket, leg);
-    leg_join(s, leg, meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
+    leg_join(s, leg, meta_route(&s->meta, c->database, call->args[call->first_key + nth])->group);
 }
 
 /* Returns a command with `n_legs` parts that times out at `end_ns`. */
 static struct blocked *command_new(struct server *s, struct pending_reply *a,
-                                   const struct blocking *call, uint32_t n_legs, uint64_t end_ns)
+                                   const struct blocking_call *call, uint32_t n_legs,
+                                   uint64_t end_ns)
 {
     const struct client_ctx *c = a->client_ctx;
-    struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
+    struct blocked *b = mem_alloc_zeroed(s->mem, sizeof *b + n_legs * sizeof *b->legs);
 
     b->answer = a;
     b->denial = buf_new(s->mem);
@@ -527,10 +529,10 @@ static bool split(struct server *s, struct blocked *b)
     struct group_state *gs;
     struct decoded d;
 
-    if (b->n_legs > 1 || !b->call.pops || leg_follow(s, b->legs)) return false;
+    if (b->n_legs > 1 || !b->call.is_pop || leg_follow(s, b->legs)) return false;
     const struct forward f = {.n_commands = 1, .commands = cursor_of(buf_bytes(&b->legs->command))};
     const bool known = decode(s, f, &d);
-    struct blocking call = b->call;
+    struct blocking_call call = b->call;
     call.args = d.flat;
     const uint32_t n_legs = known ? count_legs(s, c, &call, &gs) : 0;
     if (n_legs > 0) {
@@ -546,14 +548,14 @@ static bool split(struct server *s, struct blocked *b)
 bool blocked_command(struct server *s, struct client_ctx *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    struct blocking call = {.command = command, .args = args, .n_args = n_args};
+    struct blocking_call call = {.command = command, .args = args, .n_args = n_args};
     struct group_state *gs;
 
-    if (!blocking_read(&call, s->wall, s->mem)) return false;
+    if (!blocking_parse(&call, s->wall, s->mem)) return false;
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     calls_target_first_key(s, c, command, args, n_args);
-    if (!call.pops) cross_slot_count(s, c->database, command, args, n_args);
+    if (!call.is_pop) cross_slot_count(s, c->database, command, args, n_args);
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* The cluster's feature level (protocol version) does not allow the data types of
          * blocking commands yet. Refuse the command here instead of forwarding it: the
@@ -568,9 +570,9 @@ bool blocked_command(struct server *s, struct client_ctx *c, const struct comman
         return true;
     }
 
-    const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;
+    const bool ends = call.timeout_ms > 0 && call.timeout_ms < (NEVER - s->now.ns) / NS_PER_MS;
     struct blocked *b = command_new(s, a, &call, n_legs,
-                                    ends ? s->now.ns + call.ms * MS_NS : NEVER);
+                                    ends ? s->now.ns + call.timeout_ms * NS_PER_MS : NEVER);
     if (step(s, b) && !b->passed) {
         c->blocked = b;
         c->held = true;
@@ -619,8 +621,8 @@ static void on_renewed(struct server *s, struct request *r, const struct forward
     if (p.lease == shard->lease && !shard->unsure && !checks_all) return;
     shard->lease = p.lease;
     shard->unsure = false;
-    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
-        struct leg *leg = OWNER_OF(at, struct leg, link);
+    for (struct dlist_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct leg *leg = CONTAINER_OF(at, struct leg, link);
         const bool is_out = leg->of->out != NULL && leg->of->tried == leg;
         if (leg->lease != 0 && s->config.mutant == MUTANT_waiter_forgotten) continue;
         if ((leg->lease != p.lease || checks_all) && !is_out) leg_wake(s, leg, LEG_LOOKS);
@@ -632,9 +634,10 @@ static void renew(struct server *s, struct blocked_shard *shard)
     struct term term;
     const bool led_anew = request_term(s, shard->gs->group, &term) && term.v != shard->term.v;
 
-    if (!led_anew && !shard->unsure && s->now.ns < shard->renewed.ns + WAITERS_RENEW_MS * MS_NS)
+    if (!led_anew && !shard->unsure && s->now.ns < shard->renewed.ns + WAITERS_RENEW_MS * NS_PER_MS)
         return;
-    struct request *r = request_of(s, shard, (struct forward){.resp = 2}, TRY_LOOKS, shard->n_legs);
+    struct request *r = request_of(s, shard, (struct forward){.resp_version = 2}, TRY_LOOKS,
+                                   shard->n_legs);
     r->reads_only = r->patient = true;
     r->done = on_renewed;
     r->ctx = shard;
@@ -655,7 +658,7 @@ static void shard_forget(struct server *s, struct blocked_shard *shard)
 {
     disown(shard->renewal);
     shard->gs->route->blocked = NULL;
-    chain_remove(&s->route->blocked.shards, &shard->link);
+    dlist_remove(&s->route->blocked.shards, &shard->link);
     mem_free(s->mem, shard, sizeof *shard);
 }
 
@@ -664,8 +667,8 @@ static void shard_forget(struct server *s, struct blocked_shard *shard)
  * keep their places in the leader's queues. */
 static void route_anew(struct server *s, const struct blocked_shard *shard)
 {
-    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
-        struct leg *leg = OWNER_OF(at, struct leg, link);
+    for (struct dlist_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct leg *leg = CONTAINER_OF(at, struct leg, link);
         if (leg->routed >= s->meta.version_others) continue;
         if (leg->of->out != NULL) withdraw(s, leg->of->out);
         leg_wake(s, leg, LEG_LOOKS);
@@ -677,8 +680,8 @@ static void route_anew(struct server *s, const struct blocked_shard *shard)
  * own reply, which may be UNCERTAIN. */
 static void release_all(struct server *s, const struct blocked_shard *shard)
 {
-    for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
-        struct blocked *b = OWNER_OF(at, struct leg, link)->of;
+    for (struct dlist_link *at = shard->legs.first; at != NULL; at = at->next) {
+        struct blocked *b = CONTAINER_OF(at, struct leg, link)->of;
         if (b->unblock != UNBLOCK_NOT) continue;
         b->unblock = UNBLOCK_CUT_OFF;
         make_due(s, b);
@@ -691,8 +694,8 @@ void blocked_follow_metadata(struct server *s)
 
     if (room->keyspaces == s->meta.version_others) return;
     room->keyspaces = s->meta.version_others;
-    for (struct chain_link *at = room->shards.first; at != NULL; at = at->next)
-        route_anew(s, OWNER_OF(at, struct blocked_shard, link));
+    for (struct dlist_link *at = room->shards.first; at != NULL; at = at->next)
+        route_anew(s, CONTAINER_OF(at, struct blocked_shard, link));
 }
 
 void blocked_sweep(struct server *s)
@@ -701,8 +704,8 @@ void blocked_sweep(struct server *s)
 
     waiters_sweep(s);
     blocked_follow_metadata(s);
-    for (struct chain_link *at = room->shards.first, *next; at != NULL; at = next) {
-        struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
+    for (struct dlist_link *at = room->shards.first, *next; at != NULL; at = next) {
+        struct blocked_shard *shard = CONTAINER_OF(at, struct blocked_shard, link);
         next = at->next;
         if (outage_is_cut_off(s, shard->gs->group)) release_all(s, shard);
         if (shard->renewal != NULL) continue;
@@ -723,12 +726,12 @@ bool blocked_turn(struct server *s)
     for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
         struct heap_node *end = heap_min(&room->ends);
         if (end != NULL && end->key <= s->now.ns) {
-            struct blocked *b = OWNER_OF(end, struct blocked, end);
+            struct blocked *b = CONTAINER_OF(end, struct blocked, end);
             heap_set(&room->ends, end, NEVER);
             b->late = true;
             (void)step(s, b);
         } else if (room->due.first != NULL) {
-            (void)step(s, OWNER_OF(room->due.first, struct blocked, due));
+            (void)step(s, CONTAINER_OF(room->due.first, struct blocked, due));
         } else if (!waiters_serve(s)) {
             break;
         }
@@ -757,14 +760,14 @@ void blocked_free(struct server *s)
     struct blocked_room *room = &s->route->blocked;
 
     for (struct heap_node *end; (end = heap_min(&room->ends)) != NULL;) {
-        struct blocked *b = OWNER_OF(end, struct blocked, end);
+        struct blocked *b = CONTAINER_OF(end, struct blocked, end);
         disown(b->out);
         let_go(s, b);
         if (b->answer->client_ctx == NULL) pending_reply_free(s, b->answer);
         command_free(s, b);
     }
     while (room->shards.first != NULL)
-        shard_forget(s, OWNER_OF(room->shards.first, struct blocked_shard, link));
+        shard_forget(s, CONTAINER_OF(room->shards.first, struct blocked_shard, link));
     hmap_free(&room->legs);
     heap_free(&room->ends);
     waiters_free(s);

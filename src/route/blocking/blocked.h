@@ -46,10 +46,10 @@ struct blocked_room {
      * one leader. */
     struct hmap legs;
     /* One struct blocked_shard for each shard at which commands wait. */
-    struct chain shards;
+    struct dlist shards;
     /* Blocking commands (struct blocked) that blocked_turn() must process, for example
      * because the leader has replied or the client has disconnected. */
-    struct chain due;
+    struct dlist due;
     /* The blocking commands, ordered by the time at which they time out. */
     struct heap ends;
     /* The value of meta.version_others when the blocked commands were last checked for

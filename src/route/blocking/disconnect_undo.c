@@ -13,7 +13,7 @@ enum { ARGS_MAX = 8 };
 static struct request *write_of(struct server *s, struct group_id group, const struct bytes *args,
                                 uint32_t n_args)
 {
-    const struct forward head = {.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1};
+    const struct forward head = {.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1};
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
 
     forward_encode(&r->body, &head);
@@ -45,7 +45,7 @@ void undo_request(struct server *s, const struct request *r, struct bytes reply)
 
     if (reply.len < 4 || reply.at[0] != ':') return;
     if (!forward_decode(buf_bytes(&r->body), &f) || f.kind != FORWARD_COMMANDS) return;
-    const uint32_t n_args = forward_peek_args(&f);
+    const uint32_t n_args = forward_peek_n_args(&f);
     if (n_args > ARGS_MAX) return;
     forward_next_command(&f, args);
     const struct command *command = command_find(args, n_args, &container);
@@ -67,7 +67,7 @@ struct way_back {
 static void on_put_back(struct server *s, struct request *r, const struct forward_reply *reply,
                         enum error_code o)
 {
-    const struct bytes why = o == ERROR_NONE ? reply->bytes : bytes_of_str(error_row(o)->text);
+    const struct bytes why = o == ERROR_NONE ? reply->bytes : bytes_of_str(error_by_code(o)->text);
     int64_t n;
 
     if (reply_read_int(why, &n)) return;
@@ -88,8 +88,8 @@ static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
     request_submit(way->server, r);
 }
 
-void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply)
 {
     if (s->config.mutant == MUTANT_waiter_unheard) return;
-    blocking_undo(from, reply, s->mem, put_back, &(struct way_back){s, group});
+    blocking_undo_pop(from, reply, s->mem, put_back, &(struct way_back){s, group});
 }

@@ -23,44 +23,44 @@ enum {
 /* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft
  * term. */
 struct queues {
-    struct chain_link link;
+    struct dlist_link link;
     struct server *server;
     struct group_state *gs;
     struct term term;
     /* Random hash seed. The tables below identify a key, or what a command waits for
-     * (struct demand), by its hash alone, without comparing bytes. */
+     * (struct wait_condition), by its hash alone, without comparing bytes. */
     uint64_t seed;
     /* Maps the hash of a key that commands are blocked on to its struct awaited. */
     struct hmap keys;
-    /* Maps the hash of what commands wait for (struct demand) to the queue of those
+    /* Maps the hash of what commands wait for (struct wait_condition) to the queue of those
      * commands. */
     struct hmap by_demand;
-    struct chain leases;
+    struct dlist leases;
 };
 
 /* A key that commands are waiting for. */
 struct awaited {
-    struct chain_link changed;
+    struct dlist_link changed;
     struct queues *all;
     uint64_t hash;
-    struct chain queues;
+    struct dlist queues;
 };
 
-/* The blocked commands that wait for the same thing (struct demand), such as an element
+/* The blocked commands that wait for the same thing (struct wait_condition), such as an element
  * of one list. */
 struct queue {
-    struct chain_link link;
+    struct dlist_link link;
     struct awaited *key;
     uint64_t hash;
-    struct chain places;
+    struct dlist places;
     /* What the blocked commands in this queue wait for, such as an element of one list.
      * The strings of `demand` are stored in `bytes`. */
-    struct demand demand;
+    struct wait_condition demand;
     uint8_t bytes[];
 };
 
 struct place {
-    struct chain_link link;
+    struct dlist_link link;
     /* The queue in which the blocked command waits for this key. NULL if the same key
      * appears earlier in the command's arguments. */
     struct queue *queue;
@@ -68,7 +68,7 @@ struct place {
 };
 
 struct waiter {
-    struct chain_link link, called;
+    struct dlist_link link, called;
     struct server_lease *lease;
     uint64_t ticket;
     /* A request to pop for this command may be waiting on this server until commands that
@@ -80,12 +80,12 @@ struct waiter {
 };
 
 struct server_lease {
-    struct chain_link link;
+    struct dlist_link link;
     struct queues *all;
     struct server_id server;
     uint64_t id;
     struct instant renewed;
-    struct chain waiters;
+    struct dlist waiters;
     struct hmap by_ticket;
 };
 
@@ -93,7 +93,7 @@ struct server_lease {
 
 static void mark_changed(struct awaited *key)
 {
-    chain_add(&key->all->server->route->waiters.changed, &key->changed);
+    dlist_append(&key->all->server->route->waiters.changed, &key->changed);
 }
 
 static void on_staged(void *ctx, const struct effect *e)
@@ -103,7 +103,7 @@ static void on_staged(void *ctx, const struct effect *e)
     void *key;
 
     if (all->keys.count == 0) return;
-    while (e->kind == EFFECT_WIPE && hmap_next(&all->keys, &at, &hash, &key))
+    while (e->kind == EFFECT_FLUSH && hmap_next(&all->keys, &at, &hash, &key))
         mark_changed(key);
     key = hmap_find(&all->keys, hash64_seed(e->key, all->seed));
     if (key != NULL) mark_changed(key);
@@ -112,11 +112,11 @@ static void on_staged(void *ctx, const struct effect *e)
     if (key != NULL) mark_changed(key);
 }
 
-static uint64_t hash_of(const struct queues *all, const struct demand *d)
+static uint64_t hash_of(const struct queues *all, const struct wait_condition *d)
 {
-    const uint64_t kind = (uint64_t)d->type << 1 | d->takes;
+    const uint64_t kind = (uint64_t)d->type << 1 | d->consumes;
 
-    return hash64_seed(d->detail, hash64_seed(d->key, all->seed) + kind);
+    return hash64_seed(d->group_or_id, hash64_seed(d->key, all->seed) + kind);
 }
 
 static struct awaited *awaited_of(struct queues *all, struct bytes name)
@@ -131,12 +131,12 @@ static struct awaited *awaited_of(struct queues *all, struct bytes name)
     return key;
 }
 
-static size_t queue_size(const struct demand *d)
+static size_t queue_size(const struct wait_condition *d)
 {
-    return sizeof(struct queue) + d->key.len + d->detail.len;
+    return sizeof(struct queue) + d->key.len + d->group_or_id.len;
 }
 
-static struct queue *queue_of(struct queues *all, const struct demand *d)
+static struct queue *queue_of(struct queues *all, const struct wait_condition *d)
 {
     const uint64_t hash = hash_of(all, d);
     struct queue *q = hmap_find(&all->by_demand, hash);
@@ -145,10 +145,11 @@ static struct queue *queue_of(struct queues *all, const struct demand *d)
     q = mem_alloc(all->server->mem, queue_size(d));
     *q = (struct queue){.key = awaited_of(all, d->key), .hash = hash, .demand = *d};
     if (d->key.len > 0) memcpy(q->bytes, d->key.at, d->key.len);
-    if (d->detail.len > 0) memcpy(q->bytes + d->key.len, d->detail.at, d->detail.len);
+    if (d->group_or_id.len > 0)
+        memcpy(q->bytes + d->key.len, d->group_or_id.at, d->group_or_id.len);
     q->demand.key.at = q->bytes;
-    q->demand.detail.at = q->bytes + d->key.len;
-    chain_add(&q->key->queues, &q->link);
+    q->demand.group_or_id.at = q->bytes + d->key.len;
+    dlist_append(&q->key->queues, &q->link);
     hmap_put(&all->by_demand, hash, q);
     return q;
 }
@@ -158,29 +159,30 @@ static void queue_free(struct server *s, struct queue *q)
     struct awaited *key = q->key;
 
     hmap_remove(&key->all->by_demand, q->hash);
-    chain_remove(&key->queues, &q->link);
+    dlist_remove(&key->queues, &q->link);
     mem_free(s->mem, q, queue_size(&q->demand));
     if (key->queues.first != NULL) return;
     hmap_remove(&key->all->keys, key->hash);
-    chain_remove(&s->route->waiters.changed, &key->changed);
+    dlist_remove(&s->route->waiters.changed, &key->changed);
     mem_free(s->mem, key, sizeof *key);
 }
 
-static struct waiter *waiter_at(struct chain_link *place)
+static struct waiter *waiter_at(struct dlist_link *place)
 {
-    return OWNER_OF(place, struct place, link)->waiter;
+    return CONTAINER_OF(place, struct place, link)->waiter;
 }
 
 /* Returns how many blocked commands are ahead of `w` in the queue of commands that wait
  * for `d`, such as an element of one list. Counts at most CALLED_MAX. `w` is NULL for a
  * command that is not queued yet. */
-static uint32_t rank_of(const struct queues *all, const struct demand *d, const struct waiter *w)
+static uint32_t rank_of(const struct queues *all, const struct wait_condition *d,
+                        const struct waiter *w)
 {
     const struct queue *q = hmap_find(&all->by_demand, hash_of(all, d));
     uint32_t rank = 0;
 
     if (q == NULL || all->server->config.mutant == MUTANT_waiter_passed) return 0;
-    for (struct chain_link *at = q->places.first;
+    for (struct dlist_link *at = q->places.first;
          at != NULL && waiter_at(at) != w && rank < CALLED_MAX; at = at->next)
         rank++;
     return rank;
@@ -189,22 +191,22 @@ static uint32_t rank_of(const struct queues *all, const struct demand *d, const 
 /* ---- waiters and leases ---- */
 
 static struct waiter *waiter_new(struct server *s, struct server_lease *lease, uint64_t ticket,
-                                 const struct blocking *b)
+                                 const struct blocking_call *b)
 {
-    struct waiter *w = mem_zero(s->mem, sizeof *w + b->n_keys * sizeof *w->places);
+    struct waiter *w = mem_alloc_zeroed(s->mem, sizeof *w + b->n_keys * sizeof *w->places);
 
     w->lease = lease;
     w->ticket = ticket;
     w->n_places = b->n_keys;
     s->route->waiters.n++;
-    chain_add(&lease->waiters, &w->link);
+    dlist_append(&lease->waiters, &w->link);
     hmap_put(&lease->by_ticket, ticket, w);
     for (uint32_t i = 0; i < b->n_keys; i++) {
-        const struct demand d = blocking_demand(b, i);
+        const struct wait_condition d = blocking_wait_condition(b, i);
         struct queue *q = queue_of(lease->all, &d);
         if (q->places.last != NULL && waiter_at(q->places.last) == w) continue;
         w->places[i] = (struct place){.queue = q, .waiter = w};
-        chain_add(&q->places, &w->places[i].link);
+        dlist_append(&q->places, &w->places[i].link);
     }
     return w;
 }
@@ -218,14 +220,14 @@ static void waiter_free(struct server *s, struct waiter *w)
     for (uint32_t i = 0; i < w->n_places; i++) {
         struct queue *q = w->places[i].queue;
         if (q == NULL) continue;
-        chain_remove(&q->places, &w->places[i].link);
+        dlist_remove(&q->places, &w->places[i].link);
         if (q->places.first == NULL)
             queue_free(s, q);
-        else if (q->demand.takes && s->config.mutant != MUTANT_waiter_keeps_turn)
+        else if (q->demand.consumes && s->config.mutant != MUTANT_waiter_keeps_turn)
             mark_changed(q->key);
     }
-    chain_remove(&s->route->waiters.called, &w->called);
-    chain_remove(&w->lease->waiters, &w->link);
+    dlist_remove(&s->route->waiters.called, &w->called);
+    dlist_remove(&w->lease->waiters, &w->link);
     hmap_remove(&w->lease->by_ticket, w->ticket);
     s->route->waiters.n--;
     mem_free(s->mem, w, sizeof *w + w->n_places * sizeof *w->places);
@@ -233,8 +235,8 @@ static void waiter_free(struct server *s, struct waiter *w)
 
 static struct server_lease *lease_find(const struct queues *all, struct server_id server)
 {
-    for (struct chain_link *at = all->leases.first; at != NULL; at = at->next) {
-        struct server_lease *lease = OWNER_OF(at, struct server_lease, link);
+    for (struct dlist_link *at = all->leases.first; at != NULL; at = at->next) {
+        struct server_lease *lease = CONTAINER_OF(at, struct server_lease, link);
         if (lease->server.v == server.v) return lease;
     }
     return NULL;
@@ -243,21 +245,21 @@ static struct server_lease *lease_find(const struct queues *all, struct server_i
 static void lease_free(struct server *s, struct server_lease *lease)
 {
     while (lease->waiters.first != NULL)
-        waiter_free(s, OWNER_OF(lease->waiters.first, struct waiter, link));
+        waiter_free(s, CONTAINER_OF(lease->waiters.first, struct waiter, link));
     hmap_free(&lease->by_ticket);
-    chain_remove(&lease->all->leases, &lease->link);
+    dlist_remove(&lease->all->leases, &lease->link);
     mem_free(s->mem, lease, sizeof *lease);
 }
 
 static void queues_free(struct server *s, struct queues *all)
 {
     while (all->leases.first != NULL)
-        lease_free(s, OWNER_OF(all->leases.first, struct server_lease, link));
+        lease_free(s, CONTAINER_OF(all->leases.first, struct server_lease, link));
     if (all->gs->shard != NULL) shard_await(all->gs->shard, NULL, NULL);
     all->gs->route->queues = NULL;
     hmap_free(&all->keys);
     hmap_free(&all->by_demand);
-    chain_remove(&s->route->waiters.shards, &all->link);
+    dlist_remove(&s->route->waiters.shards, &all->link);
     mem_free(s->mem, all, sizeof *all);
 }
 
@@ -279,7 +281,7 @@ static struct queues *queues_of(struct server *s, struct group_state *gs)
                            .seed = prng_next(&s->prng),
                            .keys = hmap_new(s->mem),
                            .by_demand = hmap_new(s->mem)};
-    chain_add(&s->route->waiters.shards, &all->link);
+    dlist_append(&s->route->waiters.shards, &all->link);
     shard_await(gs->shard, on_staged, all);
     return all;
 }
@@ -297,7 +299,7 @@ static struct server_lease *lease_renew(struct server *s, struct group_state *gs
                                        .server = from,
                                        .id = prng_next(&s->prng) | 1,
                                        .by_ticket = hmap_new(s->mem)};
-        chain_add(&all->leases, &lease->link);
+        dlist_append(&all->leases, &lease->link);
     }
     lease->renewed = s->now;
     return lease;
@@ -342,7 +344,7 @@ bool waiters_heard(struct server *s, const struct heard *heard)
     uint64_t ticket;
     uint8_t word;
 
-    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_left(&in) > 0) return false;
+    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_remaining(&in) > 0) return false;
     if (word != WAITER_CALL && word != WAITER_LEAVE) return false;
     hear(s, heard->from, heard->group, (enum waiter_word)word, ticket);
     return true;
@@ -351,7 +353,7 @@ bool waiters_heard(struct server *s, const struct heard *heard)
 static void expect_back(struct server *s, struct waiter *w)
 {
     w->called_at = s->now;
-    chain_add(&s->route->waiters.called, &w->called);
+    dlist_append(&s->route->waiters.called, &w->called);
 }
 
 /* Notifies the first blocked commands in `q` that `supply` elements are available. If a
@@ -364,44 +366,44 @@ static void call_first(struct server *s, const struct queue *q, uint64_t supply,
     const struct group_state *gs = q->key->all->gs;
     uint64_t rank = 0;
 
-    for (struct chain_link *at = q->places.first;
-         at != NULL && (rank < CALLED_MAX || !q->demand.takes); at = at->next, rank++) {
+    for (struct dlist_link *at = q->places.first;
+         at != NULL && (rank < CALLED_MAX || !q->demand.consumes); at = at->next, rank++) {
         struct waiter *w = waiter_at(at);
         if (w->parked != 0 && hmap_find(&gs->route->lines, w->parked) != NULL) {
             if (rank > 0 && rank < supply) continue;
             expect_back(s, w);
             buf_put_u64(unparked, w->parked);
-        } else if (rank < supply && !chain_has(&s->route->waiters.called, &w->called)) {
+        } else if (rank < supply && !dlist_contains(&s->route->waiters.called, &w->called)) {
             expect_back(s, w);
             waiters_say(s, w->lease->server, gs->group, WAITER_CALL, w->ticket);
         }
     }
 }
 
-static struct blocking_look look_at(const struct server *s, const struct group_state *gs,
-                                    bool waited)
+static struct blocking_context look_at(const struct server *s, const struct group_state *gs,
+                                       bool waited)
 {
-    return (struct blocking_look){shard_view(gs->shard, s->wall), s->mem, s->wall, waited};
+    return (struct blocking_context){shard_view(gs->shard, s->wall), s->mem, s->wall, waited};
 }
 
 bool waiters_serve(struct server *s)
 {
-    struct chain *changed = &s->route->waiters.changed;
+    struct dlist *changed = &s->route->waiters.changed;
 
     if (changed->first == NULL) return false;
-    struct awaited *key = OWNER_OF(changed->first, struct awaited, changed);
+    struct awaited *key = CONTAINER_OF(changed->first, struct awaited, changed);
     struct group_state *gs = key->all->gs;
     if (!is_led(key->all)) {
         queues_free(s, key->all);
         return true;
     }
-    const struct blocking_look look = look_at(s, gs, true);
+    const struct blocking_context look = look_at(s, gs, true);
     struct buf unparked = buf_new(s->mem);
-    chain_remove(changed, &key->changed);
-    for (struct chain_link *at = key->queues.first; at != NULL; at = at->next) {
-        const struct queue *q = OWNER_OF(at, struct queue, link);
-        const uint64_t supply = blocking_supply(&look, &q->demand);
-        if (supply > 0 || q->demand.takes) call_first(s, q, supply, &unparked);
+    dlist_remove(changed, &key->changed);
+    for (struct dlist_link *at = key->queues.first; at != NULL; at = at->next) {
+        const struct queue *q = CONTAINER_OF(at, struct queue, link);
+        const uint64_t supply = blocking_count_servable(&look, &q->demand);
+        if (supply > 0 || q->demand.consumes) call_first(s, q, supply, &unparked);
     }
     for (size_t at = 0; at < unparked.len; at += sizeof(uint64_t))
         request_queues_freed(s, gs, load_u64le(unparked.at + at));
@@ -410,17 +412,17 @@ bool waiters_serve(struct server *s)
 }
 
 bool waiters_may_pass(const struct server *s, const struct group_state *gs,
-                      const struct blocking *b)
+                      const struct blocking_call *b)
 {
     const struct queues *all = gs->route->queues;
 
     if (b->type == ITEM_STREAM || shard_is_site(gs->shard) || shard_is_acceptor(gs->shard))
         return false;
-    const struct blocking_look look = look_at(s, gs, false);
+    const struct blocking_context look = look_at(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
-        const struct demand d = blocking_demand(b, i);
+        const struct wait_condition d = blocking_wait_condition(b, i);
         if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0) return false;
-        if (blocking_supply(&look, &d) > 0) return true;
+        if (blocking_count_servable(&look, &d) > 0) return true;
     }
     return false;
 }
@@ -435,7 +437,7 @@ struct attempt {
     struct waiter *waiter;
     uint64_t ticket;
     uint8_t flags;
-    struct blocking call;
+    struct blocking_call call;
     struct bytes *args; /* The arguments of `call`. */
     struct shard_request request;
     struct reply reply;
@@ -455,17 +457,17 @@ enum turn {
 
 static enum turn turn_of(const struct server *s, const struct attempt *t, uint32_t *nth)
 {
-    const struct blocking_look look = look_at(s, t->gs, (t->flags & TRY_AGAIN) != 0);
+    const struct blocking_context look = look_at(s, t->gs, (t->flags & TRY_AGAIN) != 0);
     enum turn turn = TURN_EMPTY;
 
     *nth = 0;
     if ((t->call.command->flags & CF_WRITE) && shard_has_done(t->gs->shard, t->request.dedup))
         return TURN_NOW;
     for (; *nth < t->call.n_keys; ++*nth) {
-        const struct demand d = blocking_demand(&t->call, *nth);
-        const uint64_t supply = blocking_supply(&look, &d);
+        const struct wait_condition d = blocking_wait_condition(&t->call, *nth);
+        const uint64_t supply = blocking_count_servable(&look, &d);
         if (supply == 0) continue;
-        if (supply == SUPPLY_ALL) return TURN_NOW;
+        if (supply == BLOCKING_SERVE_ALL) return TURN_NOW;
         const uint32_t rank = rank_of(t->lease->all, &d, t->waiter);
         /* No command that blocked earlier is ahead in the key's queue, so this command
          * may pop (W1 in waiters.h). */
@@ -481,9 +483,10 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
  * blocked commands. */
 static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth)
 {
-    struct bytes narrow[BLOCKING_NARROW_ARGS];
-    const struct bytes *args = t->call.pops ? narrow : t->call.args;
-    const uint32_t n_args = t->call.pops ? blocking_narrow(&t->call, nth, narrow) : t->call.n_args;
+    struct bytes narrow[BLOCKING_SINGLE_KEY_ARGS_MAX];
+    const struct bytes *args = t->call.is_pop ? narrow : t->call.args;
+    const uint32_t n_args = t->call.is_pop ? blocking_single_key_args(&t->call, nth, narrow)
+                                           : t->call.n_args;
     struct shard_request q = t->request;
 
     q.args = &args;
@@ -509,10 +512,10 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
     struct waiter *w = t->waiter;
 
-    if (w == NULL && t->call.n_keys > FEW_KEYS && !mem_room(s->mem, t->call.n_keys * each))
+    if (w == NULL && t->call.n_keys > FEW_KEYS && !mem_has_space(s->mem, t->call.n_keys * each))
         return SHARD_NO_MEMORY;
     if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->call);
-    chain_remove(&s->route->waiters.called, &w->called);
+    dlist_remove(&s->route->waiters.called, &w->called);
     w->parked = due && !(t->flags & TRY_LOOKS) ? t->request.ticket : 0;
     if (w->parked != 0) return SHARD_CLAIMED;
     if (due) expect_back(s, w);
@@ -538,11 +541,13 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
     t->condition->wrote = false;
     if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
 
-    const struct blocking_look look = look_at(s, t->gs, false);
+    const struct blocking_context look = look_at(s, t->gs, false);
     struct buf ids = buf_new(s->mem);
-    if (s->config.mutant != MUTANT_waiter_unpinned) blocking_pin(&look, &t->call, t->args, &ids);
+    if (s->config.mutant != MUTANT_waiter_unpinned)
+        blocking_resolve_last_ids(&look, &t->call, t->args, &ids);
     refusal = stand(s, t, false);
-    forward_encode(out, &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});
+    forward_encode(out,
+                   &(struct forward){.kind = FORWARD_BLOCK, .resp_version = 2, .n_commands = 1});
     forward_put_command(out, t->args, t->call.n_args);
     buf_free(&ids);
     return refusal;
@@ -606,8 +611,9 @@ static bool attempt_read(const struct server *s, const struct decoded *d, struct
     t->ticket = d->watches->change.v;
     t->flags = d->watches->key.at[0];
     t->args = d->flat;
-    t->call = (struct blocking){.command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
-    return blocking_read(&t->call, s->wall, s->mem);
+    t->call = (struct blocking_call){
+        .command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
+    return blocking_parse(&t->call, s->wall, s->mem);
 }
 
 enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
@@ -619,22 +625,22 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
     struct decoded d;
 
     if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
-        reply_error(&t.reply, error_row(ERROR_SYNTAX)->text);
+        reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
     } else if (shard_is_site(gs->shard) && !shard_is_acceptor(gs->shard)) {
         shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n == 0) {
         t.lease = lease_renew(s, gs, r);
         compare_counts(s, &t, r, d.watches->change.v);
     } else {
-        const struct bytes whole = {f.commands.at, cursor_left(&f.commands)};
+        const struct bytes whole = {f.commands.at, cursor_remaining(&f.commands)};
         struct decoded command = d;
         command.n_watches = 0;
         t.lease = lease_renew(s, gs, r);
         t.request = shard_request_of(s, &command, r);
         t.request.position = position;
         t.request.lent = NULL;
-        t.request.dedup = f.dedup;
-        t.request.asked = f.dedup.len > 0 ? hash64_seed(whole, r->resp) : 0;
+        t.request.dedup = f.dedup_id;
+        t.request.asked = f.dedup_id.len > 0 ? hash64_seed(whole, r->resp) : 0;
         refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t) : SHARD_CLOSED;
     }
     decoded_free(s, &d);
@@ -645,12 +651,12 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
 
 static void leases_sweep(struct server *s, const struct queues *all)
 {
-    for (struct chain_link *at = all->leases.first, *next; at != NULL; at = next) {
-        struct server_lease *lease = OWNER_OF(at, struct server_lease, link);
+    for (struct dlist_link *at = all->leases.first, *next; at != NULL; at = next) {
+        struct server_lease *lease = CONTAINER_OF(at, struct server_lease, link);
         const bool cut_off = lease->server.v != s->identity.server.v &&
                              peer_way(s, lease->server).v == 0;
         next = at->next;
-        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * MS_NS) lease_free(s, lease);
+        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * NS_PER_MS) lease_free(s, lease);
     }
 }
 
@@ -659,12 +665,12 @@ void waiters_sweep(struct server *s)
     struct waiters *waiters = &s->route->waiters;
 
     while (waiters->called.first != NULL) {
-        const struct waiter *w = OWNER_OF(waiters->called.first, struct waiter, called);
+        const struct waiter *w = CONTAINER_OF(waiters->called.first, struct waiter, called);
         if (s->now.ns <= w->called_at.ns + server_timeout_ns(s, CALL_MS, 4)) break;
         lease_free(s, w->lease);
     }
-    for (struct chain_link *at = waiters->shards.first, *next; at != NULL; at = next) {
-        struct queues *all = OWNER_OF(at, struct queues, link);
+    for (struct dlist_link *at = waiters->shards.first, *next; at != NULL; at = next) {
+        struct queues *all = CONTAINER_OF(at, struct queues, link);
         next = at->next;
         leases_sweep(s, all);
         if (all->leases.first == NULL || !is_led(all)) queues_free(s, all);
@@ -674,5 +680,5 @@ void waiters_sweep(struct server *s)
 void waiters_free(struct server *s)
 {
     while (s->route->waiters.shards.first != NULL)
-        queues_free(s, OWNER_OF(s->route->waiters.shards.first, struct queues, link));
+        queues_free(s, CONTAINER_OF(s->route->waiters.shards.first, struct queues, link));
 }

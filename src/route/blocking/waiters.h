@@ -56,13 +56,13 @@ enum { WAITERS_RENEW_MS = 1000 };
 struct waiters {
     /* List of struct queues, with one entry for each shard at which commands are
      * blocked. */
-    struct chain shards;
+    struct dlist shards;
     /* Keys (struct awaited) that have been written to, and whose blocked commands must
      * therefore be checked for available elements. */
-    struct chain changed;
+    struct dlist changed;
     /* Blocked commands whose server was notified of an element and has not sent the
      * command again yet, oldest notification first. */
-    struct chain called;
+    struct dlist called;
     uint64_t n;
 };
 
@@ -76,7 +76,7 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
  * command that is already blocked on the key. Commands pop in order of arrival (W1 at the
  * top of this file). */
 bool waiters_may_pass(const struct server *s, const struct group_state *gs,
-                      const struct blocking *b);
+                      const struct blocking_call *b);
 /* Sends a MESSAGE_WAITER to server `to`, or handles the message directly if `to` is this
  * server. */
 void waiters_say(struct server *s, struct server_id to, struct group_id group,

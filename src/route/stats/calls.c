@@ -81,7 +81,7 @@ static void count(struct server *s, uint32_t command, uint32_t n, uint64_t ns)
 {
     struct call_stats *c = &s->route->calls.of[command];
 
-    if (c->buckets == NULL) c->buckets = mem_zero(s->mem, CALL_BUCKETS * sizeof(uint64_t));
+    if (c->buckets == NULL) c->buckets = mem_alloc_zeroed(s->mem, CALL_BUCKETS * sizeof(uint64_t));
     c->calls += n;
     c->ns += n * ns;
     c->buckets[bucket_of(ns / 1000)] += n;
@@ -220,7 +220,7 @@ static bool is_timed(const struct server *s, const struct command *command, uint
     const bool goes_by_args = command->last_key < 0 || (command->flags & CF_FAST) != 0;
 
     return (call_may_take_long[command->id] && (!goes_by_args || n_args > FEW_ARGS)) ||
-           s->config.limits.slow_ns < WORK_MS * MS_NS;
+           s->config.limits.slow_ns < WORK_MS * NS_PER_MS;
 }
 
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args)
@@ -262,7 +262,7 @@ static bool timed(struct server *s, const struct client_ctx *c, const struct com
     if (ns < l->slow_ns && (l->latency_ns == 0 || ns < l->latency_ns)) return false;
     /* The execution was short and the reply is not ready yet. calls_ended() will report
      * the command later, with its waiting time included. */
-    if (waits && ns < WORK_MS * MS_NS) return false;
+    if (waits && ns < WORK_MS * NS_PER_MS) return false;
 
     struct buf words = buf_new(s->mem);
     slowlog_words(&words, command, args, n_args);
@@ -278,7 +278,7 @@ static struct call_wait *wait_of(struct server *s, struct pending_reply *a)
     if (a->waits != NULL) return a->waits;
     struct call_wait *w = calls->free_waits;
     if (w == NULL) {
-        w = mem_zero(s->mem, sizeof *w);
+        w = mem_alloc_zeroed(s->mem, sizeof *w);
         w->runs = buf_new(s->mem);
         w->words = buf_new(s->mem);
     } else {
@@ -478,7 +478,7 @@ void calls_info_commands(struct server *s, struct buf *out)
         buf_putf(out,
                  "cmdstat_%s:calls=%llu,usec=%llu,usec_per_call=%.2f,rejected_calls=%llu,"
                  "failed_calls=%llu\r\n",
-                 command_row((enum command_id)i)->name, (unsigned long long)c->calls,
+                 command_by_id((enum command_id)i)->name, (unsigned long long)c->calls,
                  (unsigned long long)(c->ns / 1000),
                  c->calls == 0 ? 0.0 : (double)c->ns / 1000 / (double)c->calls,
                  (unsigned long long)c->rejected, (unsigned long long)c->failed);
@@ -505,7 +505,7 @@ void calls_info_latency(struct server *s, struct buf *out)
         const struct call_stats *c = &s->route->calls.of[i];
         if (c->calls == 0) continue;
         buf_putf(out, "latency_percentiles_usec_%s:p50=%llu.000,p99=%llu.000,p99.9=%llu.000\r\n",
-                 command_row((enum command_id)i)->name, (unsigned long long)percentile_us(c, 0.5),
+                 command_by_id((enum command_id)i)->name, (unsigned long long)percentile_us(c, 0.5),
                  (unsigned long long)percentile_us(c, 0.99),
                  (unsigned long long)percentile_us(c, 0.999));
     }
@@ -527,7 +527,7 @@ bool calls_rates(const struct server *s, struct call_rates *out)
     const uint32_t first = last >= RATE_SAMPLES ? last - RATE_SAMPLES + 1 : 0;
     const uint32_t a = first % RATE_SAMPLES, b = last % RATE_SAMPLES;
     const double s_passed = (double)(calls->rates[b].at.ns - calls->rates[a].at.ns) /
-                            (double)SEC_NS;
+                            (double)NS_PER_SEC;
     if (s_passed <= 0) return false;
     *out = (struct call_rates){
         (double)(calls->rates[b].commands - calls->rates[a].commands) / s_passed,

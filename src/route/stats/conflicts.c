@@ -49,11 +49,11 @@ static bool take(struct conflicts *c, struct bytes reply)
     struct cursor in = cursor_of(reply);
     int64_t n;
 
-    if (!reply_read_head(&in, '*', &n)) return false;
+    if (!reply_read_header(&in, '*', &n)) return false;
     for (; n >= 3; n -= 3) {
         struct conflict one = {.at = c->told.len};
         struct bytes told, error;
-        if (!reply_read_head(&in, ':', &one.ms) || !reply_read_bulk(&in, &told) ||
+        if (!reply_read_header(&in, ':', &one.ms) || !reply_read_bulk(&in, &told) ||
             !reply_read_bulk(&in, &error))
             return false;
         one.len = told.len;
@@ -136,10 +136,10 @@ static void put_conflict(const struct server *s, const struct conflicts *c, stru
                     get_blob(&in, &key);
     const uint32_t n = ok ? values_in(in) : 0;
     reply_map(r, 7);
-    reply_pair_int(r, "time-ms", one->ms);
+    reply_map_field_int(r, "time-ms", one->ms);
     reply_bulk_str(r, "key");
     reply_bulk(r, key);
-    reply_pair_str(r, "policy", ok ? policy_conflict_name((enum policy_conflict)policy) : "");
+    reply_map_field_str(r, "policy", ok ? policy_conflict_name((enum policy_conflict)policy) : "");
     reply_bulk_str(r, "kept");
     if (n > 0)
         put_value(s, r, &in);
@@ -190,9 +190,10 @@ static bool step(struct server *s, struct task *t)
     };
     struct request *r = request_new(s, FORWARD_COMMANDS, c->groups[c->at], 2);
     const struct forward head = {.kind = FORWARD_COMMANDS,
-                                 .resp = 2,
+                                 .resp_version = 2,
                                  .caller = caller_encode_keys(s, t->answer->client_ctx,
-                                                              command_row(COMMAND_CONFLICTS), NULL),
+                                                              command_by_id(COMMAND_CONFLICTS),
+                                                              NULL),
                                  .n_commands = 1};
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);

@@ -18,7 +18,7 @@ enum {
 
 static struct gather *gather_new(struct server *s, enum report_kind ask, uint32_t keyspace)
 {
-    struct gather *g = mem_zero(s->mem, sizeof *g);
+    struct gather *g = mem_alloc_zeroed(s->mem, sizeof *g);
     struct gather **end = &s->route->gathers;
 
     g->ask = ask;
@@ -52,8 +52,8 @@ static uint64_t wait_ns(const struct server *s, const struct gather *g, const st
     const bool missed = p->missed.ns != 0 && p->heard.ns <= p->missed.ns;
 
     if (missed || !outage_may_ask(s, p->id))
-        most_ns = MISSED_WAIT_MS * MS_NS;
-    else if (g->ask != REPORT_ASK_DIGESTS)
+        most_ns = MISSED_WAIT_MS * NS_PER_MS;
+    else if (g->ask != REPORT_GET_DIGESTS)
         most_ns = server_timeout_ns(s, REPLICAS_WAIT_MS, 4);
     return most_ns < timeout_ns ? most_ns : timeout_ns;
 }
@@ -62,10 +62,10 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
                        struct bytes records)
 {
     const uint32_t level = peer_feature(s, part->server);
-    const bool is_older = (g->ask == REPORT_ASK_STATUS && level < REPORT_STATUS_FEATURE) ||
-                          (g->ask == REPORT_ASK_ACTIVITY &&
+    const bool is_older = (g->ask == REPORT_GET_STATUS && level < REPORT_STATUS_FEATURE) ||
+                          (g->ask == REPORT_GET_ACTIVITY &&
                            s->meta.cluster.feature < META_FEATURE_WARNINGS);
-    const struct report ask = {.kind = is_older ? REPORT_ASK_REPLICAS : g->ask,
+    const struct report ask = {.kind = is_older ? REPORT_GET_REPLICAS : g->ask,
                                .id = g->id,
                                .keyspace = g->keyspace,
                                .records = records};
@@ -92,7 +92,7 @@ static void gather_begin(struct server *s, struct gather *g, struct bytes record
 
     g->begun = true;
     g->id = prng_next(&s->prng);
-    g->parts = mem_zero(s->mem, (m->n_servers + 1) * sizeof *g->parts);
+    g->parts = mem_alloc_zeroed(s->mem, (m->n_servers + 1) * sizeof *g->parts);
     g->parts[g->n_parts++].server = s->identity.server;
     for (uint32_t i = 0; i < m->n_servers; i++)
         if (m->servers[i]->id.v != s->identity.server.v)
@@ -104,7 +104,7 @@ static void gather_begin(struct server *s, struct gather *g, struct bytes record
         g->parts[i].body = g->parts[i].records = buf_new(s->mem);
         if (i > 0) ask_server(s, g, &g->parts[i], records);
     }
-    if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
+    if (g->ask == REPORT_GET_DIGESTS) g->own = digests_begin(s, g->keyspace);
 }
 
 static struct gather *open_internal(struct server *s, enum report_kind ask, uint32_t keyspace,
@@ -217,7 +217,7 @@ static void index_holders(struct server *s, struct gather *g)
 
 static void keep_rows(struct server *s, struct gather_part *part, struct report r)
 {
-    buf_put(&part->body, r.rows.at, cursor_left(&r.rows));
+    buf_put(&part->body, r.rows.at, cursor_remaining(&r.rows));
     buf_put(&part->records, r.records.at, r.records.len);
     r.rows = cursor_of(buf_bytes(&part->body));
     part->state = PART_ANSWERED;
@@ -229,21 +229,21 @@ static void keep_rows(struct server *s, struct gather_part *part, struct report 
 
 void gather_answer(struct server *s, struct server_id from, const struct report *r)
 {
-    const bool of_digests = r->kind == REPORT_TAKEN || r->kind == REPORT_DIGESTS;
+    const bool of_digests = r->kind == REPORT_DIGESTS_STARTED || r->kind == REPORT_DIGESTS;
     struct gather *g = s->route->gathers;
 
     while (g != NULL && (!g->begun || g->id != r->id))
         g = g->next;
     struct gather_part *part = g == NULL ? NULL : part_find(g, from);
     /* Ignore a report that answers an earlier request. */
-    if (part == NULL || (g->ask == REPORT_ASK_DIGESTS) != of_digests) return;
+    if (part == NULL || (g->ask == REPORT_GET_DIGESTS) != of_digests) return;
     /* The report arrived too late. */
     if (part->state != PART_ASKED && part->state != PART_TAKEN) return;
-    if (r->kind != REPORT_TAKEN) {
+    if (r->kind != REPORT_DIGESTS_STARTED) {
         keep_rows(s, part, *r);
     } else if (part->state == PART_ASKED) {
         part->state = PART_TAKEN;
-        part->deadline.ns = s->now.ns + DIGESTS_TAKEN_WAIT_MS * MS_NS;
+        part->deadline.ns = s->now.ns + DIGESTS_TAKEN_WAIT_MS * NS_PER_MS;
     }
 }
 

@@ -128,7 +128,7 @@ static const char *refusal_here(const struct server *s, const struct group_state
 {
     static const struct bytes set[] = {
         {(const uint8_t *)"SET", 3}, {(const uint8_t *)"k", 1}, {(const uint8_t *)"v", 1}};
-    const struct command *const command = command_row(COMMAND_SET);
+    const struct command *const command = command_by_id(COMMAND_SET);
     const struct bytes *const args = set;
     const uint32_t n_args = 3;
     const struct shard_request write = {
@@ -138,7 +138,7 @@ static const char *refusal_here(const struct server *s, const struct group_state
         .n_commands = 1,
         .pressure = s->route->throttle.pressure & PRESSURE_FULL,
         .log_full = s->wal_full,
-        .log_behind = !wal_room(s->wal),
+        .log_behind = !wal_has_space(s->wal),
         .clock_off = clocks_off(s, s->identity.server),
     };
     const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
@@ -175,7 +175,7 @@ static struct report_row replica_here(const struct server *s, const struct group
         /* See U3 in controller/users.h. */
         .applied = gs->group.v == META_GROUP ? s->users->enforced_index : shard_applied(gs->shard),
         .commit = info.commit,
-        .keys = store_count(shard_store(gs->shard)),
+        .keys = store_key_count(shard_store(gs->shard)),
         .problem = bytes_of_str(refusal != NULL   ? refusal
                                 : problem != NULL ? problem
                                                   : ""),
@@ -211,19 +211,20 @@ static void put_site(const struct server *s, const struct group_state *gs, uint6
     struct causal_site other;
 
     report_put_site(out, &(struct report_site){
-                             .to_forget = info.to_forget,
-                             .to_forget_ms = info.to_forget_ms,
+                             .n_tombstones = info.to_forget,
+                             .oldest_tombstone_ms = info.to_forget_ms,
                              .waits_for = info.waits_for,
                              .conflicts = info.conflicts,
-                             .conflicts_lately = info.conflicts_lately,
+                             .recent_conflicts = info.conflicts_lately,
                          });
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        report_put_send(out, &(struct report_send){
-                                 .to = other.id,
-                                 .writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
-                                 .behind_ms = other.behind_ns / MS_NS,
-                                 .sent_bytes = other.bytes_sent,
-                             });
+        report_put_peer_progress(
+            out, &(struct report_peer_progress){
+                     .to = other.id,
+                     .missing_writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
+                     .lag_ms = other.behind_ns / NS_PER_MS,
+                     .sent_bytes = other.bytes_sent,
+                 });
 }
 
 struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs)
@@ -231,15 +232,15 @@ struct report_acceptor report_agreement(const struct server *s, const struct gro
     const struct paxos_info info = shard_agreement(gs->shard, s->now);
 
     return (struct report_acceptor){
-        .owned = info.owned,
-        .taken = info.counts.taken,
+        .slots_owned = info.owned,
+        .slots_acquired = info.counts.taken,
         .ballot_conflicts = info.counts.ballot_conflicts,
         .ballot_conflicts_recent = info.ballot_conflicts_recent,
         .writes = info.counts.writes,
-        .trips = info.counts.trips,
+        .round_trips = info.counts.trips,
         .reads = info.counts.reads,
-        .again = info.counts.again,
-        .waits = info.waits + request_queues_waiting(gs),
+        .read_retries = info.counts.again,
+        .n_waiting = info.waits + request_queues_waiting(gs),
     };
 }
 
@@ -273,15 +274,15 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
             put_site(s, gs, TO_FORGET_COUNTED / n, more);
         else if (row->role == REPORT_ACCEPTOR)
             put_acceptor(s, shard, gs, more);
-        row->more.len = more->len - at;
+        row->mode_stats.len = more->len - at;
     }
     buf_free(&here.memory);
     size_t at = 0;
     /* Point each entry at its details only now, because appending to the buffer `more` in
      * the loop above may have reallocated it. */
     for (uint32_t i = 0; i < n && more->len > 0; i++) {
-        (*rows)[i].more.at = more->at + at;
-        at += (*rows)[i].more.len;
+        (*rows)[i].mode_stats.at = more->at + at;
+        at += (*rows)[i].mode_stats.len;
     }
     return n;
 }
@@ -301,13 +302,13 @@ static void digest_want(struct server *s, struct group_state *gs)
 
 struct digests *digests_begin(struct server *s, uint32_t keyspace)
 {
-    struct digests *d = mem_zero(s->mem, sizeof *d);
+    struct digests *d = mem_alloc_zeroed(s->mem, sizeof *d);
     struct local_replicas here = list_here(s, keyspace);
 
     d->keyspace = keyspace;
-    d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * MS_NS;
+    d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * NS_PER_MS;
     d->cap = here.n;
-    if (d->cap > 0) d->all = mem_zero(s->mem, d->cap * sizeof *d->all);
+    if (d->cap > 0) d->all = mem_alloc_zeroed(s->mem, d->cap * sizeof *d->all);
     for (uint32_t i = 0; i < here.n; i++) {
         struct group_state *gs = here.at[i];
         d->all[d->n++] = (struct digest_one){.group = gs->group,
@@ -324,7 +325,7 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
 static bool digest_look(struct server *s, struct digest_one *one)
 {
     struct group_state *gs = group_state_kept(s, one->group);
-    struct digest d;
+    struct store_digest d;
 
     if (one->known || gs == NULL) return true;
     if (!shard_digest(gs->shard, &d)) return false;
@@ -386,7 +387,7 @@ static void say_replicas(struct server *s, struct server_id to, const struct rep
     struct report_row *rows;
     struct buf more = buf_new(s->mem);
     const uint32_t n = report_replicas(s, ask->keyspace, &rows, &more);
-    const struct report head = {.kind = ask->kind == REPORT_ASK_REPLICAS ? REPORT_REPLICAS
+    const struct report head = {.kind = ask->kind == REPORT_GET_REPLICAS ? REPORT_REPLICAS
                                                                          : REPORT_STATUS,
                                 .id = ask->id,
                                 .records = figures,
@@ -428,16 +429,17 @@ static void take_digests(struct server *s, struct server_id from, const struct r
     *at = digests_begin(s, ask->keyspace);
     (*at)->peer = from;
     (*at)->peer_id = ask->id;
-    (void)report_send(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id}, NULL);
+    (void)report_send(s, from, &(struct report){.kind = REPORT_DIGESTS_STARTED, .id = ask->id},
+                      NULL);
 }
 
 void report_handle(struct server *s, struct server_id from, const struct report *r,
                    struct bytes figures)
 {
-    if (r->kind == REPORT_ASK_REPLICAS || r->kind == REPORT_ASK_STATUS ||
-        r->kind == REPORT_ASK_ACTIVITY)
+    if (r->kind == REPORT_GET_REPLICAS || r->kind == REPORT_GET_STATUS ||
+        r->kind == REPORT_GET_ACTIVITY)
         say_replicas(s, from, r, figures);
-    else if (r->kind == REPORT_ASK_DIGESTS)
+    else if (r->kind == REPORT_GET_DIGESTS)
         take_digests(s, from, r);
     else
         gather_answer(s, from, r);

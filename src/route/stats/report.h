@@ -12,7 +12,7 @@
  *               gather_ended() ◄── rows ── gather_answer()
  *                  └─► each client's gather_reply_fn writes its reply
  *
- *      gather_ask(s, client_ctx, REPORT_ASK_DIGESTS, keyspace->id, digest_reply);
+ *      gather_ask(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
  *
  * Only one gather per kind and keyspace runs at a time. A client that asks meanwhile
  * waits for the next gather, and shares it with all clients that ask before it begins. So
@@ -68,7 +68,7 @@ void reports_free(struct server *s);
 bool report_send(struct server *s, struct server_id to, const struct report *head,
                  const struct report_row *rows);
 /* Handles a request for a report, or a reply to one. `figures` holds the status records
- * with which to reply to REPORT_ASK_STATUS. */
+ * with which to reply to REPORT_GET_STATUS. */
 void report_handle(struct server *s, struct server_id from, const struct report *r,
                    struct bytes figures);
 /* Returns whether a row's problem is the wrong clock of a leader that still accepts writes. */
@@ -116,7 +116,7 @@ struct gather_part {
     struct buf body; /* Storage for the strings in `rows`. */
     struct report_row *rows;
     uint32_t n_rows;
-    /* The server's status records. Empty unless REPORT_ASK_STATUS was sent to the server,
+    /* The server's status records. Empty unless REPORT_GET_STATUS was sent to the server,
      * which an older version does not support. */
     struct buf records;
 };
@@ -133,7 +133,7 @@ struct gather {
     bool is_internal; /* No client waits for the result, and none may queue behind it. */
     uint32_t wanted;  /* Reference count, which gather_close() decrements. */
     uint64_t id;
-    /* If the servers were asked for hashes of their replicas' data (REPORT_ASK_DIGESTS):
+    /* If the servers were asked for hashes of their replicas' data (REPORT_GET_DIGESTS):
      * this server's own computation of those hashes. */
     struct digests *own;
     /* The report of each server, expected or received. parts[0] is this server's own

@@ -18,7 +18,7 @@ enum { WORDS_MAX = 32, WORD_BYTES_MAX = 128, TOLD_MAX = 10 };
 struct slow_call {
     struct slow_call *older, *newer;
     uint64_t number;
-    struct wall at; /* The time of the reply. */
+    struct wall_time at; /* The time of the reply. */
     uint64_t us;
     char address[64];
     char name[CLIENT_NAME_MAX + 1];
@@ -48,7 +48,7 @@ void slowlog_words(struct buf *out, const struct command *command, const struct 
     /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
     /* This shortcut matters, because most writes that wait for a commit come here. */
-    const bool is_data = (command->flags & CF_SHARD) != 0 && !command_is_own(command);
+    const bool is_data = (command->flags & CF_SHARD) != 0 && !command_is_sennit_only(command);
     const uint32_t whole = n_args <= WORDS_MAX ? n_args : WORDS_MAX - 1;
     for (uint32_t i = 0; i < whole; i++)
         word_put(out, is_data ? args[i] : redact_argument(args, n_args, i));
@@ -76,7 +76,7 @@ static void drop_oldest(struct server *s)
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words, uint64_t ns)
 {
     struct calls *calls = &s->route->calls;
-    struct slow_call *slow = mem_zero(s->mem, sizeof *slow + words.len);
+    struct slow_call *slow = mem_alloc_zeroed(s->mem, sizeof *slow + words.len);
 
     slow->number = calls->next_slow++;
     slow->at = s->wall;
@@ -187,7 +187,7 @@ static void get(struct server *s, const struct client_ctx *c, const struct bytes
     int64_t most = TOLD_MAX;
 
     if (n_args > 3) {
-        reply_error(r, error_row(ERROR_SYNTAX)->text);
+        reply_error(r, error_by_code(ERROR_SYNTAX)->text);
         return;
     }
     if (n_args == 3 && (!parse_i64(args[2], &most) || most < -1)) {

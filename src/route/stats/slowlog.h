@@ -6,7 +6,7 @@
 #include "context/context.h"
 
 struct slow_entry {
-    struct wall time;
+    struct wall_time time;
     uint64_t duration_us;
     struct bytes words; /* One blob per argument, as slowlog_words() wrote them. */
 };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A first-in, first-out queue of bytes. Append to `buf`. Unlike buf_cut_front(), removing
+/* A first-in, first-out queue of bytes. Append to `buf`. Unlike buf_remove_prefix(), removing
  * bytes takes amortized constant time per byte. */
 #pragma once
 
@@ -33,6 +33,6 @@ static inline void byte_queue_remove(struct byte_queue *q, size_t len)
 static inline void byte_queue_compact(struct byte_queue *q)
 {
     if (q->head == 0 || q->head < byte_queue_len(q) / 2) return;
-    buf_cut_front(&q->buf, q->head);
+    buf_remove_prefix(&q->buf, q->head);
     q->head = 0;
 }

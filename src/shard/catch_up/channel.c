@@ -39,7 +39,7 @@ static bool decode(struct bytes message, struct channel_message *m)
     return get_u8(&in, &m->is_last) && m->is_last <= 1 && get_varint(&in, &m->received) &&
            get_varint(&in, &m->limit) && get_varint(&in, &m->gap_pass) &&
            get_varint(&in, &m->progress) && get_varint(&in, &m->pass) &&
-           get_varint(&in, &m->offset) && get_blob(&in, &m->data) && cursor_left(&in) == 0 &&
+           get_varint(&in, &m->offset) && get_blob(&in, &m->data) && cursor_remaining(&in) == 0 &&
            m->pass > 0 && m->data.len <= CHANNEL_DATA_MAX;
 }
 

@@ -108,7 +108,7 @@ static enum parsed get_summary(struct cursor *in, struct range_position *end, ui
     if (head >= 2 * SUMMARY_HAS_NTH) return MALFORMED;
     if (!get_varint(&c, &delta) || ((head & SUMMARY_HAS_NTH) != 0 && !get_varint(&c, &next.nth)) ||
         !get_u32(&c, hash))
-        return cursor_left(in) < SUMMARY_BYTES_MAX ? INCOMPLETE : MALFORMED;
+        return cursor_remaining(in) < SUMMARY_BYTES_MAX ? INCOMPLETE : MALFORMED;
 
     const int shift = head % SUMMARY_HAS_NTH;
     if (delta > (UINT64_MAX >> shift) - (end->place >> shift)) return MALFORMED;
@@ -148,7 +148,7 @@ bool range_check_summaries(struct cursor *in, bool is_all, struct range_position
 
     while (result == PARSED)
         result = get_summary(in, end, &hash);
-    return result == INCOMPLETE && !(is_all && cursor_left(in) > 0);
+    return result == INCOMPLETE && !(is_all && cursor_remaining(in) > 0);
 }
 
 /* ---- encoding edits ---- */
@@ -263,13 +263,13 @@ struct edit {
 
 static enum parsed get_edit(struct cursor *in, struct edit *out)
 {
-    const size_t left = cursor_left(in);
+    const size_t left = cursor_remaining(in);
 
     if (!get_varint(in, &out->skip) || !get_varint(in, &out->copy) ||
         !get_blob(in, &out->literal) || !get_u64(in, &out->checksum))
         return left < EDIT_BYTES_MAX ? INCOMPLETE : MALFORMED;
     if (out->copy > UINT64_MAX - out->skip) return MALFORMED;
-    return left - cursor_left(in) <= EDIT_BYTES_MAX ? PARSED : MALFORMED;
+    return left - cursor_remaining(in) <= EDIT_BYTES_MAX ? PARSED : MALFORMED;
 }
 
 struct range_decoder range_decoder_new(struct mem *mem, struct record_source old,
@@ -303,7 +303,8 @@ static enum parsed get_record(const struct range_decoder *d, struct cursor *in,
 {
     uint64_t len;
 
-    if (!get_varint(in, &len)) return cursor_left(in) < VARINT_BYTES_MAX ? INCOMPLETE : MALFORMED;
+    if (!get_varint(in, &len))
+        return cursor_remaining(in) < VARINT_BYTES_MAX ? INCOMPLETE : MALFORMED;
     if (len == 0 || len > d->record_bytes_max) return MALFORMED;
     return get_bytes(in, (size_t)len, record) ? PARSED : INCOMPLETE;
 }
@@ -324,10 +325,10 @@ bool range_has_record(const struct range_decoder *d)
 bool range_take_record(struct range_decoder *d, struct bytes *record)
 {
     struct cursor in = verified_output(d);
-    const size_t left = cursor_left(&in);
+    const size_t left = cursor_remaining(&in);
 
     if (d->has_failed || get_record(d, &in, record) != PARSED) return false;
-    byte_queue_remove(&d->out, left - cursor_left(&in));
+    byte_queue_remove(&d->out, left - cursor_remaining(&in));
     return true;
 }
 
@@ -373,7 +374,7 @@ uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t un
 
     byte_queue_compact(&d->out);
     while (d->scan.work - before < units &&
-           range_can_decode(d, (struct bytes){edits->at, cursor_left(edits)}, output_bytes)) {
+           range_can_decode(d, (struct bytes){edits->at, cursor_remaining(edits)}, output_bytes)) {
         struct cursor in = *edits;
         struct edit edit;
 

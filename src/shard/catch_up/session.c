@@ -63,15 +63,16 @@ bool catch_up_is_supported(const struct shard *s)
 
 uint64_t catch_up_patience_ns(const struct shard *s, struct server_id peer)
 {
-    return rtt_timeout_ns(PATIENCE_MS * MS_NS, PATIENCE_ROUND_TRIPS, shard_peer_rtt_ns(s, peer));
+    return rtt_timeout_ns(PATIENCE_MS * NS_PER_MS, PATIENCE_ROUND_TRIPS,
+                          shard_peer_rtt_ns(s, peer));
 }
 
 /* Returns how many bytes may be unacknowledged, or received and not consumed. */
 static uint64_t window(const struct catch_up *c)
 {
     const struct shard *s = c->shard;
-    const bool is_distant = shard_peer_rtt_ns(s, c->config.peer) >= DISTANT_MS * MS_NS;
-    const size_t largest = mem_left(s->config.mem) / WINDOWS_FREE;
+    const bool is_distant = shard_peer_rtt_ns(s, c->config.peer) >= DISTANT_MS * NS_PER_MS;
+    const size_t largest = mem_available_bytes(s->config.mem) / WINDOWS_FREE;
 
     if (is_distant && largest >= WINDOW_BYTES) return WINDOW_BYTES;
     return largest >= CHANNEL_WINDOW_MIN ? CHANNEL_WINDOW_MIN : WINDOW_SMALL_BYTES;
@@ -81,7 +82,7 @@ struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *con
 {
     struct mem *mem = s->config.mem;
     const uint32_t range_bytes = s->config.snapshot_range_bytes;
-    struct catch_up *c = mem_zero(mem, sizeof *c);
+    struct catch_up *c = mem_alloc_zeroed(mem, sizeof *c);
 
     c->shard = s;
     c->config = *config;
@@ -117,7 +118,7 @@ static bool check_summaries(struct catch_up *c)
     if (all.len == c->checked) return true;
     struct cursor in = cursor_of((struct bytes){all.at + c->checked, all.len - c->checked});
     if (!range_check_summaries(&in, c->channel.in_ended, &c->checked_end)) return false;
-    c->checked = all.len - cursor_left(&in);
+    c->checked = all.len - cursor_remaining(&in);
     return true;
 }
 
@@ -153,7 +154,7 @@ bool catch_up_has_heard(const struct catch_up *c)
 
 static struct instant keepalive_at(const struct catch_up *c)
 {
-    return (struct instant){c->last_sent.ns + KEEPALIVE_MS * MS_NS};
+    return (struct instant){c->last_sent.ns + KEEPALIVE_MS * NS_PER_MS};
 }
 
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
@@ -185,7 +186,7 @@ bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
 /* Returns how many bytes of unsent edits may wait. */
 static uint64_t ahead_bytes(const struct catch_up *c)
 {
-    const size_t part = mem_left(c->shard->config.mem) / AHEAD_PART;
+    const size_t part = mem_available_bytes(c->shard->config.mem) / AHEAD_PART;
 
     if (part < AHEAD_MIN_BYTES) return AHEAD_MIN_BYTES;
     return part < AHEAD_MAX_BYTES ? part : AHEAD_MAX_BYTES;
@@ -237,8 +238,8 @@ static uint64_t encode_step(struct catch_up *c, uint64_t units)
     const uint64_t used = range_encode(&c->encoder, &in, channel->in_ended, units,
                                        &channel->out.buf);
 
-    channel_consume(channel, c->checked - cursor_left(&in), window(c));
-    c->checked = cursor_left(&in);
+    channel_consume(channel, c->checked - cursor_remaining(&in), window(c));
+    c->checked = cursor_remaining(&in);
     channel->out_ended = c->encoder.is_done;
     return used;
 }
@@ -269,7 +270,7 @@ static uint64_t decode(struct catch_up *c, uint64_t units)
     struct cursor in = cursor_of(edits);
     const uint64_t used = range_decode(&c->decoder, &in, units, decoded_bytes_max(c));
 
-    channel_consume(&c->channel, edits.len - cursor_left(&in), window(c));
+    channel_consume(&c->channel, edits.len - cursor_remaining(&in), window(c));
     if (counts != NULL) counts->snapshot_bytes_reused += c->decoder.reused - reused;
     return used;
 }
@@ -316,7 +317,7 @@ bool catch_up_take_record(struct catch_up *c, struct bytes *record)
 static struct instant timeout_at(const struct catch_up *c)
 {
     const uint64_t unreachable = c->heard.ns + catch_up_patience_ns(c->shard, c->config.peer);
-    const uint64_t stuck = c->moved.ns + STUCK_MS * MS_NS;
+    const uint64_t stuck = c->moved.ns + STUCK_MS * NS_PER_MS;
 
     /* A receiver that has all edits no longer depends on the sender. */
     if (!c->config.is_sender && c->channel.in_ended) return (struct instant){stuck};
@@ -337,7 +338,7 @@ enum catch_up_state catch_up_state(const struct catch_up *c)
 struct instant catch_up_wake(const struct catch_up *c)
 {
     struct instant at = timeout_at(c);
-    const uint64_t retry = c->shard->now.ns + RATE_RETRY_MS * MS_NS;
+    const uint64_t retry = c->shard->now.ns + RATE_RETRY_MS * NS_PER_MS;
 
     if (c->config.is_initiator && keepalive_at(c).ns < at.ns) at = keepalive_at(c);
     if (c->is_paced && retry < at.ns) at.ns = retry;

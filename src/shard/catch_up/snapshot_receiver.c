@@ -85,7 +85,7 @@ static bool is_same_attempt(const struct snapshot_receiver *r, const struct raft
 static void begin_session(struct shard *s, struct snapshot_receiver *r)
 {
     for (uint32_t i = 0; i < 2 && !s->wants_full_snapshot; i++)
-        r->old[i] = store_snapshot_open_old(s->store);
+        r->old[i] = store_snapshot_open_lenient(s->store);
     if (r->old[0] == NULL || r->old[1] == NULL) end_session(r);
     r->seed = prng_next(&s->prng) ^ s->now.ns;
     r->omitted = r->records;
@@ -101,7 +101,7 @@ static void begin_session(struct shard *s, struct snapshot_receiver *r)
 static void note_offer(struct shard *s, const struct raft_msg *m)
 {
     if (s->receiver == NULL) {
-        s->receiver = mem_zero(s->config.mem, sizeof *s->receiver);
+        s->receiver = mem_alloc_zeroed(s->config.mem, sizeof *s->receiver);
         s->receiver->outbox = buf_new(s->config.mem);
     }
     struct snapshot_receiver *r = s->receiver;
@@ -110,7 +110,7 @@ static void note_offer(struct shard *s, const struct raft_msg *m)
     r->offer.data = (struct bytes){NULL, 0};
     r->applied = s->applied;
     r->has_requested = false;
-    r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * MS_NS;
+    r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * NS_PER_MS;
 }
 
 /* Returns whether the old data is ready. Only data in a checkpoint can be reused. So the
@@ -121,7 +121,7 @@ static bool prepare(struct shard *s, struct snapshot_receiver *r)
     const struct log_index applicable = repair_apply_limit(s, shard_status(s).commit);
 
     if (s->applied.v != r->applied.v || s->job_kind == SHARD_JOB_CHECKPOINT)
-        r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * MS_NS;
+        r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * NS_PER_MS;
     r->applied = s->applied;
     if (s->wants_full_snapshot || s->disk_full || s->now.ns >= r->waits_until.ns)
         return s->job == NULL;
@@ -130,7 +130,7 @@ static bool prepare(struct shard *s, struct snapshot_receiver *r)
         store_memtable_bytes(s->store) > s->config.snapshot_small_bytes)
         r->has_requested = s->want_checkpoint = true;
     return s->job == NULL &&
-           !(r->has_requested && (s->want_checkpoint || store_is_frozen(s->store)));
+           !(r->has_requested && (s->want_checkpoint || store_has_frozen_memtable(s->store)));
 }
 
 static bool on_offer(struct shard *s, const struct raft_msg *m)
@@ -193,7 +193,7 @@ void snapshot_receiver_step(struct shard *s)
     if (r == NULL || r->catch_up == NULL) return;
     catch_up_work_share(r->catch_up);
     for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record); r->records++)
-        store_snapshot_frame(&s->install.backlog, record, &r->chain);
+        store_snapshot_append_record(&s->install.backlog, record, &r->chain);
 }
 
 void snapshot_receiver_send(struct shard *s)

@@ -61,7 +61,7 @@ void snapshot_sender_open(struct shard *s, struct shard_sender *x)
     store_snapshot_close(x->snap);
     x->snap = store_snapshot_open(s->store);
     if (x->snap == NULL) return;
-    x->session = mem_zero(s->config.mem, sizeof *x->session);
+    x->session = mem_alloc_zeroed(s->config.mem, sizeof *x->session);
     x->session->attempt = s->now.ns;
     x->session->outbox = buf_new(s->config.mem);
 }
@@ -122,14 +122,14 @@ static struct raft_msg message_for(const struct shard *s, const struct shard_sen
 /* Sends the offer if it is due. Returns false if the leader has waited too long. */
 static bool offer(struct shard *s, struct shard_sender *x)
 {
-    const uint64_t waited_ms = (s->now.ns - x->moved.ns) / MS_NS;
+    const uint64_t waited_ms = (s->now.ns - x->moved.ns) / NS_PER_MS;
     const uint64_t pause_ms = OFFER_MS_MIN + waited_ms / OFFER_WAIT_PART;
     struct raft_msg m = message_for(s, x, RAFT_OFFER);
 
     if (waited_ms > OFFER_LIMIT_MS) return false;
     if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to)) return false;
     if (s->now.ns < x->resend.ns) return true;
-    x->resend.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * MS_NS;
+    x->resend.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * NS_PER_MS;
     m.data = buf_bytes(&x->window);
     shard_queue_message(s, &m);
     return true;

@@ -20,7 +20,7 @@ struct shard_access {
 static void advance(struct shard *s, struct instant now)
 {
     s->access->now = now;
-    (void)history_advance(s->history, store_count(s->store), now);
+    (void)history_advance(s->history, store_key_count(s->store), now);
 }
 
 static inline void record(struct shard *s, uint32_t hash, struct instant now)
@@ -42,7 +42,7 @@ static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
     if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
     /* An ordinary access directly follows the lookup that found the key. */
     const uint32_t hash = despite_no_touch ? history_hash(key)
-                                           : history_hash_at(store_last_place(s->store));
+                                           : history_hash_at(store_last_lookup_position(s->store));
     /* A command on a collection looks its key up again after each change. */
     if (hash == s->access->last_found) return;
     s->access->last_found = hash;
@@ -75,8 +75,8 @@ void access_follow_policy(struct shard *s)
     s->history = history_new(s->config.mem, kind, s->now);
     s->access = mem_alloc(s->config.mem, sizeof *s->access);
     *s->access = (struct shard_access){.report = buf_new(s->config.mem)};
-    s->view.record = view_record;
-    s->view.access = view_access;
+    s->view.record_access = view_record;
+    s->view.access_stats = view_access;
 }
 
 void access_free(struct shard *s)
@@ -87,8 +87,8 @@ void access_free(struct shard *s)
     mem_free(s->config.mem, s->access, sizeof *s->access);
     s->history = NULL;
     s->access = NULL;
-    s->view.record = NULL;
-    s->view.access = NULL;
+    s->view.record_access = NULL;
+    s->view.access_stats = NULL;
 }
 
 void access_next_command(struct shard *s)
@@ -98,8 +98,8 @@ void access_next_command(struct shard *s)
 
 void access_record_effect(struct shard *s, const struct effect *e)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_CLEAR || e->kind == EFFECT_WIPE ||
-        e->kind == EFFECT_SWEEP || e->type >= ITEM_PAGE)
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_DELETE || e->kind == EFFECT_FLUSH ||
+        e->kind == EFFECT_FREE_PAGES || e->type >= ITEM_PAGE)
         return;
     const uint32_t hash = history_hash(e->kind == EFFECT_RENAME ? e->value : e->key);
 

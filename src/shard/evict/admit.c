@@ -21,7 +21,7 @@ enum shard_refusal admit_growth(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;
 
-    if (ev == NULL || ev->size.upto != DATA_SIZE_COMPLETE) return SHARD_TAKEN;
+    if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE) return SHARD_TAKEN;
     const uint64_t limit = shard_data_limit(s);
     if (limit == 0) return SHARD_TAKEN;
     if (!exceeds_allowance(s) &&
@@ -48,7 +48,7 @@ enum shard_refusal admit_request(const struct shard *s, const struct shard_reque
 
     for (uint32_t i = 0; limit > 0 && i < q->n_commands; i++) {
         const struct command *c = q->commands[i];
-        if (command_may_grow(c, q->args[i], q->n_args[i]))
+        if (command_may_add_data(c, q->args[i], q->n_args[i]))
             grows = true;
         else if (command_is_script(c) && (c->flags & CF_WRITE) != 0)
             has_script = true;

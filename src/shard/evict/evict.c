@@ -18,7 +18,7 @@ enum {
 
 static void begin(struct shard *s, struct data_size size)
 {
-    s->eviction = mem_zero(s->config.mem, sizeof *s->eviction);
+    s->eviction = mem_alloc_zeroed(s->config.mem, sizeof *s->eviction);
     s->eviction->size = size;
     victims_init(&s->eviction->victims, s->config.mem);
 }
@@ -54,14 +54,14 @@ static bool has_dead_pages(struct shard *s)
 {
     struct bytes key;
 
-    return !s->config.evict_bugs.ignores_dead && store_dead(s->store, &key);
+    return !s->config.evict_bugs.ignores_dead && store_find_deleted_tree(s->store, &key);
 }
 
 static struct effect eviction_of(const struct victim *v)
 {
     return (struct effect){
-        .kind = EFFECT_CLEAR,
-        .flags = EFFECT_EVICTED | (item_has_fields(v->type) ? EFFECT_ELEMENTS : 0),
+        .kind = EFFECT_DELETE,
+        .flags = EFFECT_EVICTED | (item_is_tree_type(v->type) ? EFFECT_WAS_COLLECTION : 0),
         .key = v->key,
     };
 }
@@ -106,7 +106,7 @@ static enum victim_search log_entry(struct shard *s)
         evict_key(s, &v);
         excess -= v.bytes < excess ? v.bytes : excess;
     }
-    if (has_dead_pages(s)) expiry_sweep_dead(s, store_count_staged(s->store) + 1);
+    if (has_dead_pages(s)) expiry_sweep_dead(s, store_staged_count(s->store) + 1);
     evaluation_end(s, READ_ANY, &condition);
     return search;
 }
@@ -129,7 +129,7 @@ static void note_search(struct shard *s, enum victim_search search)
                           (s->applied.v >= ev->failed_at.v || ev->exhausted_at.v == last.v ||
                            s->limit.policy == EVICT_NONE);
     ev->exhausted_at.v = is_final ? last.v : 0;
-    ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + MS_NS;
+    ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + NS_PER_MS;
 }
 
 /* Returns whether the leader can log deletes now. Deleted keys occupy memory until a
@@ -138,14 +138,14 @@ static bool may_log(const struct shard *s, const struct wal *wal)
 {
     static const struct shard_request none = {.n_commands = 0};
 
-    return shard_may_write(s, &none) == SHARD_TAKEN && wal_room(wal) &&
-           (!store_is_frozen(s->store) || mem_room(s->config.mem, 0));
+    return shard_may_write(s, &none) == SHARD_TAKEN && wal_has_space(wal) &&
+           (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));
 }
 
 /* Evicts as much as one iteration allows. Returns when to continue, or 0. */
 static struct instant evict(struct shard *s, const struct wal *wal)
 {
-    const uint64_t before = store_count_staged(s->store);
+    const uint64_t before = store_staged_count(s->store);
     const uint64_t written = before > s->staged_left ? before - s->staged_left : 0;
     const uint64_t most = before + written + ITEMS_PER_ITERATION;
     struct eviction *ev = s->eviction;
@@ -156,24 +156,24 @@ static struct instant evict(struct shard *s, const struct wal *wal)
         if (staged >= most || !may_log(s, wal)) break;
         search = log_entry(s);
         /* A corrupt record can keep an entry from changing anything. */
-        if (search == VICTIM_FOUND && store_count_staged(s->store) == staged) search = VICTIM_LATER;
-        staged = store_count_staged(s->store);
+        if (search == VICTIM_FOUND && store_staged_count(s->store) == staged) search = VICTIM_LATER;
+        staged = store_staged_count(s->store);
     }
-    note_search(s, store_count_staged(s->store) > before ? VICTIM_FOUND : search);
+    note_search(s, store_staged_count(s->store) > before ? VICTIM_FOUND : search);
     if (excess_bytes(s) == 0 || ev->exhausted_at.v != 0) return (struct instant){0};
-    return ev->failed_at.v == 0 ? s->now : (struct instant){s->now.ns + MS_NS};
+    return ev->failed_at.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
 }
 
 /* Implements the deliberate bug evict_bugs.on_follower. */
 static void evict_on_follower(struct shard *s)
 {
     const uint64_t limit = shard_data_limit(s);
-    struct key_place place;
+    struct key_position place;
     struct item item;
     struct victim v;
 
     if (limit == 0 || shard_data_size(s).bytes <= limit || store_has_staged(s->store) ||
-        !store_walk(s->store, (struct key_place){0}, 0, &place, &v.key, &item))
+        !store_next_key(s->store, (struct key_position){0}, 0, &place, &v.key, &item))
         return;
     v.type = ITEM_STRING;
     const struct effect e = eviction_of(&v);
@@ -203,7 +203,7 @@ static void maintain_size(struct shard *s)
 static bool is_size_ready(const struct shard *s)
 {
     return s->eviction != NULL && evict_is_configured(s) &&
-           s->eviction->size.upto == DATA_SIZE_COMPLETE;
+           s->eviction->size.counted_upto == DATA_SIZE_COMPLETE;
 }
 
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
@@ -215,7 +215,7 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
     if (is_size_ready(s) && excess_bytes(s) == 0) {
         note_search(s, VICTIM_FOUND);
     } else if (!may_log(s, wal)) {
-        out->wake.ns = s->now.ns + RETRY_MS * MS_NS;
+        out->wake.ns = s->now.ns + RETRY_MS * NS_PER_MS;
         /* Writes wait for another reason now, which must not make them fail with OOM. */
         if (s->eviction != NULL) s->eviction->over_since.ns = 0;
     } else if (is_size_ready(s)) {

@@ -35,7 +35,7 @@ struct bucket {
 };
 
 /* The buckets are stored in segments. Only the first segment can be smaller than this. */
-enum { SEGMENT_BUCKETS = MEM_PART / sizeof(struct bucket) };
+enum { SEGMENT_BUCKETS = MEM_SLAB_BYTES / sizeof(struct bucket) };
 
 struct history {
     struct mem *mem;
@@ -149,14 +149,14 @@ static void add_capacity(struct history *h)
                                  2 * (size_t)n * sizeof(struct bucket *));
         h->segments_cap = 2 * n;
     }
-    h->segments[n] = mem_alloc(h->mem, MEM_PART);
+    h->segments[n] = mem_alloc(h->mem, MEM_SLAB_BYTES);
     h->capacity += SEGMENT_BUCKETS;
 }
 
 static void free_last_segment(struct history *h)
 {
     h->capacity -= SEGMENT_BUCKETS;
-    mem_free(h->mem, h->segments[h->capacity / SEGMENT_BUCKETS], MEM_PART);
+    mem_free(h->mem, h->segments[h->capacity / SEGMENT_BUCKETS], MEM_SLAB_BYTES);
 }
 
 /* Adds a bucket, and moves the entries that now belong there. */
@@ -204,7 +204,7 @@ struct history *history_new(struct mem *mem, enum history_kind kind, struct inst
         .mask = BUCKETS_MIN - 1,
         .keys_max = UINT64_MAX,
     };
-    h->segments[0] = mem_zero(mem, BUCKETS_MIN * sizeof(struct bucket));
+    h->segments[0] = mem_alloc_zeroed(mem, BUCKETS_MIN * sizeof(struct bucket));
     (void)history_advance(h, 0, now);
     h->created = h->clock;
     return h;

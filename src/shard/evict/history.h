@@ -34,7 +34,7 @@ static inline uint32_t history_hash(struct bytes key)
 }
 
 /* Returns history_hash() of the key at this position in the store's order. */
-static inline uint32_t history_hash_at(struct key_place place)
+static inline uint32_t history_hash_at(struct key_position place)
 {
     return (uint32_t)place.v;
 }

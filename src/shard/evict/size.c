@@ -13,14 +13,15 @@ static const uint8_t size_key[] = {SYSTEM_SIZE};
 
 bool size_load(struct shard *s, struct data_size *out)
 {
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     struct item item;
 
     *out = (struct data_size){0};
-    if (!store_find_system(s->store, (struct bytes){size_key, sizeof size_key}, &item))
-        return store_failures(s->store) != failures;
+    if (!store_find_system_item(s->store, (struct bytes){size_key, sizeof size_key}, &item))
+        return store_read_failure_count(s->store) != failures;
     struct cursor in = cursor_of(item.value);
-    if (get_u64(&in, &out->bytes) && !get_u64(&in, &out->upto)) out->upto = DATA_SIZE_COMPLETE;
+    if (get_u64(&in, &out->bytes) && !get_u64(&in, &out->counted_upto))
+        out->counted_upto = DATA_SIZE_COMPLETE;
     return true;
 }
 
@@ -32,7 +33,7 @@ struct shard_size shard_data_size(struct shard *s)
         size = s->eviction->size;
     else if (evict_is_configured(s))
         (void)size_load(s, &size);
-    return (struct shard_size){size.bytes, size.upto == DATA_SIZE_COMPLETE};
+    return (struct shard_size){size.bytes, size.counted_upto == DATA_SIZE_COMPLETE};
 }
 
 void size_count(struct shard *s)
@@ -41,7 +42,8 @@ void size_count(struct shard *s)
     const bool is_limited = work != NULL && work->apply_max < COUNT_STEPS_MAX;
     struct data_size next = s->eviction->size;
 
-    data_size_count(s->store, &next, is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
+    data_size_continue_count(s->store, &next,
+                             is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* A step that has met a corrupt record is left to the next leader, if there is one. */
     if (!corruption_makes_wait(s)) s->eviction->size = next;
 }
@@ -65,10 +67,10 @@ void size_log(struct shard *s, bool is_new)
 {
     const struct data_size *size = &s->eviction->size;
     uint8_t value[2 * sizeof(uint64_t)];
-    const size_t len = size->upto == DATA_SIZE_COMPLETE ? sizeof(uint64_t) : sizeof value;
+    const size_t len = size->counted_upto == DATA_SIZE_COMPLETE ? sizeof(uint64_t) : sizeof value;
 
     store_u64le(value, size->bytes);
-    store_u64le(value + sizeof(uint64_t), size->upto);
+    store_u64le(value + sizeof(uint64_t), size->counted_upto);
     log_effect(s, (struct effect){.kind = EFFECT_PUT,
                                   .flags = is_new ? EFFECT_CREATED : 0,
                                   .type = ITEM_STRING,
@@ -77,7 +79,7 @@ void size_log(struct shard *s, bool is_new)
 
 void size_log_removal(struct shard *s)
 {
-    log_effect(s, (struct effect){.kind = EFFECT_CLEAR});
+    log_effect(s, (struct effect){.kind = EFFECT_DELETE});
 }
 
 bool size_add_entry(struct shard *s)
@@ -86,5 +88,5 @@ bool size_add_entry(struct shard *s)
     const struct data_size before = *size;
 
     data_size_add_entry(s->store, s->next_index, size, s->config.evict_bugs.pages_uncounted);
-    return size->bytes != before.bytes || size->upto != before.upto;
+    return size->bytes != before.bytes || size->counted_upto != before.counted_upto;
 }

@@ -33,7 +33,7 @@ void victims_init(struct victims *v, struct mem *mem)
 {
     *v = (struct victims){.candidates = buf_new(mem)};
     for (uint64_t i = 0; i < VICTIMS_CURSORS; i++)
-        v->cursors[i].v = (UINT64_C(1) << KEY_PLACE_BITS) / VICTIMS_CURSORS * i;
+        v->cursors[i].v = (UINT64_C(1) << KEY_POSITION_BITS) / VICTIMS_CURSORS * i;
 }
 
 void victims_free(struct victims *v)
@@ -64,8 +64,8 @@ static uint64_t rank_of_item(const struct shard *s, const struct item *item)
 {
     const enum evict_policy policy = s->limit.policy;
 
-    if (policy == EVICT_LRM || policy == EVICT_VOLATILE_LRM) return ~item->change.v;
-    return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->deadline_ms : 0;
+    if (policy == EVICT_LRM || policy == EVICT_VOLATILE_LRM) return ~item->changed_at_index.v;
+    return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->expires_at_ms : 0;
 }
 
 /* Sets *out and returns true if the key is eligible and has at least the rank `least`. */
@@ -76,7 +76,7 @@ static bool take(struct shard *s, struct bytes key, uint64_t least, struct victi
     if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least) return false;
     if (is_locked(s, key) || close_refuses_key(s, key, true)) return false;
     if (reshard_is_frozen(s, key) || !store_find(s->store, key, &item)) return false;
-    if (needs_ttl(s) && item.deadline_ms == 0) return false;
+    if (needs_ttl(s) && item.expires_at_ms == 0) return false;
     if (!uses_history(s) && rank_of_item(s, &item) < least) return false;
     *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};
     return true;
@@ -93,33 +93,34 @@ struct sample {
     uint64_t ranks[SAMPLE_KEYS];
 };
 
-static bool sample_key(void *ctx, struct key_place place, struct bytes key, const struct item *item)
+static bool sample_key(void *ctx, struct key_position place, struct bytes key,
+                       const struct item *item)
 {
     struct sample *x = ctx;
     const struct shard *s = x->s;
 
-    if (x->keys.n == x->keys.most) return false;
-    if ((x->needs_ttl && item->deadline_ms == 0) || (s->claims != NULL && is_locked(s, key)))
+    if (x->keys.n == x->keys.n_max) return false;
+    if ((x->needs_ttl && item->expires_at_ms == 0) || (s->claims != NULL && is_locked(s, key)))
         return true;
     x->ranks[x->keys.n] = rank_of_item(s, item);
     key_sample_add(&x->keys, place, key);
-    return x->keys.n < x->keys.most;
+    return x->keys.n < x->keys.n_max;
 }
 
-/* Adds keys until the sample has x->keys.most keys. Returns false at the end of the keys. */
+/* Adds keys until the sample has x->keys.n_max keys. Returns false at the end of the keys. */
 static bool sample_run(struct sample *x, struct store_scan *scan)
 {
     return x->reads_items ? store_scan(x->s->store, scan)
-                          : store_sample(x->s->store, scan, &x->keys);
+                          : store_sample_keys(x->s->store, scan, &x->keys);
 }
 
 /* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
  * outnumber the stored keys. Request a checkpoint when they have cost as much as one. */
 static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
 {
-    if (store_is_frozen(s->store)) return;
+    if (store_has_frozen_memtable(s->store)) return;
     v->deleted += deleted;
-    if (v->deleted < CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_count(s->store))
+    if (v->deleted < CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_key_count(s->store))
         return;
     v->deleted = 0;
     shard_want_checkpoint(s);
@@ -128,7 +129,7 @@ static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
 static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 {
     struct store_scan scan = {
-        .omits_staged = store_count_staged(s->store) * STAGED_PART < store_count(s->store),
+        .omits_staged = store_staged_count(s->store) * STAGED_PART < store_key_count(s->store),
         .visit = sample_key,
         .ctx = x,
     };
@@ -139,25 +140,25 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
     x->reads_items = x->needs_ttl || s->limit.policy == EVICT_LRM || !scan.omits_staged;
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
-        x->keys.most = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
+        x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
         scan.from = v->cursors[i];
         scan.steps = CURSOR_STEPS;
         if (!sample_run(x, &scan)) {
             scan.from.v = 0;
-            if (x->keys.n < x->keys.most && !sample_run(x, &scan)) scan.from.v = 0;
+            if (x->keys.n < x->keys.n_max && !sample_run(x, &scan)) scan.from.v = 0;
         }
         v->cursors[i] = scan.from;
     }
-    note_deleted(s, v, scan.deleted * (x->reads_items ? READ_TIMES : 1));
+    note_deleted(s, v, scan.n_deleted * (x->reads_items ? READ_TIMES : 1));
 }
 
 static void rank_by_history(struct shard *s, struct sample *x)
 {
-    (void)history_advance(s->history, store_count(s->store), s->now);
+    (void)history_advance(s->history, store_key_count(s->store), s->now);
     for (uint32_t i = 0; i < x->keys.n; i++)
-        history_prefetch(s->history, history_hash_at(x->refs[i].place));
+        history_prefetch(s->history, history_hash_at(x->refs[i].position));
     for (uint32_t i = 0; i < x->keys.n; i++)
-        x->ranks[i] = history_coldness(s->history, history_hash_at(x->refs[i].place));
+        x->ranks[i] = history_coldness(s->history, history_hash_at(x->refs[i].position));
 }
 
 /* Sets `best` to the indexes of the sample's `n` highest ranks, highest first. */
@@ -191,7 +192,7 @@ static void find_candidates(struct shard *s, struct victims *v)
         buf_put_blob(&v->candidates, key);
         store_prefetch_effect(s->store, &(struct effect){.key = key});
     }
-    store_expected(s->store);
+    store_finish_prefetch(s->store);
     buf_free(&x.keys.copies);
 }
 
@@ -208,7 +209,7 @@ static bool take_candidate(struct shard *s, struct victims *v, struct victim *ou
     in.at += v->next;
     while (!found && get_u64(&in, &rank) && get_blob(&in, &key))
         found = take(s, key, rank, out);
-    v->next = v->candidates.len - cursor_left(&in);
+    v->next = v->candidates.len - cursor_remaining(&in);
     return found;
 }
 
@@ -219,15 +220,15 @@ static enum victim_search take_from_index(struct shard *s, struct victim *out)
     uint32_t steps = INDEX_STEPS;
     struct bytes key;
 
-    if (!store_due(s->store, (struct wall){INT64_MAX}, &steps, &key))
+    if (!store_next_expired_key(s->store, (struct wall_time){INT64_MAX}, &steps, &key))
         return steps > 0 ? VICTIM_NONE : VICTIM_LATER;
     if (take(s, key, 0, out)) return VICTIM_FOUND;
-    return store_ttls(s->store).keys == 0 ? VICTIM_NONE : VICTIM_LATER;
+    return store_ttl_totals(s->store).keys == 0 ? VICTIM_NONE : VICTIM_LATER;
 }
 
 enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out)
 {
-    if (s->limit.policy == EVICT_NONE || store_count(s->store) == 0) return VICTIM_NONE;
+    if (s->limit.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
     if (needs_ttl(s) && (s->limit.policy == EVICT_VOLATILE_TTL || v->from_index > 0)) {
         const enum victim_search search = take_from_index(s, out);
         if (search == VICTIM_NONE)

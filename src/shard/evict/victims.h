@@ -19,7 +19,7 @@
 enum { VICTIMS_CURSORS = 4 };
 
 struct victims {
-    struct key_place cursors[VICTIMS_CURSORS];
+    struct key_position cursors[VICTIMS_CURSORS];
     /* The candidates, coldest first, each as a u64 rank and a blob, the key. Those before
      * offset `next` have been used. */
     struct buf candidates;

@@ -5,7 +5,7 @@
 #include "shard/shard.h"
 
 struct shard_conflict {
-    struct wall time;
+    struct wall_time time;
     enum policy_conflict policy;
     struct bytes key;
     struct server_id winner; /* The server that wrote the visible value, or 0. */

@@ -52,17 +52,17 @@ struct causal *site_core(struct shard *s, struct bytes saved, struct log_index b
 static struct site *site_new(struct shard *s, bool lww, struct bytes saved, struct log_index base)
 {
     struct mem *mem = s->config.mem;
-    struct site *site = mem_zero(mem, sizeof *site);
+    struct site *site = mem_alloc_zeroed(mem, sizeof *site);
     site->lww = lww;
     site->ready = true;
     site->conflict = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
-    s->view.many = &site_many;
+    s->view.multi_master = &site_many;
     site->causal = site_core(s, saved, base);
     /* This server saved the replication state itself, so that state must decode. */
     check(site->causal != NULL);
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
-    site->grew = site->replicated.vector = vector_new(mem);
+    site->grew = site->replicated.vector = version_vector_new(mem);
     site->whole = buf_new(mem);
     site->found_key = buf_new(mem);
     site->meta = buf_new(mem);
@@ -118,12 +118,12 @@ void site_free(struct shard *s)
     mem_free(s->config.mem, site->letters, site->letters_cap * sizeof *site->letters);
     buf_free(&site->said);
     back_free(site, s->config.mem);
-    merge_free(site->merge);
+    merge_function_free(site->merge);
     buf_free(&site->script);
     cell_free(&site->cell);
     cell_free(&site->element);
-    vector_free(&site->grew);
-    vector_free(&site->replicated.vector);
+    version_vector_free(&site->grew);
+    version_vector_free(&site->replicated.vector);
     buf_free(&site->whole);
     buf_free(&site->found_key);
     buf_free(&site->meta);
@@ -165,18 +165,19 @@ struct bytes site_saved(struct bytes extra)
 
     const bool ok = raft_config_get(&in, &config) && get_u8(&in, &format) && get_u8(&in, &flags);
     check(ok);
-    return (struct bytes){in.at, cursor_left(&in)};
+    return (struct bytes){in.at, cursor_remaining(&in)};
 }
 
-struct cells *site_cells(struct shard *s, const struct store_base *base)
+struct cell_decoder *site_cells(struct shard *s, const struct store_base *base)
 {
     struct causal *core = site_core(s, site_saved(base->extra), base->index);
     struct buf vector = buf_new(s->config.mem);
 
     /* This server saved the replication state itself, so that state must decode. */
     check(core != NULL);
-    struct cells *cells = cells_new(s->config.mem, s->site->lww, causal_writers(core));
-    vector_encode(&vector, causal_vector(core));
+    struct cell_decoder *cells = cell_decoder_new(s->config.mem, s->site->lww,
+                                                  causal_writers(core));
+    version_vector_encode(&vector, causal_vector(core));
     cells->position = hash64(buf_bytes(&vector));
     buf_free(&vector);
     causal_free(core);
@@ -188,19 +189,19 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
  * keeps their digests comparable. */
 struct kv_job *site_digest(struct shard *s)
 {
-    const struct store_base base = store_base(s->store);
+    const struct store_base base = store_checkpoint_base(s->store);
     struct site *site = s->site;
 
     site->digested = site_cells(s, &base);
-    site->digested->from_ms = (s->wall.ms / MINUTE_MS + 1) * MINUTE_MS;
-    struct kv_job *job = store_digest(s->store, site->digested, false);
+    site->digested->expiry_cutoff_ms = (s->wall.ms / MINUTE_MS + 1) * MINUTE_MS;
+    struct kv_job *job = store_digest_job(s->store, site->digested, false);
     if (job == NULL) site_digest_done(s);
     return job;
 }
 
 void site_digest_done(struct shard *s)
 {
-    cells_free(s->site->digested);
+    cell_decoder_free(s->site->digested);
     s->site->digested = NULL;
 }
 
@@ -210,7 +211,7 @@ bool site_open(struct shard *s, struct cursor saved, struct log_index base)
 
     if (!get_u8(&saved, &format) || format != SAVED_FORMAT) return false;
     if (!get_u8(&saved, &flags) || flags > 3) return false;
-    s->site = site_new(s, flags & 1, (struct bytes){saved.at, cursor_left(&saved)}, base);
+    s->site = site_new(s, flags & 1, (struct bytes){saved.at, cursor_remaining(&saved)}, base);
     s->site->ready = flags >> 1;
     return true;
 }
@@ -233,7 +234,7 @@ void shard_policy(struct shard *s, const struct policy *p)
     s->site->conflict = p->conflict;
     s->site->strict = p->strict;
     if (bytes_equal(buf_bytes(&s->site->script), p->script)) return;
-    merge_free(s->site->merge);
+    merge_function_free(s->site->merge);
     s->site->merge = NULL;
     s->site->script.len = 0;
     buf_put(&s->site->script, p->script.at, p->script.len);
@@ -305,7 +306,7 @@ static bool read_back(struct shard *s, struct log_index index, struct raft_entry
     return true;
 }
 
-void site_loaded(struct shard *s, const struct wal_read_done *done)
+void site_loaded(struct shard *s, const struct wal_read_result *done)
 {
     struct site_back *b = &s->site->back;
     const uint32_t n = done->failed ? 0 : done->n_records;
@@ -360,7 +361,7 @@ static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_
 
     if (!site_entry(ctx, index, &e)) return CAUSAL_AWAY;
     if (e.kind != RAFT_COMMAND) return CAUSAL_LOCAL;
-    (void)entry_effects(e.payload, &meta);
+    (void)entry_effects_cursor(e.payload, &meta);
     if (meta.len == 0) return CAUSAL_LOCAL;
     out->payload = e.payload;
     out->block = e.block;
@@ -390,9 +391,9 @@ struct log_index site_change(const struct shard *s, struct log_index change)
 struct shard_position site_position(const struct shard *s)
 {
     const uint64_t writer = causal_last(s->site->causal).writer;
-    const struct vector *durable = causal_durable_vector(s->site->causal);
+    const struct version_vector *durable = causal_durable_vector(s->site->causal);
 
-    return (struct shard_position){{vector_of(durable, writer)}, {writer}, true};
+    return (struct shard_position){{version_vector_get(durable, writer)}, {writer}, true};
 }
 
 /* If this replica has received other replicas' writes since its own last write, this
@@ -452,17 +453,17 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     struct bytes key;
     struct item item;
 
-    if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
+    if (!store_next_expired_key(s->store, (struct wall_time){before_ms}, steps, &key)) return false;
     const bool was_key = site_load(s, key, &item);
     if (meta_is_crdt_collection(item.meta)) return false;
     /* Some replica may not have received the key's last change yet, so try again
      * later. */
-    if (item.change.v > seen.v) return false;
-    cell_forget(&s->site->cell, before_ms);
+    if (item.changed_at_index.v > seen.v) return false;
+    cell_remove_garbage(&s->site->cell, before_ms);
     site_store(s, key, was_key, &out);
-    if (out.kind == EFFECT_PUT && out.deadline_ms == item.deadline_ms) return false;
-    if (out.kind == EFFECT_CLEAR && was_key) out.flags |= EFFECT_EXPIRED;
-    if (out.kind == EFFECT_CLEAR && was_key) notifications_site_expired(s, out.key);
+    if (out.kind == EFFECT_PUT && out.expires_at_ms == item.expires_at_ms) return false;
+    if (out.kind == EFFECT_DELETE && was_key) out.flags |= EFFECT_EXPIRED;
+    if (out.kind == EFFECT_DELETE && was_key) notifications_site_expired(s, out.key);
     shard_emit(s, &out);
     return true;
 }
@@ -470,14 +471,15 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 /* Cleans up the next key that has tombstones or expired data to remove, if that key is a
  * collection. This uses a separate log entry, because unlike the cleanup of strings it
  * may have to be replicated. */
-static bool forget_crdt_collection(struct shard *s, struct wall now, struct settled settled,
+static bool forget_crdt_collection(struct shard *s, struct wall_time now, struct settled settled,
                                    uint32_t *steps)
 {
     struct bytes key;
     struct item item;
 
     if (!site_may_log(s) || !s->site->ready) return false;
-    if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
+    if (!store_next_expired_key(s->store, (struct wall_time){settled.time_ms}, steps, &key))
+        return false;
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     evaluation_begin(s, now);
     const bool any = site_collection_forget(s, key, settled);
@@ -487,7 +489,7 @@ static bool forget_crdt_collection(struct shard *s, struct wall now, struct sett
     return any;
 }
 
-bool site_expire(struct shard *s, struct wall now)
+bool site_expire(struct shard *s, struct wall_time now)
 {
     struct settled settled = causal_settled(s->site->causal);
     uint32_t steps = FORGET_STEPS, n = 0;
@@ -520,7 +522,7 @@ void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
 }
 
 bool shard_hear(struct shard *s, struct server_id from, struct bytes body, struct block *block,
-                bool has_room, struct instant now, struct wall wall)
+                bool has_room, struct instant now, struct wall_time wall)
 {
     s->now = now;
     if (s->acceptor != NULL) return corruption_acceptor_receive(s, from, body, block, has_room);
@@ -596,7 +598,7 @@ static struct instant sooner(struct instant a, struct instant b)
  * check again, or 0. */
 static struct instant expire_back(struct shard *s)
 {
-    const struct instant until = {s->site->back.used.ns + BACK_KEPT_MS * MS_NS};
+    const struct instant until = {s->site->back.used.ns + BACK_KEPT_MS * NS_PER_MS};
 
     if (s->site->back.cap == 0) return (struct instant){0};
     if (s->now.ns < until.ns) return until;
@@ -619,7 +621,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site *site = s->site;
     struct causal_out c;
-    struct wall due;
+    struct wall_time due;
 
     causal_durable(site->causal, s->applied);
     /* A halted replica must still send its writes, or it could never leave the shard. */
@@ -628,7 +630,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         site->begun = true;
     }
     if (!site->begun) {
-        const struct instant later = {s->now.ns + TIME_KNOWN_MS * MS_NS};
+        const struct instant later = {s->now.ns + TIME_KNOWN_MS * NS_PER_MS};
         if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
         site_recovery_before_job(s, out);
         return;
@@ -641,7 +643,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     }
     causal_window(site->causal, s->config.budget->window, s->config.budget->announces);
     causal_round_trip(site->causal, shard_rtt_ns(s));
-    const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
+    const bool forgets = store_next_expiry_time(s->store, &due) && due.ms <= s->wall.ms;
     causal_end_iteration(site->causal, s->now, s->wall, forgets, &c);
     give_letters(s, &c, out);
     count_flow(s, &c);

@@ -85,7 +85,7 @@ struct site_queued {
 /* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
 enum { SITE_CONFLICTS = 128 };
 struct site_conflict {
-    struct wall when;
+    struct wall_time when;
     /* The encoded conflict: u8 policy, blob key, then the winning value and each losing
      * value. A value is u32 server, u8 (1 for a delete) and a possibly truncated blob. */
     struct buf told;
@@ -97,7 +97,7 @@ struct site_conflicts {
     /* Ring of the last SITE_CONFLICTS conflicts, allocated on first use. */
     struct site_conflict *at;
     uint64_t n;
-    struct minute lately;
+    struct minute_counter lately;
 };
 
 /* Properties of the running command that MODE multi needs for merging, but that cannot be
@@ -126,7 +126,7 @@ struct site {
     /* Lua source of the script that merges concurrent values (option `CONFLICT merge`);
      * empty for other conflict policies. */
     struct buf script;
-    struct merge *merge; /* The compiled merge script; NULL until first use. */
+    struct merge_function *merge; /* The compiled merge script; NULL until first use. */
     struct causal *causal;
     uint64_t list; /* Version of the list of replicas in `ids`. */
     struct server_id ids[CAUSAL_SITES_MAX];
@@ -161,7 +161,7 @@ struct site {
     struct buf extensions;
     /* Decodes stored CRDT values for the running job that hashes the checkpoint
      * (site_digest()); NULL if no such job runs. */
-    struct cells *digested;
+    struct cell_decoder *digested;
     /* This newly added replica has caught up with the other replicas. The flag `ready` is
      * set after the next checkpoint. */
     bool joined;
@@ -175,7 +175,7 @@ struct site {
     struct site_recovery *recovery; /* See site_recovery.h. Normally NULL. */
     /* The writes that another replica is known to have (site_replicated.h). */
     struct site_replicated {
-        struct vector vector;
+        struct version_vector vector;
         bool may_have_changed;
         struct instant save_at;
         uint64_t saved_hash; /* The hash of the last saved record, or 0. */
@@ -216,7 +216,7 @@ struct site {
     uint32_t n_scans_refused;
 
     /* ---- the log entry that is being built ---- */
-    struct wall now;
+    struct wall_time now;
     struct stamp stamp;
     bool stamped, stays_here;
     /* The current request will never be undone, so its changes may go directly to the
@@ -234,7 +234,7 @@ struct site {
     struct cell element;
     /* The version vector entries in the replication header that was decoded last. A
      * header lists only the entries that have grown. */
-    struct vector grew;
+    struct version_vector grew;
     /* A large value that the store keeps in pieces, read into one buffer. */
     struct buf whole;
     /* Buffers for encoded CRDT state: the metadata and the value of a stored item. */
@@ -254,7 +254,7 @@ bool site_load(struct shard *s, struct bytes key, struct item *item);
  * Otherwise does nothing. */
 void site_read(struct shard *s, struct bytes key, struct bytes *value);
 struct site_write {
-    struct write write;
+    struct cell_write write;
     struct bytes key;
     /* The reference-counted buffer that contains the written value, or NULL. */
     struct block *block;
@@ -294,11 +294,11 @@ MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
                                    const struct item *item);
 /* Flag in the first (type) byte of a collection effect's `meta`. The flag marks a removal
  * as background cleanup, such as that of expired data. Such a removal affects only the
- * versions that its writer had seen (`only_seen` in struct write). */
+ * versions that its writer had seen (`only_seen` in struct cell_write). */
 enum { SITE_ONLY_SEEN = 0x80 };
 /* Flag in the first (type) byte of a collection effect's `meta`, used once all servers
  * support feature level 4. With this flag, a REMOVE effect sets an element's expiry time
- * instead of removing the element. The time follows the type byte as i64. EFFECT_DEADLINE
+ * instead of removing the element. The time follows the type byte as i64. EFFECT_EXPIRY
  * cannot serve this purpose, because it cannot name an element. */
 enum { SITE_EXPIRY = 0x40 };
 /* Flag in the same byte that marks the effects of site_mass.c (feature level 4). */
@@ -306,14 +306,14 @@ enum { SITE_MASS = 0x20 };
 /* Returns which part of a key the effect `e` writes: an element, the record with the
  * collection's TTL (head), or the string value. Fills in the fields of `w` that are
  * encoded in e->meta. */
-struct cell_name site_cell_name(const struct effect *e, struct write *w);
+struct cell_name site_cell_name(const struct effect *e, struct cell_write *w);
 /* Returns whether a collection effect from another replica is well formed. */
-MUST_USE bool site_collection_takes(const struct effect *e, struct write w, bool lww);
+MUST_USE bool site_collection_takes(const struct effect *e, struct cell_write w, bool lww);
 /* Merges one effect of a replicated log entry into its collection, and puts the result
  * into the store's overlay of uncommitted changes. Records conflicts for the CONFLICTS
  * command if `records` is true. */
 void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
-                          struct write w, bool records);
+                          struct cell_write w, bool records);
 /* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb);
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
@@ -332,11 +332,11 @@ void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
 void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
                                 enum item_type type, uint64_t most);
 
-/* Restores (EFFECT_DEADLINE) or finally removes (EFFECT_REMOVE) a hidden element. A
+/* Restores (EFFECT_EXPIRY) or finally removes (EFFECT_REMOVE) a hidden element. A
  * hidden element belongs to an expired collection; it is invisible, but kept in case
  * another replica has extended the TTL (site_expiry.c). */
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
-                                  const struct crdt_collection_hidden *x, enum effect_kind kind);
+                                  const struct crdt_hidden_element *x, enum effect_kind kind);
 
 /* ---- site_mass.c: removing or hiding all elements with one effect ---- */
 
@@ -344,7 +344,7 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 bool site_is_mass(const struct effect *e);
 /* Decodes the mass write `e` into the initialized `out`. Returns false if `e` is
  * malformed. */
-MUST_USE bool site_mass_decode(const struct effect *e, struct mass_write *out);
+MUST_USE bool site_mass_decode(const struct effect *e, struct bulk_write *out);
 /* Returns whether the mass write `e` from another replica is well formed. */
 MUST_USE bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp);
 /* Returns whether `count` elements of `b` are too many to remove one by one. */
@@ -408,16 +408,16 @@ bool site_may_merge(const struct shard *s);
  * bitmaps, also records a changed range of `bits`. */
 void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 /* Sets two options of the write `w`. The first is the rule by which `w` merges with
- * concurrent writes. The second is `keeps_from_ms`: `w` keeps data that expired at or
+ * concurrent writes. The second is `retain_expired_from_ms`: `w` keeps data that expired at or
  * after this time, because another replica may have extended its TTL. `c` is the CRDT
  * state that `w` changes, and `type` is its data type. */
 void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
-                         struct write *w);
+                         struct cell_write *w);
 /* Returns the value to replicate with the increment `e`. That is the exact result that
  * the client saw, because floating-point sums depend on the order of additions. Returns
  * an empty value if the sum is the same in any order, or if some servers are too old to
  * support such a result. */
-struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct write *w,
+struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct cell_write *w,
                                const struct effect *e, int64_t now_ms);
 
 /* ---- site_losses.c: which concurrent writes are recorded for CONFLICTS ---- */
@@ -431,16 +431,16 @@ struct site_cell {
  * of two replicas are merged. */
 struct site_side {
     const struct cell *cell;
-    const struct vector *seen;
+    const struct version_vector *seen;
 };
 /* Records a conflict for the CONFLICTS command if applying the write `w` to the key or
- * element `at` lost data. `clash` is the result of cell_write(). */
-void site_check_write(struct shard *s, const struct site_cell *at, const struct write *w,
-                      const struct clash *clash);
+ * element `at` lost data. `clash` is the result of cell_apply_write(). */
+void site_check_write(struct shard *s, const struct site_cell *at, const struct cell_write *w,
+                      const struct write_conflict *clash);
 /* If `w` is a delete, remembers it, so that a concurrent write that arrives later can be
  * recorded as a conflict. `popped` means that a client of this replica receives the
  * removed element. */
-void site_note_delete(struct shard *s, const struct site_cell *at, const struct write *w,
+void site_note_delete(struct shard *s, const struct site_cell *at, const struct cell_write *w,
                       bool popped);
 /* Records a conflict if merging two replicas' states of one key or element lost data.
  * Returns whether either replica had a write that the other lacked. */
@@ -459,12 +459,12 @@ void site_losses_free(struct shard *s);
  * If that replica had not seen a HyperLogLog or bitmap version that this replica wrote,
  * the extension does not cover that version. This function then queues the extension for
  * site_extend_queued() and returns true. */
-bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w);
+bool site_extend_later(struct shard *s, const struct site_cell *at, const struct cell_write *w);
 /* Keeps the queued TTL extensions of `key` up to date. Each extension waits to be applied
  * to a version that still has the old, shorter TTL. If the write `w`, such as a PFADD,
  * merges that version into a new one, the new version inherits the old TTL. The extension
  * is then redirected to the new version. */
-void site_extend_follow(struct shard *s, struct bytes key, const struct write *w);
+void site_extend_follow(struct shard *s, struct bytes key, const struct cell_write *w);
 /* Applies some of the TTL extensions that site_extend_later() has queued, by writing each
  * key's value again with the longer TTL. Each key gets its own log entry. */
 void site_extend_queued(struct shard *s);
@@ -489,12 +489,13 @@ enum error_code site_admit(void *ctx, const struct command_call *call);
 /* Returns the CRDT write that the effect `e` represents. `stamp` is the header of the
  * effect's log entry. For a collection, the caller must complete the write with
  * site_cell_name(). */
-struct write site_write_of(const struct effect *e, const struct stamp *stamp);
+struct cell_write site_write_of(const struct effect *e, const struct stamp *stamp);
 /* Prepares a local effect `e` for replication and returns it as a CRDT write. Other
  * replicas must know which versions the write supersedes. So the versions in the current
  * state `c` are appended to site->seen, which becomes e->meta. If `only_ms` is not 0, the
  * write affects only the versions with exactly that expiry time. */
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms);
+struct cell_write site_see(struct shard *s, const struct cell *c, struct effect *e,
+                           int64_t only_ms);
 /* Returns whether the replica can append a log entry now. */
 bool site_may_log(const struct shard *s);
 /* Gives the current log entry its replication header (struct stamp) if it has none
@@ -575,7 +576,7 @@ struct bytes site_saved(struct bytes extra);
 void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
 /* Returns a decoder for the CRDT values in a checkpoint. The decoder does not refer to
  * `s`, so it can be used in a background job. */
-struct cells *site_cells(struct shard *s, const struct store_base *base);
+struct cell_decoder *site_cells(struct shard *s, const struct store_base *base);
 
 /* ---- site_feed.c (see also site_feed.h) ---- */
 /* Starts the read from the WAL that a reader of the change feed needs, and reports in `out`
@@ -635,10 +636,10 @@ bool site_lacks(const struct shard *s, const struct shard_request *q);
 /* Records a conflict for the CONFLICTS command. `r` has the versions that remain. `lost`
  * is the version that was discarded; lost->dot.n is 0 if there is none. */
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
-                          const struct reg *r, const struct version *lost);
+                          const struct reg *r, const struct value_version *lost);
 /* Records that the keyspace's merge script failed on this key. */
 void site_merge_failed(struct shard *s, struct bytes key, struct bytes why);
 /* Frees the conflict records. */
 void site_conflicts_free(struct shard *s);
 /* The callbacks through which commands use MODE multi features. */
-extern const struct view_many site_many;
+extern const struct multi_master_view site_many;

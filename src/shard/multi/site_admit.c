@@ -53,7 +53,7 @@ static enum use use_of(const struct command *c)
     return USE_REFUSED;
 }
 
-/* Returns whether the command could remove more than MANY_REMOVED_MAX elements of `key`,
+/* Returns whether the command could remove more than MULTI_MASTER_REMOVED_MAX elements of `key`,
  * which is refused below feature level 4.
  * Concurrent writes may give a key collections of several types, of which clients see
  * only one. The others do not count here, because no command could shrink them below the
@@ -66,12 +66,12 @@ static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
 
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     const enum item_type shown = site_shown_type(s, item);
-    store_crdt_collection_read(&sb, s->store, &item);
+    store_crdt_collection_open_item(&sb, s->store, &item);
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         if (shown == ITEM_STRING || (type == shown && use == USE_WHOLE))
             n += crdt_collection_count(&sb.crdt, type);
     crdt_collection_close(&sb.crdt);
-    return n > MANY_REMOVED_MAX;
+    return n > MULTI_MASTER_REMOVED_MAX;
 }
 
 /* Returns whether this is RESTORE ... AT, which adds further elements from a backup to an

@@ -15,7 +15,7 @@ void site_read(struct shard *s, struct bytes key, struct bytes *value)
 
     if (value->at != NULL || value->len == 0) return;
     whole->len = 0;
-    store_read(s->store, key, 0, value->len, whole);
+    store_read_value(s->store, key, 0, value->len, whole);
     *value = buf_bytes(whole);
 }
 
@@ -25,9 +25,9 @@ static void decode(struct shard *s, struct bytes key, struct item *item)
 
     site->has_found = false;
     if (item->meta.len == 0) site_read(s, key, &item->value);
-    struct cell_bytes bytes = {.meta = item->meta, .value = item->value};
+    struct encoded_cell bytes = {.meta = item->meta, .value = item->value};
     if (UNLIKELY(meta_is_crdt_collection(item->meta)))
-        (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
+        (void)store_read_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
 }
 
@@ -61,10 +61,10 @@ static void compile_merge(struct shard *s, struct buf *why)
     const struct meta *m = s->config.meta;
     const bool legacy = m != NULL && m->cluster.feature < META_FEATURE_MERGE_COST;
 
-    if (site->merge != NULL && merge_is_legacy(site->merge) == legacy) return;
-    merge_free(site->merge);
-    site->merge = (legacy ? merge_new_legacy : merge_new)(s->config.mem, buf_bytes(&site->script),
-                                                          why);
+    if (site->merge != NULL && merge_function_is_legacy(site->merge) == legacy) return;
+    merge_function_free(site->merge);
+    site->merge = (legacy ? merge_function_new_legacy
+                          : merge_function_new)(s->config.mem, buf_bytes(&site->script), why);
 }
 
 /* Runs the keyspace's Lua merge script on the key's concurrent versions that are neither
@@ -74,17 +74,17 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
 {
     struct site *site = s->site;
     const uint32_t cap = site->cell.reg.n;
-    const struct version **at = mem_alloc(s->config.mem, cap * sizeof *at);
+    const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
     struct bytes *values = mem_alloc(s->config.mem, cap * sizeof *values);
     struct buf why = buf_new(s->config.mem);
 
     compile_merge(s, &why);
-    const uint32_t n = reg_alive(&site->cell.reg, site->now.ms, at);
+    const uint32_t n = reg_unexpired_versions(&site->cell.reg, site->now.ms, at);
     for (uint32_t i = 0; i < n; i++)
         values[i] = at[i]->value;
     site->shown.len = 0;
     const bool ok = site->merge != NULL && n > 1 &&
-                    merge_run(site->merge, key, values, n, &site->shown, &why);
+                    merge_function_run(site->merge, key, values, n, &site->shown, &why);
     if (ok) *out = buf_bytes(&site->shown);
     if (why.len > 0) site_merge_failed(s, key, buf_bytes(&why));
     buf_free(&why);
@@ -98,23 +98,25 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
 static void show_packed(struct shard *s, struct bytes key, struct item *item)
 {
     struct site *site = s->site;
-    struct shown shown;
+    struct visible_state shown;
 
-    if (meta_is_crdt_collection(item->meta) && crdt_collection_show(item, site->now.ms)) return;
+    if (meta_is_crdt_collection(item->meta) && crdt_collection_to_visible_item(item, site->now.ms))
+        return;
     decode(s, key, item);
-    if (!cell_shown(&site->cell, site->now.ms, &shown)) {
+    if (!cell_visible_state(&site->cell, site->now.ms, &shown)) {
         /* All versions of the key are deleted or expired, so present the key as long
          * expired. */
-        item->deadline_ms = 1;
+        item->expires_at_ms = 1;
         item->value = (struct bytes){NULL, 0};
         return;
     }
-    item->deadline_ms = shown.deadline_ms;
+    item->expires_at_ms = shown.expires_at_ms;
     item->block = NULL;
-    const bool by_script = site->script.len > 0 && !shown.counts &&
-                           !merged_loses_nothing(&site->cell.reg, site->now.ms);
+    const bool by_script = site->script.len > 0 && !shown.has_increments &&
+                           !merged_value_is_lossless(&site->cell.reg, site->now.ms);
     if (!by_script || !show_merged(s, key, &item->value))
-        item->value = merged_value(&site->cell, &shown, ITEM_STRING, site->now.ms, &site->shown);
+        item->value = merged_cell_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
+                                        &site->shown);
 }
 
 void site_show(struct shard *s, struct bytes key, struct item *item)
@@ -129,7 +131,7 @@ bool site_find(struct shard *s, struct bytes key, struct item *item)
     struct site *site = s->site;
 
     site->has_found = false;
-    if (!store_find(s->store, key, item) || item->type == ITEM_MARK) return false;
+    if (!store_find(s->store, key, item) || item->type == ITEM_TOMBSTONE) return false;
     site->found = *item;
     site_show(s, key, item);
     site->found_key.len = 0;
@@ -159,8 +161,8 @@ int64_t site_due_ms(const struct site *site, bool alone)
 {
     const struct reg *r = &site->cell.reg;
 
-    if (!alone || r->at[0].gone) return cell_due_ms(&site->cell, site->now.ms);
-    const int64_t last = reg_deadline_ms(r, r->at[0].dot);
+    if (!alone || r->at[0].is_tombstone) return cell_next_cleanup_ms(&site->cell, site->now.ms);
+    const int64_t last = reg_expires_at_ms(r, r->at[0].dot);
     return last == INT64_MAX ? 0 : last;
 }
 
@@ -168,7 +170,7 @@ int64_t site_due_ms(const struct site *site, bool alone)
  * not rewritten. */
 static void leave_value(struct effect *out)
 {
-    out->kind = EFFECT_DEADLINE;
+    out->kind = EFFECT_EXPIRY;
     out->type = ITEM_NONE;
     out->value = (struct bytes){NULL, 0};
 }
@@ -181,30 +183,30 @@ static void put_cell(struct shard *s, struct bytes key, int8_t more, struct effe
 
     *out = (struct effect){.key = key};
     if (cell_is_empty(&site->cell)) {
-        out->kind = EFFECT_CLEAR;
-        out->flags = more == 0 ? EFFECT_ABSENT : 0;
+        out->kind = EFFECT_DELETE;
+        out->flags = more == 0 ? EFFECT_WAS_TOMBSTONE : 0;
         return;
     }
     site->meta.len = 0;
     fetch(s, key);
     out->kind = EFFECT_PUT;
-    out->flags = more > 0 ? EFFECT_CREATED : more < 0 ? EFFECT_ENDED : 0;
-    out->type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK;
+    out->flags = more > 0 ? EFFECT_CREATED : more < 0 ? EFFECT_TOMBSTONED : 0;
+    out->type = cell_counts_as_key(&site->cell) ? ITEM_STRING : ITEM_TOMBSTONE;
     out->value = cell_encode(&site->meta, &site->packed, &site->cell, causal_writers(site->causal));
     out->meta = buf_bytes(&site->meta);
-    out->deadline_ms = site_due_ms(site, site->meta.len > 0);
+    out->expires_at_ms = site_due_ms(site, site->meta.len > 0);
     if (out->value.at == NULL && out->value.len > 0) leave_value(out);
 }
 
 void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *out)
 {
-    const bool is_key = cell_is_key(&s->site->cell);
+    const bool is_key = cell_counts_as_key(&s->site->cell);
 
     put_cell(s, key, (int8_t)(is_key - was_key), out);
 }
 
 /* Returns whether the write lost under last-writer-wins and left the key unchanged. */
-static bool lost(const struct site *site, const struct write *w)
+static bool lost(const struct site *site, const struct cell_write *w)
 {
     const struct reg *r = &site->cell.reg;
 
@@ -218,17 +220,17 @@ bool site_join(struct shard *s, const struct site_write *w, bool was_key, struct
     struct site *site = s->site;
     const struct site_cell at = {w->key, CELL_STRING, &site->cell};
     const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
-    struct clash clash = {0};
+    struct write_conflict clash = {0};
 
-    if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL)) return false;
+    if (!cell_apply_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL)) return false;
     if (w->more == NULL) site_check_write(s, &at, &w->write, &clash);
     site_note_delete(s, &at, &w->write, is_own && w->more == NULL && site->intent.pops);
-    *more = w->more != NULL ? *w->more : (int8_t)(cell_is_key(&site->cell) - was_key);
+    *more = w->more != NULL ? *w->more : (int8_t)(cell_counts_as_key(&site->cell) - was_key);
     out->kind = 0;
     if (*more == 0 && lost(site, &w->write)) return true;
     put_cell(s, w->key, *more, out);
     if (w->block != NULL && out->value.at == w->write.value.at) out->block = w->block;
-    if (w->write.kind == WRITE_DEADLINE && out->kind == EFFECT_PUT && out->meta.len > 0)
+    if (w->write.kind == WRITE_EXPIRY && out->kind == EFFECT_PUT && out->meta.len > 0)
         leave_value(out);
     return true;
 }

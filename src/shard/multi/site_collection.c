@@ -5,7 +5,7 @@
  *
  *    element            PUT, ADD or REMOVE with the element's field
  *    element's expiry   REMOVE with the field and SITE_EXPIRY (site_expiry.c)
- *    collection head    PUT of ITEM_MARK, or REMOVE, without a field
+ *    collection head    PUT of ITEM_TOMBSTONE, or REMOVE, without a field
  *    DEL tombstone      REMOVE without a field
  *    all elements       REMOVE without a field, with SITE_MASS (site_mass.c)
  *
@@ -24,7 +24,7 @@
 
 bool site_is_collection_key(const struct effect *e)
 {
-    return e->field.len > 0 || e->kind == EFFECT_REMOVE || e->type == ITEM_MARK;
+    return e->field.len > 0 || e->kind == EFFECT_REMOVE || e->type == ITEM_TOMBSTONE;
 }
 
 static size_t meta_head_bytes(uint8_t type)
@@ -32,46 +32,46 @@ static size_t meta_head_bytes(uint8_t type)
     return (type & SITE_EXPIRY) != 0 ? 1 + sizeof(int64_t) : 1;
 }
 
-struct cell_name site_cell_name(const struct effect *e, struct write *w)
+struct cell_name site_cell_name(const struct effect *e, struct cell_write *w)
 {
     if (!site_is_collection_key(e)) return CELL_STRING;
     const uint8_t type = e->meta.at[0];
     w->seen = (struct bytes){e->meta.at + meta_head_bytes(type),
                              e->meta.len - meta_head_bytes(type)};
-    w->only_seen = (type & SITE_ONLY_SEEN) != 0;
+    w->removes_only_seen = (type & SITE_ONLY_SEEN) != 0;
     if ((type & SITE_EXPIRY) != 0) {
-        w->kind = WRITE_DEADLINE;
-        w->deadline_ms = (int64_t)load_u64le(e->meta.at + 1);
+        w->kind = WRITE_EXPIRY;
+        w->expires_at_ms = (int64_t)load_u64le(e->meta.at + 1);
     }
     return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY | SITE_MASS), e->field};
 }
 
-bool site_collection_takes(const struct effect *e, struct write w, bool lww)
+bool site_collection_takes(const struct effect *e, struct cell_write w, bool lww)
 {
     if (e->meta.len == 0 || e->meta.len < meta_head_bytes(e->meta.at[0])) return false;
     if ((e->meta.at[0] & SITE_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
     const struct cell_name name = site_cell_name(e, &w);
-    return crdt_collection_takes_write(name, &w, lww);
+    return crdt_collection_is_valid_write(name, &w, lww);
 }
 
 void site_collection_open(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
                           struct log_index index)
 {
     store_crdt_collection_open(sb, s->store, key, index, s->site->now);
-    sb->crdt.mass.is_allowed |= site_may_merge(s);
+    sb->crdt.bulk.is_allowed |= site_may_merge(s);
 }
 
 struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
                                   struct cell_name name)
 {
     struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
-    struct cell_bytes bytes;
+    struct encoded_cell bytes;
 
     site->has_found = false;
     c->reg.lww = cell_name_is_lww(name, site->lww);
-    (void)crdt_collection_get(b, name, &site->packed, &bytes);
+    (void)crdt_collection_get_cell(b, name, &site->packed, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
-    if (UNLIKELY(bytes.behind > 0)) (void)crdt_mass_catch_up(b, name, &bytes, c);
+    if (UNLIKELY(bytes.n_missing_writes > 0)) (void)crdt_bulk_apply_pending(b, name, &bytes, c);
     return c;
 }
 
@@ -87,21 +87,23 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
             &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
-        const struct version v = {.dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
-                                  .time = has ? crdt_collection_tree(b, type)->begun : -1,
-                                  .value = bytes_of_str(eval_type_name(type))};
-        reg_put(&types, &v, NULL, 0);
+        const struct value_version v = {
+            .dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
+            .time = has ? crdt_collection_visible_tree(b, type)->created_us : -1,
+            .value = bytes_of_str(eval_type_name(type))};
+        reg_apply_write(&types, &v, NULL, 0);
     }
-    if (types.n > 1) site_record_conflict(s, sb->key, CELL_STRING, &types, &(struct version){0});
+    if (types.n > 1)
+        site_record_conflict(s, sb->key, CELL_STRING, &types, &(struct value_version){0});
     reg_free(&types);
 }
 
 void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
-                          struct write w, bool records)
+                          struct cell_write w, bool records)
 {
     const struct cell_name name = site_cell_name(e, &w);
     struct store_crdt_collection sb;
-    struct clash clash;
+    struct write_conflict clash;
 
     site_collection_open(s, &sb, e->key, index);
     if (UNLIKELY(site_is_mass(e))) {
@@ -110,20 +112,20 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
         return;
     }
     struct cell *c = site_collection_load(s->site, &sb.crdt, name);
-    const uint32_t resets = cell_count_resets(c);
+    const uint32_t resets = cell_count_partial_resets(c);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
-    if (s->config.bugs.sweeps_by_time) w.only_seen = false;
+    if (s->config.bugs.sweeps_by_time) w.removes_only_seen = false;
     /* The write cannot fail, because site_collection_takes() validated it on arrival. */
-    check(cell_write(c, &w, &clash));
+    check(cell_apply_write(c, &w, &clash));
     const struct site_cell at = {e->key, name, c};
     if (records) site_check_write(s, &at, &w, &clash);
     site_note_delete(s, &at, &w, false);
-    crdt_collection_put(&sb.crdt, name, c, causal_writers(s->site->causal));
+    crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
     /* The increment continues a row that was reset here. Its writer may know that reset
      * only as a mass write, which does not give the amount (crdt/mass.h). */
-    if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_resets(c) > resets &&
-        sb.crdt.mass.is_allowed)
-        crdt_collection_note_reset(&sb.crdt, name);
+    if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
+        sb.crdt.bulk.is_allowed)
+        crdt_collection_queue_reset(&sb.crdt, name);
     if (records && w.kind == WRITE_PUT && name.field.len == 0) site_check_types(s, &sb);
     if (cell_name_is_head(name)) site_restore_later(s, &sb, name.type);
     store_crdt_collection_stage(&sb);
@@ -144,17 +146,17 @@ static void write_parts(struct shard *s, struct store_crdt_collection *sb, struc
     e.key = sb->key;
     e.field = name.field;
     site->seen.len = 0;
-    const bool expiry = e.kind == EFFECT_DEADLINE && name.type != ITEM_STRING;
+    const bool expiry = e.kind == EFFECT_EXPIRY && name.type != ITEM_STRING;
     if (name.type != ITEM_STRING)
         buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_EXPIRY : only_seen));
-    if (expiry) buf_put_u64(&site->seen, (uint64_t)e.deadline_ms);
-    struct write w = site_see(s, c, &e, only_ms);
+    if (expiry) buf_put_u64(&site->seen, (uint64_t)e.expires_at_ms);
+    struct cell_write w = site_see(s, c, &e, only_ms);
     if (expiry) e.kind = EFFECT_REMOVE;
     (void)site_cell_name(&e, &w);
-    check(cell_write(c, &w, NULL));
+    check(cell_apply_write(c, &w, NULL));
     site_note_delete(s, &(struct site_cell){sb->key, name, c}, &w, site->intent.pops);
-    if (s->config.bugs.forgets_early && name.field.len > 0) cell_forget(c, 0);
-    crdt_collection_put(&sb->crdt, name, c, causal_writers(site->causal));
+    if (s->config.bugs.forgets_early && name.field.len > 0) cell_remove_garbage(c, 0);
+    crdt_collection_put_cell(&sb->crdt, name, c, causal_writers(site->causal));
     shard_log(s, &e);
 }
 
@@ -165,10 +167,10 @@ static void write_cell(struct shard *s, struct store_crdt_collection *sb, struct
 }
 
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
-                                  const struct crdt_collection_hidden *x, enum effect_kind kind)
+                                  const struct crdt_hidden_element *x, enum effect_kind kind)
 {
     write_parts(s, sb, x->name, (struct effect){.kind = kind, .flags = EFFECT_EXPIRED},
-                x->until_ms);
+                x->expires_at_ms);
 }
 
 /* ---- converting the effects of commands ---- */
@@ -180,7 +182,7 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb, enum i
 {
     uint8_t value[2 * sizeof deadline_ms];
     const struct effect e = {.kind = EFFECT_PUT,
-                             .type = ITEM_MARK,
+                             .type = ITEM_TOMBSTONE,
                              .value = {value, begins ? sizeof deadline_ms : sizeof value}};
 
     store_u64le(value, (uint64_t)deadline_ms);
@@ -203,12 +205,12 @@ struct removal {
 static int64_t hides_until(const struct shard *s, const struct crdt_collection *b,
                            enum item_type type, struct removal how)
 {
-    const int64_t until_ms = crdt_collection_tree(b, type)->until_ms;
+    const int64_t until_ms = crdt_collection_visible_tree(b, type)->expires_at_ms;
 
     return how.hides && until_ms < s->site->now.ms ? until_ms : 0;
 }
 
-/* Removes the elements in the range that an EFFECT_CUT describes. */
+/* Removes the elements in the range that an EFFECT_REMOVE_RANGE describes. */
 static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
                          const struct effect *cut, struct removal how)
 {
@@ -216,8 +218,9 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum
     struct buf field = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
 
-    if (until_ms != 0) e = (struct effect){.kind = EFFECT_DEADLINE, .deadline_ms = until_ms};
-    while (how.most-- > 0 && crdt_collection_first(&sb->crdt, type, cut->field, cut->value, &field))
+    if (until_ms != 0) e = (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = until_ms};
+    while (how.most-- > 0 &&
+           crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field))
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
     buf_free(&field);
 }
@@ -236,7 +239,8 @@ static void remove_type(struct shard *s, struct store_crdt_collection *sb, enum 
         remove_range(s, sb, type, &(struct effect){0}, how);
         s->site->removed += count - crdt_collection_count(b, type);
     }
-    if (crdt_collection_count(b, type) == 0 && crdt_collection_tree(b, type)->until_ms != 0)
+    if (crdt_collection_count(b, type) == 0 &&
+        crdt_collection_visible_tree(b, type)->expires_at_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type}, (struct effect){.kind = EFFECT_REMOVE});
 }
 
@@ -246,7 +250,7 @@ static void remove_but(struct shard *s, struct store_crdt_collection *sb, enum i
                        struct removal how)
 {
     if (kept != ITEM_STRING && sb->crdt.string == STRING_VALUE)
-        write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_CLEAR});
+        write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         if (type != kept) remove_type(s, sb, type, how);
 }
@@ -260,13 +264,13 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
     const bool left = s->site->intent.pushes_left;
     struct buf room = buf_new(mem_temporary(s->config.mem));
     struct cell_name end;
-    struct cell_bytes bytes;
+    struct encoded_cell bytes;
 
-    if (!s->site->intent.overwrites && b->mass.hidden[ITEM_LIST - ITEM_HASH].n > 0) {
+    if (!s->site->intent.overwrites && b->bulk.hidden[ITEM_LIST - ITEM_HASH].n > 0) {
         const uint64_t rank =
-            left ? crdt_collection_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
-                 : crdt_collection_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
-        if (crdt_collection_at(b, rank, &room, &end, &bytes) && end.type == ITEM_LIST &&
+            left ? crdt_collection_cell_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
+                 : crdt_collection_cell_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
+        if (crdt_collection_cell_at_rank(b, rank, &room, &end, &bytes) && end.type == ITEM_LIST &&
             end.field.len > 0)
             store_u64be(number, load_u64be(end.field.at + 1) + (left ? UINT64_MAX : 1));
     }
@@ -278,9 +282,9 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
 static void write_element(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
                           const struct effect *e)
 {
-    enum { DOT_AT = CRDT_COLLECTION_PLACE_BYTES - sizeof(struct dot) };
+    enum { DOT_AT = CRDT_LIST_KEY_BYTES - sizeof(struct dot) };
     struct cell_name name = {type, e->field};
-    uint8_t place[CRDT_COLLECTION_PLACE_BYTES];
+    uint8_t place[CRDT_LIST_KEY_BYTES];
 
     if (type == ITEM_LIST && e->field.len != sizeof place) {
         check(e->field.len == DOT_AT);
@@ -296,7 +300,8 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb, enu
 
 enum item_type site_shown_type(const struct shard *s, struct item item)
 {
-    return meta_is_crdt_collection(item.meta) && crdt_collection_show(&item, s->site->now.ms)
+    return meta_is_crdt_collection(item.meta) &&
+                   crdt_collection_to_visible_item(&item, s->site->now.ms)
                ? item.type
                : ITEM_STRING;
 }
@@ -308,7 +313,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
 {
     const enum item_type shown = site_shown_type(s, *item);
     const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
-    const bool clears = e->kind == EFFECT_CLEAR && !e->by_context;
+    const bool clears = e->kind == EFFECT_DELETE && !e->has_context;
     const bool begins = type != shown && type != ITEM_STRING;
     const bool asked = shown != ITEM_STRING && (clears || type == ITEM_STRING);
     const bool overwrites = s->site->intent.overwrites;
@@ -319,7 +324,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
      * collection expired but whose TTL another replica has extended (site_expiry.c). The
      * new TTL replaces all earlier ones, including that extension. site_begun() handles
      * the elements that remain. */
-    if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
+    if (e->kind == EFFECT_EXPIRY && shown != ITEM_STRING)
         (void)site_restore(s, &sb, (uint32_t)site_budget_step(s));
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
@@ -327,7 +332,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
                (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, asked,
                                 begins && !overwrites && site_may_merge(s)});
     if (asked && s->site->lww && !e->emptied)
-        write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
+        write_cell(s, &sb, CELL_DELETE_TOMBSTONE, (struct effect){.kind = EFFECT_REMOVE});
     /* No collection data remains, so let the caller write a plain string. Log replay will
      * also find a plain string here. Replay then needs the logged flags that say how the
      * write changed the number of keys (W1 in site.h), and only the code for plain
@@ -340,9 +345,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
         s->cleared = s->next_index;
     else if (type == ITEM_STRING)
         write_cell(s, &sb, CELL_STRING, *e);
-    else if (e->kind == EFFECT_DEADLINE)
-        write_head(s, &sb, type, e->deadline_ms, false);
-    else if (e->kind == EFFECT_CUT)
+    else if (e->kind == EFFECT_EXPIRY)
+        write_head(s, &sb, type, e->expires_at_ms, false);
+    else if (e->kind == EFFECT_REMOVE_RANGE)
         remove_range(s, &sb, type, e, (struct removal){UINT64_MAX, true, false});
     else
         write_element(s, &sb, type, e);

@@ -32,12 +32,12 @@ enum {
 
 /* ---- one key ---- */
 
-static bool covers(const struct shard *s, const struct version *head,
-                   const struct crdt_collection_hidden *x)
+static bool covers(const struct shard *s, const struct value_version *head,
+                   const struct crdt_hidden_element *x)
 {
-    const struct crdt_collection_head h = crdt_collection_head_of(head);
+    const struct crdt_collection_head h = crdt_collection_decode_head(head);
 
-    return h.begun / 1000 <= x->until_ms && h.until_ms >= x->hidden_ms &&
+    return h.created_us / 1000 <= x->expires_at_ms && h.expires_at_ms >= x->hidden_at_ms &&
            !s->config.bugs.never_restores;
 }
 
@@ -51,12 +51,12 @@ static const struct reg *load_head(struct shard *s, struct crdt_collection *b, e
  * returns false if there is none. For each concurrent version of the collection's TTL,
  * only the first candidate element is checked, so this takes O(log n). */
 static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
-                         struct buf *room, struct crdt_collection_hidden *x)
+                         struct buf *room, struct crdt_hidden_element *x)
 {
     if (!crdt_collection_first_hidden(b, type, 0, room, x)) return false;
     const struct reg *head = load_head(s, b, type);
     for (uint32_t i = 0; i < head->n; i++) {
-        const int64_t begun_ms = crdt_collection_head_of(&head->at[i]).begun / 1000;
+        const int64_t begun_ms = crdt_collection_decode_head(&head->at[i]).created_us / 1000;
 
         if (crdt_collection_first_hidden(b, type, begun_ms, room, x) && covers(s, &head->at[i], x))
             return true;
@@ -65,16 +65,16 @@ static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_t
 }
 
 static void restore(struct shard *s, struct store_crdt_collection *sb,
-                    const struct crdt_collection_hidden *x)
+                    const struct crdt_hidden_element *x)
 {
     const struct cell *c = site_collection_load(s->site, &sb->crdt, x->name);
-    struct crdt_collection_hidden part;
+    struct crdt_hidden_element part;
     /* A pending mass write may have removed the part that the index lists. The removal
      * below then affects nothing, and only updates the index. */
-    const bool exists = crdt_collection_hidden_part(c, x->until_ms, &part) &&
-                        part.until_ms == x->until_ms;
+    const bool exists = crdt_cell_next_hidden_expiry(c, x->expires_at_ms, &part) &&
+                        part.expires_at_ms == x->expires_at_ms;
 
-    site_collection_write_hidden(s, sb, x, exists ? EFFECT_DEADLINE : EFFECT_REMOVE);
+    site_collection_write_hidden(s, sb, x, exists ? EFFECT_EXPIRY : EFFECT_REMOVE);
     if (notifications_is_tracked(s))
         notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
 }
@@ -82,7 +82,7 @@ static void restore(struct shard *s, struct store_crdt_collection *sb,
 uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most)
 {
     struct buf room = buf_new(mem_temporary(s->config.mem));
-    struct crdt_collection_hidden x;
+    struct crdt_hidden_element x;
     uint32_t n = 0;
 
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
@@ -95,14 +95,14 @@ uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_
 /* Returns whether this version of the head covers an element that is still hidden, or
  * that a pending mass write hides. */
 static bool covers_any(struct shard *s, const struct crdt_collection *b, enum item_type type,
-                       const struct version *head)
+                       const struct value_version *head)
 {
-    const int64_t begun_ms = crdt_collection_head_of(head).begun / 1000;
+    const int64_t begun_ms = crdt_collection_decode_head(head).created_us / 1000;
     struct buf room = buf_new(mem_temporary(s->config.mem));
-    struct crdt_collection_hidden x;
+    struct crdt_hidden_element x;
     bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) && covers(s, head, &x);
 
-    for (uint32_t i = 0; !any && crdt_mass_hides(b, type, i, &x); i++)
+    for (uint32_t i = 0; !any && crdt_bulk_find_pending_hide(b, type, i, &x); i++)
         any = covers(s, head, &x);
     buf_free(&room);
     return any;
@@ -110,12 +110,12 @@ static bool covers_any(struct shard *s, const struct crdt_collection *b, enum it
 
 int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type type)
 {
-    int64_t begun = crdt_collection_tree(b, type)->begun;
+    int64_t begun = crdt_collection_visible_tree(b, type)->created_us;
 
-    if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return begun;
+    if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return begun;
     const struct reg *head = load_head(s, b, type);
     for (uint32_t i = 0; i < head->n; i++) {
-        const int64_t other = crdt_collection_head_of(&head->at[i]).begun;
+        const int64_t other = crdt_collection_decode_head(&head->at[i]).created_us;
 
         if (other < begun && covers_any(s, b, type, &head->at[i])) begun = other;
     }
@@ -126,11 +126,11 @@ static void discard_type(struct shard *s, struct store_crdt_collection *sb, enum
 {
     const struct crdt_collection *b = &sb->crdt;
     struct buf room = buf_new(mem_temporary(s->config.mem));
-    struct crdt_collection_hidden x;
+    struct crdt_hidden_element x;
 
-    if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return;
+    if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return;
     /* The index lacks the elements that a pending mass write hides. */
-    if ((b->mass.n_pending > 0 || site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
+    if ((b->bulk.n_pending > 0 || site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
         site_mass_write(s, sb, type, (struct site_mass_options){.includes_hidden = true}))
         return;
     for (; crdt_collection_first_hidden(b, type, 0, &room, &x); s->site->removed++)
@@ -146,11 +146,11 @@ void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
 
 bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, struct cell_name name)
 {
-    struct crdt_collection_hidden x = {.name = name};
+    struct crdt_hidden_element x = {.name = name};
     bool covered = false;
 
     if (name.field.len == 0 ||
-        !crdt_collection_hidden_part(site_collection_load(s->site, &sb->crdt, name), 0, &x))
+        !crdt_cell_next_hidden_expiry(site_collection_load(s->site, &sb->crdt, name), 0, &x))
         return false;
     const struct reg *head = load_head(s, &sb->crdt, name.type);
     for (uint32_t i = 0; i < head->n; i++)
@@ -192,7 +192,7 @@ static struct bytes pop_key(struct buf *queue)
 void site_restore_later(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
     struct buf room = buf_new(mem_temporary(s->config.mem));
-    struct crdt_collection_hidden x;
+    struct crdt_hidden_element x;
 
     if (crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x)) {
         push_key(&s->site->to_restore, sb->key);

@@ -42,27 +42,30 @@ static struct site_extension *queued(const struct site *site, size_t *n)
  * or is x->missed. If `w` is not NULL, versions that the write `w` had seen are ignored.
  * Returns NULL if there is no such version, or if the key's versions cannot be merged
  * without loss. */
-static const struct version *find_missed(const struct shard *s, const struct cell *c,
-                                         const struct site_extension *x, const struct write *w)
+static const struct value_version *find_missed(const struct shard *s, const struct cell *c,
+                                               const struct site_extension *x,
+                                               const struct cell_write *w)
 {
     for (uint32_t i = 0; i < c->reg.n && c->counter.n == 0; i++) {
-        const struct version *v = &c->reg.at[i];
+        const struct value_version *v = &c->reg.at[i];
         const bool is_own = v->dot.writer >> 32 == s->config.self.v;
 
         if (v->rule.len == 0 || !(is_own || dot_equal(v->dot, x->missed))) continue;
-        const int64_t until = cell_until(c, v->dot);
-        if (x->written_ms <= until && until < x->until_ms && (w == NULL || !write_names(w, v->dot)))
-            return merged_loses_nothing(&c->reg, x->written_ms) ? v : NULL;
+        const int64_t until = cell_part_expires_at_ms(c, v->dot);
+        if (x->written_ms <= until && until < x->until_ms &&
+            (w == NULL || !write_has_seen(w, v->dot)))
+            return merged_value_is_lossless(&c->reg, x->written_ms) ? v : NULL;
     }
     return NULL;
 }
 
-bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w)
+bool site_extend_later(struct shard *s, const struct site_cell *at, const struct cell_write *w)
 {
     const bool is_rewrite = w->kind == WRITE_PUT;
     struct site_extension x = {.key = buf_new(s->config.mem),
-                               .written_ms = is_rewrite ? write_extended_ms(w) : w->time / 1000,
-                               .until_ms = w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
+                               .written_ms = is_rewrite ? write_ttl_extended_at_ms(w)
+                                                        : w->time / 1000,
+                               .until_ms = w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX};
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
@@ -76,7 +79,7 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
         if (!is_rewrite || x.until_ms > all[i].until_ms) all[i].until_ms = x.until_ms;
         return true;
     }
-    const struct version *missed = find_missed(s, at->cell, &x, w);
+    const struct value_version *missed = find_missed(s, at->cell, &x, w);
     if (n == EXTENSIONS_MAX || missed == NULL || !site_may_merge(s)) return false;
     x.missed = missed->dot;
     buf_put(&x.key, at->key.at, at->key.len);
@@ -84,39 +87,42 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     return true;
 }
 
-void site_extend_follow(struct shard *s, struct bytes key, const struct write *w)
+void site_extend_follow(struct shard *s, struct bytes key, const struct cell_write *w)
 {
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
-    if (write_rule(w).len == 0) return;
+    if (write_merge_rule(w).len == 0) return;
     for (size_t i = 0; i < n; i++)
-        if (bytes_equal(buf_bytes(&all[i].key), key) && write_names(w, all[i].missed))
+        if (bytes_equal(buf_bytes(&all[i].key), key) && write_has_seen(w, all[i].missed))
             all[i].missed = w->dot;
 }
 
-static void rewrite(struct shard *s, const struct site_extension *x, const struct shown *shown)
+static void rewrite(struct shard *s, const struct site_extension *x,
+                    const struct visible_state *shown)
 {
     struct site *site = s->site;
-    const struct wall now = site->now;
+    const struct wall_time now = site->now;
     struct buf copy = buf_new(mem_temporary(s->config.mem));
-    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms, &site->shown);
-    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms : x->until_ms;
+    struct bytes value = merged_cell_value(&site->cell, shown, ITEM_STRING, x->written_ms,
+                                           &site->shown);
+    const int64_t longest = shown->expires_at_ms > x->until_ms ? shown->expires_at_ms : x->until_ms;
 
     site->intent.ranges.len = 0;
-    site_merge_by(s, rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
+    site_merge_by(s, merge_rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
     site_read(s, buf_bytes(&x->key), &value);
     buf_put(&copy, value.at, value.len);
     site_put_stamp(s);
     /* Evaluate the write at the time when the TTL extension was written, because the
      * versions to extend may have expired since. */
     site->now.ms = site->intent.extended_ms = x->written_ms;
-    shard_emit(s, &(struct effect){
-                      .kind = EFFECT_PUT,
-                      .type = ITEM_STRING,
-                      .key = buf_bytes(&x->key),
-                      .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX ? 0 : longest,
-                      .value = buf_bytes(&copy)});
+    shard_emit(s,
+               &(struct effect){
+                   .kind = EFFECT_PUT,
+                   .type = ITEM_STRING,
+                   .key = buf_bytes(&x->key),
+                   .expires_at_ms = shown->expires_at_ms == 0 || longest == INT64_MAX ? 0 : longest,
+                   .value = buf_bytes(&copy)});
     site->now = now;
     site->intent.extended_ms = 0;
     buf_free(&copy);
@@ -125,14 +131,14 @@ static void rewrite(struct shard *s, const struct site_extension *x, const struc
 static void extend(struct shard *s, const struct site_extension *x)
 {
     struct shard_reply_condition condition;
-    struct shown shown;
+    struct visible_state shown;
     struct item item;
 
     evaluation_begin(s, s->wall);
     (void)site_load(s, buf_bytes(&x->key), &item);
     if (site_shown_type(s, item) == ITEM_STRING &&
         find_missed(s, &s->site->cell, x, NULL) != NULL &&
-        cell_shown(&s->site->cell, x->written_ms, &shown))
+        cell_visible_state(&s->site->cell, x->written_ms, &shown))
         rewrite(s, x, &shown);
     evaluation_end(s, READ_ANY, &condition);
 }

@@ -49,14 +49,14 @@ static bool find_start(const struct shard *s, struct site_feed_cursor *c)
 
     /* The core drops its index of the log in whole ranges, so the entries from a hint on may
      * still exist. Gaps are then found while the log is read. */
-    if (!vector_covers(&c->done, causal_before_log(core))) return next->v > 0;
+    if (!version_vector_covers(&c->done, causal_before_log(core))) return next->v > 0;
     if (next->v < first.v) *next = first;
     return true;
 }
 
 static bool has_whole_log(const struct site_feed_cursor *c)
 {
-    return vector_covers(&c->done, &c->shown);
+    return version_vector_covers(&c->done, &c->shown);
 }
 
 static bool may_go_on(const struct site_feed_build *b)
@@ -74,7 +74,7 @@ static bool is_replicated_effect(const struct shard *s, const struct effect *e,
     return site_collection_takes(e, site_write_of(e, stamp), s->site->lww);
 }
 
-static void remove_offset(struct vector *partial, uint64_t writer)
+static void remove_offset(struct version_vector *partial, uint64_t writer)
 {
     uint32_t kept = 0;
 
@@ -88,23 +88,24 @@ static void remove_offset(struct vector *partial, uint64_t writer)
 static bool put_effects(struct site_feed_build *b, struct bytes payload, const struct stamp *stamp)
 {
     struct site_feed_cursor *c = &b->cursor;
-    const uint64_t offset = vector_of(&c->partial, stamp->dot.writer);
-    struct cursor in = entry_effects(payload, NULL);
+    const uint64_t offset = version_vector_get(&c->partial, stamp->dot.writer);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct effect e;
 
     if (offset > payload.len) return false;
     if (offset > 0) in.at = payload.at + offset;
-    for (; cursor_left(&in) > 0 && may_go_on(b); b->units--) {
+    for (; cursor_remaining(&in) > 0 && may_go_on(b); b->units--) {
         if (effect_decode(&in, &e) != EFFECT_OK) return false;
         if (offset > 0 && !is_replicated_effect(b->shard, &e, stamp)) return false;
         site_feed_put_effect(b, &e, stamp->dot);
     }
-    if (cursor_left(&in) > 0) {
-        vector_raise(&c->partial, (struct dot){stamp->dot.writer, (uint64_t)(in.at - payload.at)});
+    if (cursor_remaining(&in) > 0) {
+        version_vector_advance(&c->partial,
+                               (struct dot){stamp->dot.writer, (uint64_t)(in.at - payload.at)});
         return true;
     }
     remove_offset(&c->partial, stamp->dot.writer);
-    vector_raise(&c->done, stamp_last(stamp));
+    version_vector_advance(&c->done, stamp_last(stamp));
     return true;
 }
 
@@ -125,15 +126,15 @@ static enum site_feed_result put_log_entry(struct site_feed_build *b)
         if (next->v != s->site->feed.running.v) s->site->feed.wanted = *next;
         return SITE_FEED_LOADS;
     }
-    if (entry.kind == RAFT_COMMAND) (void)entry_effects(entry.payload, &meta);
+    if (entry.kind == RAFT_COMMAND) (void)entry_effects_cursor(entry.payload, &meta);
     if (meta.len > 0) check(stamp_decode(meta, &s->site->grew, &stamp));
-    if (meta.len > 0 && !vector_sees(&c->done, stamp.dot)) {
-        if (!vector_next(&c->done, stamp.dot)) return SITE_FEED_GONE;
+    if (meta.len > 0 && !version_vector_includes(&c->done, stamp.dot)) {
+        if (!version_vector_is_next(&c->done, stamp.dot)) return SITE_FEED_GONE;
         if (s->config.bugs.feed_skips && next->v > s->applied.v)
-            vector_raise(&c->done, stamp_last(&stamp));
+            version_vector_advance(&c->done, stamp_last(&stamp));
         else if (!put_effects(b, entry.payload, &stamp))
             return SITE_FEED_MALFORMED;
-        if (!vector_sees(&c->done, stamp.dot)) return SITE_FEED_ENTRY;
+        if (!version_vector_includes(&c->done, stamp.dot)) return SITE_FEED_ENTRY;
     }
     b->units--;
     next->v++;
@@ -181,12 +182,12 @@ void site_feed_loaded(struct shard *s)
 /* Starts the scan's place again if the keys at that place have changed. */
 static void check_skip(struct store *store, struct site_feed_scan *scan)
 {
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
 
     if (scan->skip == 0) return;
-    if (store_walk_all(store, scan->place, scan->skip - 1, &place, &key, &item) &&
+    if (store_next_key_or_tombstone(store, scan->place, scan->skip - 1, &place, &key, &item) &&
         place.v == scan->place.v) {
         const struct hash128 hash = hash128(key);
         if (hash.lo == scan->last_key.lo && hash.hi == scan->last_key.hi) return;
@@ -199,13 +200,13 @@ static void put_scanned_keys(struct site_feed_build *b)
 {
     struct site_feed_scan *scan = &b->cursor.scan;
     struct store *store = b->shard->store;
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
 
     check_skip(store, scan);
     while (scan->place.v != SITE_FEED_SCAN_END) {
-        if (!store_walk_all(store, scan->place, scan->skip, &place, &key, &item))
+        if (!store_next_key_or_tombstone(store, scan->place, scan->skip, &place, &key, &item))
             place.v = SITE_FEED_SCAN_END;
         if (place.v != scan->place.v) scan->skip = 0;
         scan->place = place;
@@ -213,7 +214,7 @@ static void put_scanned_keys(struct site_feed_build *b)
         scan->skip++;
         scan->last_key = hash128(key);
         b->units--;
-        if (item.type != ITEM_MARK) site_feed_put_found(b, key);
+        if (item.type != ITEM_TOMBSTONE) site_feed_put_found(b, key);
     }
 }
 
@@ -245,12 +246,12 @@ static void fill_entry(const void *arg)
 }
 
 /* Returns SITE_FEED_ENTRY if this site has all writes that the reader may have seen. */
-static enum site_feed_result check_shown(const struct shard *s, const struct vector *shown)
+static enum site_feed_result check_shown(const struct shard *s, const struct version_vector *shown)
 {
     const struct dot own = causal_last(s->site->causal);
     enum site_feed_result result = SITE_FEED_ENTRY;
 
-    if (own.n > 0 && vector_of(shown, own.writer) > own.n) return SITE_FEED_FUTURE;
+    if (own.n > 0 && version_vector_get(shown, own.writer) > own.n) return SITE_FEED_FUTURE;
     for (uint32_t i = 0; i < shown->n; i++) {
         const struct shard_position p = {.index = {shown->at[i].n}, .term = {shown->at[i].writer}};
         const enum shard_position_state state = site_position_state(s, &p);
@@ -270,16 +271,16 @@ static enum site_feed_result start(struct shard *s, struct bytes id, struct site
     out->begins_snapshot = bytes_equal(id, BYTES_OF("0")) || bytes_equal(id, BYTES_OF("0-0"));
     const bool is_new = out->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
     if (!is_new && !site_feed_cursor_parse(id, s->config.group, c)) return SITE_FEED_MALFORMED;
-    if (store_corruption(s->store).halted) return SITE_FEED_CORRUPT;
+    if (store_corruption_status(s->store).is_halted) return SITE_FEED_CORRUPT;
     if (!s->ready || s->withholds || !site->begun || !site->ready || site->switches ||
         site_is_applying(s))
         return SITE_FEED_BUSY;
     evaluation_close(s);
     const enum site_feed_result result = check_shown(s, &c->shown);
     if (result != SITE_FEED_ENTRY) return result;
-    vector_join(&c->shown, causal_vector(site->causal));
+    version_vector_merge(&c->shown, causal_vector(site->causal));
     if (is_new) {
-        vector_join(&c->done, &c->shown);
+        version_vector_merge(&c->done, &c->shown);
         c->scan.is_active = out->begins_snapshot;
     } else if (has_whole_log(c) && !c->scan.is_active && !site_feed_is_inside_key(c)) {
         return SITE_FEED_IDLE;
@@ -291,21 +292,21 @@ static enum site_feed_result build_entry(struct site_feed_build *b, struct site_
 {
     struct shard *s = b->shard;
     struct site_feed_cursor *c = &b->cursor;
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     enum site_feed_result result = SITE_FEED_CORRUPT;
 
-    (void)store_try(s->store, fill_entry, &(struct fill_call){b, &result});
+    (void)store_try_read(s->store, fill_entry, &(struct fill_call){b, &result});
     s->site->has_found = false;
-    if (store_take_failures(s->store, failures)) return SITE_FEED_CORRUPT;
+    if (store_clear_failures_since(s->store, failures)) return SITE_FEED_CORRUPT;
     if (result != SITE_FEED_ENTRY) return result;
 
-    if (!site_feed_is_inside_key(c) && vector_covers(&c->done, &c->large.began))
+    if (!site_feed_is_inside_key(c) && version_vector_covers(&c->done, &c->large.began))
         c->large.is_set = false;
     out->is_current = !out->begins_snapshot && has_whole_log(c) && !site_feed_is_inside_key(c) &&
                       (!c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END);
     out->ends_snapshot = c->scan.is_active && out->is_current;
     if (out->ends_snapshot) {
-        feed_change_put(&out->changes, &(struct feed_change){.op = FEED_SNAPSHOT_END});
+        feed_change_write(&out->changes, &(struct feed_change){.op = FEED_SNAPSHOT_END});
         c->scan.is_active = false;
     }
     buf_put_u8(&out->changes, ']');
@@ -332,7 +333,7 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
             .op = FEED_FLUSH, .first_slot = request->first_slot, .last_slot = request->last_slot};
 
         buf_put_u8(&out->changes, '[');
-        if (out->begins_snapshot) feed_change_put(&out->changes, &flush);
+        if (out->begins_snapshot) feed_change_write(&out->changes, &flush);
         site_begin(s, request->now);
         result = build_entry(&b, out);
     }
@@ -351,12 +352,12 @@ bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold, st
     return synced.v >= hold->end.v;
 }
 
-static void put_id(struct shard *s, const struct vector *done, struct buf *out)
+static void put_id(struct shard *s, const struct version_vector *done, struct buf *out)
 {
     struct site_feed_cursor c = site_feed_cursor_new(s->config.mem);
 
-    vector_join(&c.done, done);
-    vector_join(&c.shown, done);
+    version_vector_merge(&c.done, done);
+    version_vector_merge(&c.shown, done);
     site_feed_cursor_put(out, &c, s->config.group);
     site_feed_cursor_free(&c);
 }

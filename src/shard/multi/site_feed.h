@@ -10,7 +10,7 @@
  * snapshot or a large collection, and is valid at every site (site_feed_cursor.h).
  *
  *      if (site_feed_read(s, &request, &entry) == SITE_FEED_ENTRY)
- *          send the entry once site_feed_is_durable(s, &entry.hold, wal_durable(wal))
+ *          send the entry once site_feed_is_durable(s, &entry.hold, wal_durable_lsn(wal))
  *
  * tests/model/multi/feed.py is the model. */
 #pragma once
@@ -22,7 +22,7 @@ struct site_feed_request {
     struct bytes id; /* "0", "$" or the id of an earlier entry. */
     struct feed_filter filter;
     uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */
-    struct wall now;
+    struct wall_time now;
 };
 
 /* The part of the log that must be on disk before an entry is sent. */

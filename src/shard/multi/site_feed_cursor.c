@@ -11,21 +11,21 @@ enum { PAIR_DIGITS = 5, BYTE_DIGITS = 3, CHECKSUM_BYTES = 4, ID_BYTES_MAX = 1 <<
 struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
 {
     return (struct site_feed_cursor){
-        .done = vector_new(mem),
-        .shown = vector_new(mem),
-        .partial = vector_new(mem),
-        .large = {.key = buf_new(mem), .position = buf_new(mem), .began = vector_new(mem)},
+        .done = version_vector_new(mem),
+        .shown = version_vector_new(mem),
+        .partial = version_vector_new(mem),
+        .large = {.key = buf_new(mem), .position = buf_new(mem), .began = version_vector_new(mem)},
     };
 }
 
 void site_feed_cursor_free(struct site_feed_cursor *c)
 {
-    vector_free(&c->done);
-    vector_free(&c->shown);
-    vector_free(&c->partial);
+    version_vector_free(&c->done);
+    version_vector_free(&c->shown);
+    version_vector_free(&c->partial);
     buf_free(&c->large.key);
     buf_free(&c->large.position);
-    vector_free(&c->large.began);
+    version_vector_free(&c->large.began);
 }
 
 static uint32_t checksum(struct bytes body, struct group_id group)
@@ -45,19 +45,20 @@ static void put_prefix(struct buf *out, const struct site_feed_cursor *c)
 
 /* ---- encoding ---- */
 
-static void put_distances(struct buf *out, const struct vector *v, const struct vector *shown)
+static void put_distances(struct buf *out, const struct version_vector *v,
+                          const struct version_vector *shown)
 {
     for (uint32_t i = 0; i < shown->n; i++)
-        buf_put_varint(out, shown->at[i].n - vector_of(v, shown->at[i].writer));
+        buf_put_varint(out, shown->at[i].n - version_vector_get(v, shown->at[i].writer));
 }
 
 static void encode(struct buf *out, const struct site_feed_cursor *c)
 {
     buf_put_u8(out,
                (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) | (c->large.is_set ? HAS_LARGE : 0)));
-    vector_encode(out, &c->shown);
+    version_vector_encode(out, &c->shown);
     put_distances(out, &c->done, &c->shown);
-    vector_encode(out, &c->partial);
+    version_vector_encode(out, &c->partial);
     buf_put_u8(out, c->n_hints);
     for (uint32_t i = 0; i < c->n_hints; i++) {
         buf_put_u32(out, c->hints[i].log);
@@ -103,7 +104,8 @@ void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, str
 
 /* ---- decoding ---- */
 
-static bool get_distances(struct cursor *in, const struct vector *shown, struct vector *out)
+static bool get_distances(struct cursor *in, const struct version_vector *shown,
+                          struct version_vector *out)
 {
     uint64_t distance;
 
@@ -111,7 +113,8 @@ static bool get_distances(struct cursor *in, const struct vector *shown, struct 
         const struct dot last = shown->at[i];
 
         if (!get_varint(in, &distance) || distance > last.n) return false;
-        if (distance < last.n) vector_raise(out, (struct dot){last.writer, last.n - distance});
+        if (distance < last.n)
+            version_vector_advance(out, (struct dot){last.writer, last.n - distance});
     }
     return true;
 }
@@ -125,11 +128,12 @@ static bool get_scan(struct cursor *in, struct site_feed_scan *scan)
     scan->is_active = true;
     scan->skip = (uint32_t)skip;
     if (scan->place.v == SITE_FEED_SCAN_END) return skip == 0;
-    return key_place_kind(scan->place) == PLACE_KEY &&
+    return key_position_kind(scan->place) == POSITION_KEY &&
            (skip == 0 || (get_u64(in, &scan->last_key.lo) && get_u64(in, &scan->last_key.hi)));
 }
 
-static bool get_large(struct cursor *in, const struct vector *shown, struct site_feed_large *large)
+static bool get_large(struct cursor *in, const struct version_vector *shown,
+                      struct site_feed_large *large)
 {
     struct bytes key, position;
     uint8_t type;
@@ -148,15 +152,15 @@ static bool decode(struct cursor in, struct site_feed_cursor *c)
 {
     uint8_t flags;
 
-    if (!get_u8(&in, &flags) || flags >= FLAGS_END || !vector_decode(&in, &c->shown) ||
-        !get_distances(&in, &c->shown, &c->done) || !vector_decode(&in, &c->partial) ||
+    if (!get_u8(&in, &flags) || flags >= FLAGS_END || !version_vector_decode(&in, &c->shown) ||
+        !get_distances(&in, &c->shown, &c->done) || !version_vector_decode(&in, &c->partial) ||
         !get_u8(&in, &c->n_hints) || c->n_hints > SITE_FEED_HINTS)
         return false;
     for (uint32_t i = 0; i < c->n_hints; i++)
         if (!get_u32(&in, &c->hints[i].log) || !get_varint(&in, &c->hints[i].index.v)) return false;
     if ((flags & HAS_SCAN) != 0 && !get_scan(&in, &c->scan)) return false;
     if ((flags & HAS_LARGE) != 0 && !get_large(&in, &c->shown, &c->large)) return false;
-    return cursor_left(&in) == 0;
+    return cursor_remaining(&in) == 0;
 }
 
 /* Converts the remaining digits of an id to bytes. */
@@ -164,8 +168,8 @@ static bool get_digits(struct cursor in, struct buf *out)
 {
     struct bytes digits;
 
-    while (cursor_left(&in) > 0) {
-        const bool is_pair = cursor_left(&in) >= PAIR_DIGITS;
+    while (cursor_remaining(&in) > 0) {
+        const bool is_pair = cursor_remaining(&in) >= PAIR_DIGITS;
         uint32_t number = 0;
 
         if (!get_bytes(&in, is_pair ? PAIR_DIGITS : BYTE_DIGITS, &digits)) return false;

@@ -10,7 +10,7 @@
  * changes in `done`. DIGITS is the format number 1, followed by these bytes, with five
  * digits for each u16 and three digits for a last single byte:
  *
- *      u8 flags, `shown` (vector_encode()), `done`, `partial` (vector_encode()),
+ *      u8 flags, `shown` (version_vector_encode()), `done`, `partial` (version_vector_encode()),
  *      u8 count, and for each hint u32 log, varint index
  *      flag 1   varint place, varint skip, and u64 u64 last_key if skip is not 0
  *      flag 2   blob key, u8 type, blob position, `began`
@@ -29,7 +29,7 @@ struct site_feed_scan {
     bool is_active;
     /* The next key is the first one at `place` after `skip` others. `last_key` is the hash of
      * the last of those, which shows whether `skip` is still right. */
-    struct key_place place;
+    struct key_position place;
     uint32_t skip;
     struct hash128 last_key;
 };
@@ -44,7 +44,7 @@ struct site_feed_large {
     struct buf position;
     /* The site's version vector when the first part was read. The value includes these
      * writes, so their log entries need not be reported for this key. */
-    struct vector began;
+    struct version_vector began;
 };
 
 /* The cursor's `done` includes all entries before `index` in the log that `log` identifies.
@@ -56,10 +56,10 @@ struct site_feed_hint {
 enum { SITE_FEED_HINTS = 5 };
 
 struct site_feed_cursor {
-    struct vector done, shown;
+    struct version_vector done, shown;
     /* For each writer whose next log entry was reported in part, the offset of the first
      * unreported effect. An entry has the same layout at every site. */
-    struct vector partial;
+    struct version_vector partial;
     /* The hints of the last sites that served the cursor, most recent first. With only one
      * hint, a reader that alternates between sites could search forever. */
     struct site_feed_hint hints[SITE_FEED_HINTS];

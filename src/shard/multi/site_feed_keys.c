@@ -22,7 +22,7 @@ bool site_feed_is_inside_key(const struct site_feed_cursor *c)
 
 static bool may_read(const struct site_feed_build *b, struct bytes key)
 {
-    return b->filter.shows == NULL || b->filter.shows(b->filter.ctx, key);
+    return b->filter.includes_key == NULL || b->filter.includes_key(b->filter.ctx, key);
 }
 
 /* ---- avoiding repeated changes ---- */
@@ -51,7 +51,7 @@ static void note_reported(struct site_feed_build *b, struct hash128 name)
 static void put_change(struct site_feed_build *b, struct feed_change change)
 {
     change.key = b->key.name;
-    feed_change_put(b->changes, &change);
+    feed_change_write(b->changes, &change);
 }
 
 void site_feed_close_key(struct site_feed_build *b)
@@ -77,14 +77,14 @@ static void open_key(struct site_feed_build *b, struct bytes name)
     k->is_open = true;
     k->name = name;
     k->type = ITEM_NONE;
-    if (!store_find(b->shard->store, name, &item) || item.type == ITEM_MARK) return;
+    if (!store_find(b->shard->store, name, &item) || item.type == ITEM_TOMBSTONE) return;
     struct item shown = item;
     k->type = ITEM_STRING;
-    if (!meta_is_crdt_collection(item.meta) || !crdt_collection_show(&shown, 0)) return;
-    store_crdt_collection_read(&k->stored, b->shard->store, &item);
+    if (!meta_is_crdt_collection(item.meta) || !crdt_collection_to_visible_item(&shown, 0)) return;
+    store_crdt_collection_open_item(&k->stored, b->shard->store, &item);
     k->is_collection = true;
     k->type = shown.type;
-    k->expire_at_ms = shown.deadline_ms;
+    k->expire_at_ms = shown.expires_at_ms;
     k->has_other_types = k->stored.crdt.string == STRING_VALUE;
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         if (type != k->type && crdt_collection_count(&k->stored.crdt, type) > 0)
@@ -101,7 +101,7 @@ static void pause_key(struct site_feed_build *b, struct bytes position)
         large->type = b->key.type;
         large->key.len = large->began.n = 0;
         buf_put(&large->key, b->key.name.at, b->key.name.len);
-        vector_join(&large->began, &b->cursor.shown);
+        version_vector_merge(&large->began, &b->cursor.shown);
     }
     large->position.len = 0;
     buf_put(&large->position, position.at, position.len);
@@ -113,11 +113,11 @@ static void pause_key(struct site_feed_build *b, struct bytes position)
  * of its concurrent values or increments expire before the others. Returns 0 for never. */
 static int64_t reread_at_ms(const struct site *site, const struct item *item)
 {
-    struct crdt_collection_hidden first;
+    struct crdt_hidden_element first;
 
     if (site->found.meta.len > 0 && !meta_is_crdt_collection(site->found.meta)) return 0;
-    if (!crdt_collection_hidden_part(&site->cell, site->now.ms, &first)) return 0;
-    return first.until_ms == item->deadline_ms ? 0 : first.until_ms;
+    if (!crdt_cell_next_hidden_expiry(&site->cell, site->now.ms, &first)) return 0;
+    return first.expires_at_ms == item->expires_at_ms ? 0 : first.expires_at_ms;
 }
 
 static struct bytes string_piece(struct site_feed_build *b, struct bytes value, uint64_t offset)
@@ -126,7 +126,7 @@ static struct bytes string_piece(struct site_feed_build *b, struct bytes value, 
 
     if (value.at != NULL) return (struct bytes){value.at + offset, len};
     b->scratch.len = 0;
-    if (len > 0) store_read(b->shard->store, b->key.name, offset, len, &b->scratch);
+    if (len > 0) store_read_value(b->shard->store, b->key.name, offset, len, &b->scratch);
     return buf_bytes(&b->scratch);
 }
 
@@ -137,7 +137,7 @@ static bool find_string(struct site_feed_build *b, struct item *item)
 
     if (!site_find(b->shard, b->key.name, item)) return false;
     if (site->script.len > 0 && site->has_cell) b->units -= MERGE_UNITS;
-    return item->deadline_ms == 0 || item->deadline_ms >= site->now.ms;
+    return item->expires_at_ms == 0 || item->expires_at_ms >= site->now.ms;
 }
 
 /* Reports the piece of the string at `offset`. Returns whether that piece is the last. */
@@ -145,20 +145,20 @@ static bool put_string(struct site_feed_build *b, const struct item *item, uint6
 {
     uint8_t next[sizeof offset];
     struct feed_change change = {.op = FEED_PUT,
-                                 .type = ITEM_CHUNKS,
+                                 .type = ITEM_CHUNKED_STRING,
                                  .value = string_piece(b, item->value, offset),
                                  .offset = offset};
 
     if (offset == 0) {
         change.type = ITEM_STRING;
-        change.expire_at_ms = item->deadline_ms;
+        change.expire_at_ms = item->expires_at_ms;
         change.reread_at_ms = reread_at_ms(b->shard->site, item);
     }
     put_change(b, change);
     /* The piece creates the key again if the reader has removed the key as expired. */
-    if (offset > 0 && item->deadline_ms != 0)
+    if (offset > 0 && item->expires_at_ms != 0)
         put_change(b, (struct feed_change){.op = FEED_EXPIRE,
-                                           .expire_at_ms = item->deadline_ms,
+                                           .expire_at_ms = item->expires_at_ms,
                                            .reread_at_ms = reread_at_ms(b->shard->site, item)});
     if (offset + change.value.len == item->value.len) return true;
     store_u64le(next, offset + change.value.len);
@@ -170,7 +170,7 @@ static bool put_string(struct site_feed_build *b, const struct item *item, uint6
 
 static const struct collection *open_collection(const struct site_feed_build *b)
 {
-    return &crdt_collection_tree(&b->key.stored.crdt, b->key.type)->c;
+    return &crdt_collection_visible_tree(&b->key.stored.crdt, b->key.type)->c;
 }
 
 /* Returns a change of the element with this tree key. */
@@ -184,21 +184,22 @@ static struct feed_change element_change(const struct site_feed_build *b, enum f
         change.field = (struct bytes){tree_key.at + 1, tree_key.len - 1};
     } else {
         change.field_kind = FEED_FIELD_NAME;
-        change.field = part_member(tree_key);
+        change.field = tree_key_member(tree_key);
     }
     return change;
 }
 
-static void put_stored_element(struct site_feed_build *b, const struct element *e)
+static void put_stored_element(struct site_feed_build *b, const struct tree_element *e)
 {
     struct feed_change change = element_change(b, FEED_PUT, e->key);
 
     change.value = e->value;
     if (b->key.type == ITEM_ZSET) {
-        change.score = e->key.at[0] == PART_SCORES ? part_score(e->key) : score_load(e->value.at);
+        change.score = e->key.at[0] == PART_SCORES ? tree_key_score(e->key)
+                                                   : score_decode(e->value.at);
     } else if (e->value.at == NULL && e->value.len > 0) {
         b->scratch.len = 0;
-        store_read_page(b->shard->store, open_collection(b)->id, e->apart, &b->scratch);
+        store_read_page(b->shard->store, open_collection(b)->id, e->external_page, &b->scratch);
         change.value = buf_bytes(&b->scratch);
     }
     put_change(b, change);
@@ -210,13 +211,13 @@ static void put_element(struct site_feed_build *b, struct bytes field)
 {
     const struct collection *c = open_collection(b);
     uint8_t score_bytes[SCORE_BYTES];
-    struct element e = {0};
+    struct tree_element e = {0};
     double score;
     bool exists;
 
     if (b->key.type == ITEM_ZSET) {
-        exists = collection_score(c, field, &score);
-        if (exists) score_store(score_bytes, score);
+        exists = collection_find_score(c, field, &score);
+        if (exists) score_encode(score_bytes, score);
         e.value = (struct bytes){score_bytes, sizeof score_bytes};
     } else {
         exists = tree_find(&c->tree, field, &e);
@@ -234,12 +235,12 @@ static void put_element(struct site_feed_build *b, struct bytes field)
 static bool put_elements(struct site_feed_build *b, struct bytes from)
 {
     const struct collection *c = open_collection(b);
-    const bool is_by_score = b->key.type == ITEM_ZSET && !c->both;
+    const bool is_by_score = b->key.type == ITEM_ZSET && !c->has_name_index;
     const uint8_t part = is_by_score                ? PART_SCORES
                          : b->key.type == ITEM_LIST ? PART_LIST
                                                     : PART_FIELDS;
-    struct tree_walk walk;
-    struct element e;
+    struct tree_iter walk;
+    struct tree_element e;
     bool is_complete = true;
 
     if (is_by_score || from.len == 0 || from.at[0] != part) from = (struct bytes){&part, 1};
@@ -253,7 +254,7 @@ static bool put_elements(struct site_feed_build *b, struct bytes from)
         put_stored_element(b, &e);
         b->units--;
     }
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
     return is_complete;
 }
 
@@ -313,8 +314,8 @@ static bool may_omit(const struct site_feed_build *b, struct bytes key, struct d
 {
     const struct site_feed_cursor *c = &b->cursor;
 
-    if (c->scan.is_active && key_place_of(key).v > c->scan.place.v) return true;
-    if (c->large.is_set && vector_sees(&c->large.began, dot) &&
+    if (c->scan.is_active && key_position_of(key).v > c->scan.place.v) return true;
+    if (c->large.is_set && version_vector_includes(&c->large.began, dot) &&
         bytes_equal(buf_bytes(&c->large.key), key))
         return true;
     return was_reported(b, name_hash(key, (struct bytes){NULL, 0})) || !may_read(b, key);
@@ -323,7 +324,7 @@ static bool may_omit(const struct site_feed_build *b, struct bytes key, struct d
 /* Returns whether `e` changes only one element, or the TTL, of the open key. */
 static bool is_confined(const struct site_feed_key *k, const struct effect *e)
 {
-    struct write unused = {0};
+    struct cell_write unused = {0};
 
     return k->is_collection && !k->has_other_types && !site_is_mass(e) &&
            site_cell_name(e, &unused).type == k->type;

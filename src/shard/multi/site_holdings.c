@@ -11,7 +11,7 @@
 enum { MEMBER_BYTES = 5 };
 
 struct site_holdings {
-    struct vector durable, received;
+    struct version_vector durable, received;
     /* The members that must report. The first `n_reported` have. */
     struct server_id members[2 * CAUSAL_SITES_MAX];
     uint32_t n_members, n_reported;
@@ -30,16 +30,16 @@ bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct 
 {
     if (!s->site->begun || shard_is_corrupt(s) || site_is_applying(s)) return false;
     const struct causal *core = s->site->causal;
-    struct vector vector = vector_copy(s->config.mem, causal_durable_vector(core));
+    struct version_vector vector = version_vector_copy(s->config.mem, causal_durable_vector(core));
     struct causal_site peer;
 
     for (uint32_t i = 0; causal_site(core, i, s->now, &peer); i++)
         if (peer.up && is_covered(s, peer.id, to))
-            vector_join(&vector, causal_peer_vector(core, i));
-    vector_encode(out, &vector);
-    vector_join(&vector, causal_vector(core));
-    vector_encode(out, &vector);
-    vector_free(&vector);
+            version_vector_merge(&vector, causal_peer_vector(core, i));
+    version_vector_encode(out, &vector);
+    version_vector_merge(&vector, causal_vector(core));
+    version_vector_encode(out, &vector);
+    version_vector_free(&vector);
     for (uint32_t i = 0; causal_site(core, i, s->now, &peer); i++) {
         if (!is_covered(s, peer.id, to)) continue;
         buf_put_u32(out, peer.id.v);
@@ -55,8 +55,8 @@ static struct site_holdings *holdings_of(struct shard *s)
     struct site *site = s->site;
 
     if (site->holdings == NULL) {
-        site->holdings = mem_zero(s->config.mem, sizeof *site->holdings);
-        site->holdings->durable = site->holdings->received = vector_new(s->config.mem);
+        site->holdings = mem_alloc_zeroed(s->config.mem, sizeof *site->holdings);
+        site->holdings->durable = site->holdings->received = version_vector_new(s->config.mem);
     }
     return site->holdings;
 }
@@ -66,8 +66,8 @@ void site_holdings_free(struct shard *s)
     struct site_holdings *h = s->site->holdings;
 
     if (h == NULL) return;
-    vector_free(&h->durable);
-    vector_free(&h->received);
+    version_vector_free(&h->durable);
+    version_vector_free(&h->received);
     mem_free(s->config.mem, h, sizeof *h);
 }
 
@@ -107,25 +107,26 @@ static void add_members(struct shard *s, struct cursor in)
 
 bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report)
 {
-    struct vector durable = vector_new(s->config.mem), received = durable;
+    struct version_vector durable = version_vector_new(s->config.mem), received = durable;
     struct cursor in = cursor_of(report);
-    const bool is_valid = vector_decode(&in, &durable) && vector_decode(&in, &received) &&
-                          cursor_left(&in) % MEMBER_BYTES == 0;
+    const bool is_valid = version_vector_decode(&in, &durable) &&
+                          version_vector_decode(&in, &received) &&
+                          cursor_remaining(&in) % MEMBER_BYTES == 0;
 
     if (is_valid && s->site != NULL) {
         struct site_holdings *h = holdings_of(s);
-        vector_join(&h->durable, &durable);
-        vector_join(&h->received, &received);
-        vector_join(&s->site->replicated.vector, &durable);
+        version_vector_merge(&h->durable, &durable);
+        version_vector_merge(&h->received, &received);
+        version_vector_merge(&s->site->replicated.vector, &durable);
         add_member(h, from, true);
         add_members(s, in);
     }
-    vector_free(&durable);
-    vector_free(&received);
+    version_vector_free(&durable);
+    version_vector_free(&received);
     return is_valid;
 }
 
-const struct vector *site_holdings_of_all(const struct shard *s)
+const struct version_vector *site_holdings_of_all(const struct shard *s)
 {
     const struct site_holdings *h = s->site->holdings;
 
@@ -136,16 +137,16 @@ bool shard_awaits_site_holdings(const struct shard *s)
 {
     if (s->site == NULL) return false;
     const struct site_holdings *h = s->site->holdings;
-    const struct vector *own = causal_vector(s->site->causal);
+    const struct version_vector *own = causal_vector(s->site->causal);
 
     if (h == NULL) return true;
     if (site_holdings_of_all(s) == NULL)
         return s->applied.v < raft_last(s->raft).v || s->site->recovery != NULL ||
-               shard_has_lost_checkpoint(s) || !vector_covers(&h->durable, own);
+               shard_has_lost_checkpoint(s) || !version_vector_covers(&h->durable, own);
     /* Wait for the writes of this site that a member is still syncing. */
     for (uint32_t i = 0; i < own->n; i++) {
-        const uint64_t writer = own->at[i].writer, held = vector_of(&h->durable, writer);
-        if (held < own->at[i].n && held < vector_of(&h->received, writer)) return true;
+        const uint64_t writer = own->at[i].writer, held = version_vector_get(&h->durable, writer);
+        if (held < own->at[i].n && held < version_vector_get(&h->received, writer)) return true;
     }
     return false;
 }
@@ -156,10 +157,10 @@ bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry)
     struct bytes meta;
 
     if (s->site == NULL || site_holdings_of_all(s) == NULL) return false;
-    (void)entry_effects(entry->payload, &meta);
+    (void)entry_effects_cursor(entry->payload, &meta);
     if (!stamp_decode(meta, &s->site->grew, &stamp)) return false;
     const struct dot dot = stamp_last(&stamp);
     const struct shard_position position = {.term = {dot.writer}};
     return position_site(&position).v == s->config.self.v &&
-           !vector_sees(&s->site->holdings->received, dot);
+           !version_vector_includes(&s->site->holdings->received, dot);
 }

@@ -9,7 +9,7 @@ enum { LOOK_BACK = 4096 };
 /* Returns the time of this server's oldest write that the version vector `peer` lacks, or 0
  * if there is none. If that write is too far back in the log, returns the time of a newer
  * one. `n` is the number of changes that the peer lacks, of any writer. */
-static int64_t oldest_missing_us(struct shard *s, const struct vector *peer, uint64_t n)
+static int64_t oldest_missing_us(struct shard *s, const struct version_vector *peer, uint64_t n)
 {
     struct log_index at = s->applied;
     struct raft_entry e;
@@ -20,9 +20,9 @@ static int64_t oldest_missing_us(struct shard *s, const struct vector *peer, uin
     for (uint32_t steps = 0; n > 0 && steps < LOOK_BACK && at.v > 0; steps++, at.v--) {
         if (!site_entry(s, at, &e)) break;
         if (e.kind != RAFT_COMMAND) continue;
-        (void)entry_effects(e.payload, &meta);
+        (void)entry_effects_cursor(e.payload, &meta);
         if (meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp)) continue;
-        if (vector_sees(peer, stamp_last(&stamp))) continue;
+        if (version_vector_includes(peer, stamp_last(&stamp))) continue;
         /* Another server's write may have been old when it arrived here. */
         if (stamp.dot.writer >> 32 == s->config.self.v) time = stamp.time;
         n -= stamp.changes < n ? stamp.changes : n;
@@ -33,7 +33,7 @@ static int64_t oldest_missing_us(struct shard *s, const struct vector *peer, uin
 /* causal_site() measures the replication lag by timing one sample entry at a time. While
  * entries keep flowing, that sample is often replaced and understates the lag. So this
  * function also considers the write time of the oldest unsent change. */
-bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
+bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
                 struct causal_site *out)
 {
     if (s->site == NULL) return false;
@@ -42,8 +42,8 @@ bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wal
     const int64_t since_us = oldest_missing_us(s, causal_peer_vector(s->site->causal, i),
                                                out->to_send);
     const int64_t behind_ms = since_us == 0 ? 0 : wall.ms - since_us / 1000;
-    if (behind_ms > 0 && (uint64_t)behind_ms * MS_NS > out->behind_ns)
-        out->behind_ns = (uint64_t)behind_ms * MS_NS;
+    if (behind_ms > 0 && (uint64_t)behind_ms * NS_PER_MS > out->behind_ns)
+        out->behind_ns = (uint64_t)behind_ms * NS_PER_MS;
     return true;
 }
 
@@ -53,18 +53,18 @@ bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
     return s->site != NULL && causal_missing(s->site->causal, i, now, from, ns);
 }
 
-struct shard_site_info shard_site_info(struct shard *s, struct wall now, uint64_t count_most)
+struct shard_site_info shard_site_info(struct shard *s, struct wall_time now, uint64_t count_most)
 {
     if (s->site == NULL) return (struct shard_site_info){0};
     struct site *site = s->site;
     struct shard_site_info info = {
         .conflicts = site->conflicts.n,
-        .conflicts_lately = minute_lately(site->conflicts.lately, now.ms),
+        .conflicts_lately = minute_counter_estimate(site->conflicts.lately, now.ms),
     };
-    struct wall due;
+    struct wall_time due;
 
-    if (!store_next_deadline(s->store, &due) || due.ms > now.ms) return info;
-    info.to_forget = store_count_due(s->store, now, count_most);
+    if (!store_next_expiry_time(s->store, &due) || due.ms > now.ms) return info;
+    info.to_forget = store_count_expired(s->store, now, count_most);
     /* The cleanup time of a key that needs background work is not a point in time. */
     if (due.ms > CRDT_WORK_NONE) info.to_forget_ms = (uint64_t)(now.ms - due.ms);
     info.waits_for = causal_waits_for(site->causal);

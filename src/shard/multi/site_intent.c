@@ -30,29 +30,31 @@ void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits
 /* Appends to `rule` the history of the bit ranges that the write `w`, such as a SETBIT,
  * and its predecessors have changed. Replicas use that history to combine concurrent
  * changes to different bits. */
-static void put_edits(struct shard *s, const struct cell *c, const struct write *w,
+static void put_edits(struct shard *s, const struct cell *c, const struct cell_write *w,
                       struct buf *rule)
 {
     const struct buf *ranges = &s->site->intent.ranges;
     const uint32_t n = (uint32_t)(ranges->len / sizeof(struct bit_range));
     struct mem *mem = s->config.mem;
-    struct shown shown;
+    struct visible_state shown;
 
     if (n == 0 || n > EDITS_MAX) return;
-    if (cell_shown(c, s->site->now.ms, &shown) && shown.counts) return;
-    const struct version **at = mem_alloc(mem, c->reg.n * sizeof *at);
-    edits_put_rule(rule, (struct edited){mem, at, reg_alive(&c->reg, s->site->now.ms, at)},
-                   &(struct version){.dot = w->dot, .time = w->time},
-                   (const struct bit_range *)(const void *)ranges->at, n);
+    if (cell_visible_state(c, s->site->now.ms, &shown) && shown.has_increments) return;
+    const struct value_version **at = mem_alloc(mem, c->reg.n * sizeof *at);
+    edits_encode_merge_rule(
+        rule,
+        (struct bitmap_versions){mem, at, reg_unexpired_versions(&c->reg, s->site->now.ms, at)},
+        &(struct value_version){.dot = w->dot, .time = w->time},
+        (const struct bit_range *)(const void *)ranges->at, n);
     mem_free(mem, at, c->reg.n * sizeof *at);
 }
 
-static struct bytes rule_of(struct shard *s, const struct cell *c, const struct write *w,
+static struct bytes rule_of(struct shard *s, const struct cell *c, const struct cell_write *w,
                             enum item_type type)
 {
     struct site_intent *intent = &s->site->intent;
     const bool of_score = intent->rule == MERGE_MAX || intent->rule == MERGE_MIN;
-    const struct version *own = reg_version(&c->reg, w->dot);
+    const struct value_version *own = reg_find_version(&c->reg, w->dot);
 
     intent->encoded.len = 0;
     if (type != (of_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
@@ -68,18 +70,18 @@ static struct bytes rule_of(struct shard *s, const struct cell *c, const struct 
 }
 
 void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
-                         struct write *w)
+                         struct cell_write *w)
 {
     const bool merges = w->kind == WRITE_PUT && s->site->intent.rule != MERGE_NONE;
 
     if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
     if (merges) w->rule = rule_of(s, c, w, type);
-    w->extended_ms = s->site->intent.extended_ms;
+    w->ttl_extended_at_ms = s->site->intent.extended_ms;
     /* All writes that any replica made before `settled_ms` have arrived here. So a TTL
      * that ended before that time can no longer be extended by a concurrent write. */
     const int64_t settled_ms = causal_settled(s->site->causal).time_ms - s->config.clock_skew_ms;
-    w->keeps_from_ms = settled_ms > 0 ? settled_ms : 1;
-    if (s->config.bugs.drops_rows) w->keeps_from_ms = INT64_MAX;
+    w->retain_expired_from_ms = settled_ms > 0 ? settled_ms : 1;
+    if (s->config.bugs.drops_rows) w->retain_expired_from_ms = INT64_MAX;
 }
 
 /* Returns whether `v` is an integer small enough that sums of a few such values are exact
@@ -98,28 +100,29 @@ static bool sum_is_exact(const struct cell *c, const struct effect *e)
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
-        if (counter_row_is_empty(row)) continue;
-        if (row->result.len > 0) return false;
-        if (of_score ? !is_small_integer(row->all.sum.part) : row->all.sum.part != 0) return false;
+        if (counter_row_is_fully_reset(row)) continue;
+        if (row->float_result.len > 0) return false;
+        if (of_score ? !is_small_integer(row->total.sum.floating) : row->total.sum.floating != 0)
+            return false;
     }
     for (uint32_t i = 0; of_score && i < c->reg.n; i++)
-        if (!is_small_integer(score_load(c->reg.at[i].value.at))) return false;
-    return of_score ? is_small_integer(e->part) : e->part == 0;
+        if (!is_small_integer(score_decode(c->reg.at[i].value.at))) return false;
+    return of_score ? is_small_integer(e->float_delta) : e->float_delta == 0;
 }
 
-struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct write *w,
+struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct cell_write *w,
                                const struct effect *e, int64_t now_ms)
 {
     struct buf *out = &s->site->intent.encoded;
 
     if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
     struct cell after = cell_new(mem_temporary(s->config.mem), false);
-    const struct vector nothing = vector_new(mem_temporary(s->config.mem));
+    const struct version_vector nothing = version_vector_new(mem_temporary(s->config.mem));
     /* Copy the CRDT state `c` into `after`; merging a state with itself yields a copy. */
-    cell_join(&after, c, &nothing, c, &nothing);
-    check(cell_write(&after, w, NULL));
+    cell_merge(&after, c, &nothing, c, &nothing);
+    check(cell_apply_write(&after, w, NULL));
     out->len = 0;
-    cell_put_result(out, &after, now_ms, e->value);
+    cell_encode_float_result(out, &after, now_ms, e->value);
     cell_free(&after);
     return buf_bytes(out);
 }

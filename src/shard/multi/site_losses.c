@@ -3,7 +3,7 @@
  * is one server's replica of a MODE multi shard, and a cell is the CRDT state of one key
  * or element.
  *
- * The cell shows most losses by itself (struct clash). The cell cannot show a delete that
+ * The cell shows most losses by itself (struct write_conflict). The cell cannot show a delete that
  * loses to a write that arrives later, because a delete usually leaves nothing behind. So
  * a site remembers its recent deletes in a small table in memory. The site of the winning
  * write receives the delete second, and needs no table.
@@ -54,17 +54,17 @@ static bool holds_values(struct cell_name name)
     return name.type == ITEM_STRING || name.field.len > 0;
 }
 
-void site_note_delete(struct shard *s, const struct site_cell *at, const struct write *w,
+void site_note_delete(struct shard *s, const struct site_cell *at, const struct cell_write *w,
                       bool popped)
 {
     struct site *site = s->site;
 
-    if (w->kind != WRITE_REMOVE || w->only_seen || !holds_values(at->name)) return;
+    if (w->kind != WRITE_REMOVE || w->removes_only_seen || !holds_values(at->name)) return;
     if (site->deletes == NULL)
-        site->deletes = mem_zero(s->config.mem, DELETES * sizeof *site->deletes);
+        site->deletes = mem_alloc_zeroed(s->config.mem, DELETES * sizeof *site->deletes);
     const uint64_t hash = hash_of(at);
-    site->deletes[hash % DELETES] = (struct site_delete){hash, w->dot, write_first_name(w), w->time,
-                                                         popped};
+    site->deletes[hash % DELETES] = (struct site_delete){hash, w->dot, write_first_seen_version(w),
+                                                         w->time, popped};
 }
 
 void site_note_lacked_deletes(struct shard *s)
@@ -89,22 +89,22 @@ static struct site_delete *find_delete(const struct shard *s, const struct site_
 
 /* ---- recording ---- */
 
-static void record(struct shard *s, const struct site_cell *at, struct version lost)
+static void record(struct shard *s, const struct site_cell *at, struct value_version lost)
 {
-    if (!(lost.gone && s->config.bugs.hides_deletes))
+    if (!(lost.is_tombstone && s->config.bugs.hides_deletes))
         site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 
 static void record_text(struct shard *s, const struct site_cell *at, struct dot dot,
                         struct buf *text)
 {
-    record(s, at, (struct version){.dot = dot, .value = buf_bytes(text)});
+    record(s, at, (struct value_version){.dot = dot, .value = buf_bytes(text)});
     buf_free(text);
 }
 
 static void record_delete(struct shard *s, const struct site_cell *at, struct site_delete *d)
 {
-    record(s, at, (struct version){.dot = d->dot, .gone = true});
+    record(s, at, (struct value_version){.dot = d->dot, .is_tombstone = true});
     d->removed.n = 0;
 }
 
@@ -113,18 +113,18 @@ static int64_t time_of(const struct shard *s, const struct site_cell *at)
     return at->name.type == ITEM_STRING ? s->wall.ms : CRDT_COLLECTION_NOW_MS;
 }
 
-static bool all_equal(const struct reg *r, struct version lost)
+static bool all_equal(const struct reg *r, struct value_version lost)
 {
     const struct bytes value = lost.dot.n != 0 ? lost.value : r->at[0].value;
 
     for (uint32_t i = 0; i < r->n; i++)
-        if (r->at[i].gone || !bytes_equal(r->at[i].value, value)) return false;
-    return !lost.gone;
+        if (r->at[i].is_tombstone || !bytes_equal(r->at[i].value, value)) return false;
+    return !lost.is_tombstone;
 }
 
 /* Records a conflict between concurrent versions, unless the versions that are alive at
  * `at_ms` can be combined without loss. Returns whether a conflict was recorded. */
-static bool record_clash(struct shard *s, const struct site_cell *at, struct version lost,
+static bool record_clash(struct shard *s, const struct site_cell *at, struct value_version lost,
                          int64_t at_ms)
 {
     const struct reg *r = &at->cell->reg;
@@ -132,7 +132,7 @@ static bool record_clash(struct shard *s, const struct site_cell *at, struct ver
     /* Adding a member twice, or with the same score, loses nothing. */
     if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_equal(r, lost))
         return false;
-    if (lost.dot.n == 0 && merged_loses_nothing(r, at_ms)) return false;
+    if (lost.dot.n == 0 && merged_value_is_lossless(r, at_ms)) return false;
     record(s, at, lost);
     return true;
 }
@@ -143,31 +143,34 @@ static void check_increments(struct shard *s, const struct site_cell *at)
 {
     const struct cell *c = at->cell;
     struct buf text = buf_new(s->config.mem);
-    struct shown shown;
+    struct visible_state shown;
     uint32_t i = 0;
 
     if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
-    if (!cell_shown(c, time_of(s, at), &shown) || !shown.counts || shown.value == NULL) return;
+    if (!cell_visible_state(c, time_of(s, at), &shown) || !shown.has_increments ||
+        shown.value == NULL)
+        return;
     const struct bytes base = shown.value->value;
     const bool is_number = base.len == 0 ||
-                           (base.at != NULL && number_put_sum(&text, base, (struct amount){0}));
+                           (base.at != NULL &&
+                            number_format_counter(&text, base, (struct amount){0}));
     buf_free(&text);
     if (is_number) return;
-    while (counter_row_is_empty(&c->counter.at[i]))
+    while (counter_row_is_fully_reset(&c->counter.at[i]))
         i++;
     buf_putf(&text, "INCRBY ");
-    check(number_put_sum(&text, (struct bytes){NULL, 0}, shown.sum));
+    check(number_format_counter(&text, (struct bytes){NULL, 0}, shown.sum));
     record_text(s, at, counter_row_dot(&c->counter.at[i]), &text);
 }
 
 /* Records a conflict if the TTL extension `w` was meant for a string value that a
  * concurrent write has replaced. */
-static void check_ttl(struct shard *s, const struct site_cell *at, const struct write *w)
+static void check_ttl(struct shard *s, const struct site_cell *at, const struct cell_write *w)
 {
     struct buf text = buf_new(s->config.mem);
-    struct shown shown;
+    struct visible_state shown;
 
-    if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
+    if (!cell_visible_state(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
     /* If another replica wrote the value and it has a merge rule, as a HyperLogLog or
      * bitmap does, that replica applies the TTL extension to the value itself
      * (site_extend.c). So nothing is lost. */
@@ -175,52 +178,52 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     /* Record no conflict if the visible value expires no earlier than the extended TTL.
      * The exception is a value without a TTL that was written after the extension: a
      * client may have written that value only because it found the old value expired. */
-    if (shown.deadline_ms == 0 ? shown.value->time < w->time
-                               : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
+    if (shown.expires_at_ms == 0 ? shown.value->time < w->time
+                                 : w->expires_at_ms != 0 && w->expires_at_ms <= shown.expires_at_ms)
         return;
-    if (w->deadline_ms == 0)
+    if (w->expires_at_ms == 0)
         buf_putf(&text, "PERSIST");
     else
-        buf_putf(&text, "PEXPIREAT %" PRId64, w->deadline_ms);
+        buf_putf(&text, "PEXPIREAT %" PRId64, w->expires_at_ms);
     record_text(s, at, w->dot, &text);
 }
 
 /* Records a conflict for an element that two replicas removed concurrently, after this
  * replica returned the element to a client. */
-static void record_double_pop(struct shard *s, const struct site_cell *at, const struct write *w,
-                              struct site_delete *d)
+static void record_double_pop(struct shard *s, const struct site_cell *at,
+                              const struct cell_write *w, struct site_delete *d)
 {
-    struct version first = {.dot = d->dot, .gone = true};
+    struct value_version first = {.dot = d->dot, .is_tombstone = true};
     const struct reg kept = {.n = 1, .at = &first};
 
     site_record_conflict(s, at->key, at->name, &kept,
-                         &(struct version){.dot = w->dot, .gone = true});
+                         &(struct value_version){.dot = w->dot, .is_tombstone = true});
     d->popped = false;
 }
 
-void site_check_write(struct shard *s, const struct site_cell *at, const struct write *w,
-                      const struct clash *clash)
+void site_check_write(struct shard *s, const struct site_cell *at, const struct cell_write *w,
+                      const struct write_conflict *clash)
 {
-    if (!holds_values(at->name) || w->only_seen) return;
-    if (w->kind == WRITE_DEADLINE) {
+    if (!holds_values(at->name) || w->removes_only_seen) return;
+    if (w->kind == WRITE_EXPIRY) {
         if (at->name.type != ITEM_STRING) return;
         const bool is_own = w->dot.writer >> 32 == s->config.self.v;
-        if ((is_own || !site_extend_later(s, at, w)) && clash->any) check_ttl(s, at, w);
+        if ((is_own || !site_extend_later(s, at, w)) && clash->has_conflict) check_ttl(s, at, w);
         return;
     }
     if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
-    if (w->dot.writer >> 32 != s->config.self.v && UNLIKELY(write_extended_ms(w) != 0))
+    if (w->dot.writer >> 32 != s->config.self.v && UNLIKELY(write_ttl_extended_at_ms(w) != 0))
         (void)site_extend_later(s, at, w);
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
     /* Decide which versions are unexpired as of the time when the write was made, because
      * versions may have expired while the write was in transit. */
     const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : CRDT_COLLECTION_NOW_MS;
-    if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
+    if (UNLIKELY(clash->has_conflict) && record_clash(s, at, clash->loser, at_ms)) return;
     if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
 
     struct site_delete *d = find_delete(s, at);
-    if (d == NULL || !write_names(w, d->removed)) return;
+    if (d == NULL || !write_has_seen(w, d->removed)) return;
     if (w->kind == WRITE_PUT)
         record_delete(s, at, d);
     else if (d->popped)
@@ -231,16 +234,17 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
 
 /* Returns the latest unexpired version in `side` that the replica `other` has not seen,
  * or NULL. */
-static const struct version *latest_unseen(const struct site_side *side,
-                                           const struct site_side *other, int64_t now_ms)
+static const struct value_version *latest_unseen(const struct site_side *side,
+                                                 const struct site_side *other, int64_t now_ms)
 {
     const struct reg *r = &side->cell->reg;
-    const struct version *latest = NULL;
+    const struct value_version *latest = NULL;
 
     for (uint32_t i = 0; i < r->n; i++) {
-        const struct version *v = &r->at[i];
+        const struct value_version *v = &r->at[i];
 
-        if (vector_sees(other->seen, v->dot) || reg_deadline_ms(r, v->dot) < now_ms) continue;
+        if (version_vector_includes(other->seen, v->dot) || reg_expires_at_ms(r, v->dot) < now_ms)
+            continue;
         if (latest == NULL || version_is_later(v, latest)) latest = v;
     }
     return latest;
@@ -251,7 +255,8 @@ static bool has_unseen_rows(const struct site_side *side, const struct site_side
     const struct counter *c = &side->cell->counter;
 
     for (uint32_t i = 0; i < c->n; i++)
-        if (!vector_sees(other->seen, (struct dot){c->at[i].all.writer, c->at[i].all.n}))
+        if (!version_vector_includes(other->seen,
+                                     (struct dot){c->at[i].total.writer, c->at[i].total.n}))
             return true;
     return false;
 }
@@ -260,25 +265,25 @@ bool site_check_join(struct shard *s, const struct site_cell *joined, const stru
                      const struct site_side *theirs)
 {
     if (!holds_values(joined->name)) return false;
-    const struct version *a = latest_unseen(ours, theirs, time_of(s, joined));
-    const struct version *b = latest_unseen(theirs, ours, time_of(s, joined));
+    const struct value_version *a = latest_unseen(ours, theirs, time_of(s, joined));
+    const struct value_version *b = latest_unseen(theirs, ours, time_of(s, joined));
     const bool ours_is_new = a != NULL || has_unseen_rows(ours, theirs);
     const bool theirs_is_new = b != NULL || has_unseen_rows(theirs, ours);
-    struct version lost = {.dot.n = 0};
+    struct value_version lost = {.dot.n = 0};
 
     if (ours_is_new && theirs_is_new) check_increments(s, joined);
-    if (a != NULL && b != NULL && !(a->gone && b->gone)) {
+    if (a != NULL && b != NULL && !(a->is_tombstone && b->is_tombstone)) {
         if (joined->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
             lost = version_is_later(a, b) ? *b : *a;
         if (record_clash(s, joined, lost, time_of(s, joined))) return true;
     }
-    struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
+    struct site_delete *d = b != NULL && !b->is_tombstone ? find_delete(s, joined) : NULL;
     /* A write of the other replica conflicts with our delete if the write was made
      * without knowing the delete. The other replica's version vector alone does not show
      * that, because that replica may have merged our state after making the write. So
      * also count a write from a time when some replica still lacked the delete. */
-    if (d != NULL && vector_sees(ours->seen, d->dot) &&
-        (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
+    if (d != NULL && version_vector_includes(ours->seen, d->dot) &&
+        (!version_vector_includes(theirs->seen, d->dot) || b->time <= d->lacked_us))
         record_delete(s, joined, d);
     return ours_is_new || theirs_is_new;
 }

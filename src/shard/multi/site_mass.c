@@ -13,8 +13,8 @@
  * All effects of this file are REMOVE effects without a field. Their meta is u8 type with
  * the flag SITE_MASS, and then:
  *
- *    replicated entry   mass_encode(), the mass write
- *    local entry        varint cells, then mass_encode() for a step of that write's scan
+ *    replicated entry   bulk_write_encode(), the mass write
+ *    local entry        varint cells, then bulk_write_encode() for a step of that write's scan
  *    local entry        varint cells, then i64 stable time for a step of the pass; the
  *                       type is 0 */
 #include "data/multi/crdt_mass.h"
@@ -31,7 +31,7 @@ enum {
     /* An entry loses its turn to scan if it is not offered while other entries are refused
      * this often. The replication core may have discarded that entry. */
     SCAN_REFUSALS_MAX = 256,
-    SWEEP_UNITS = 100, /* The cost of one EFFECT_SWEEP in units of site_budget.h. */
+    SWEEP_UNITS = 100, /* The cost of one EFFECT_FREE_PAGES in units of site_budget.h. */
     /* Maximum size of a mass write's meta. A step of its scan adds a varint. */
     META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
 };
@@ -63,31 +63,31 @@ static struct cursor body_of(const struct effect *e)
     return cursor_of((struct bytes){e->meta.at + 1, e->meta.len - 1});
 }
 
-bool site_mass_decode(const struct effect *e, struct mass_write *out)
+bool site_mass_decode(const struct effect *e, struct bulk_write *out)
 {
     struct cursor in = body_of(e);
 
-    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) && mass_decode(&in, out) &&
-           cursor_left(&in) == 0;
+    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) &&
+           bulk_write_decode(&in, out) && cursor_remaining(&in) == 0;
 }
 
 bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp)
 {
-    struct mass_write w = mass_new(mem_temporary(s->config.mem));
+    struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
     const bool ok = site_mass_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
                     dot_equal(w.dot, stamp->dot) && w.time == stamp->time;
 
-    mass_free(&w);
+    bulk_write_free(&w);
     return ok;
 }
 
 void site_mass_join(struct shard *s, struct store_crdt_collection *sb, const struct effect *e)
 {
-    struct mass_write w = mass_new(mem_temporary(s->config.mem));
+    struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
     check(site_mass_decode(e, &w));
-    crdt_mass_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned, format_of(s));
-    mass_free(&w);
+    crdt_bulk_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned, format_of(s));
+    bulk_write_free(&w);
 }
 
 /* ---- local mass writes ---- */
@@ -97,7 +97,7 @@ bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t co
     const uint64_t most = site_budget_step(s);
 
     return count > most / SMALL_PART && site_may_merge(s) &&
-           count + s->site->removed > most * (1 + b->mass.n_pending / PENDING_PER_RAISE);
+           count + s->site->removed > most * (1 + b->bulk.n_pending / PENDING_PER_RAISE);
 }
 
 bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
@@ -105,35 +105,35 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum ite
 {
     struct crdt_collection *b = &sb->crdt;
     struct site *site = s->site;
-    struct mass_write w = mass_new(mem_temporary(s->config.mem));
+    struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
     site_put_stamp(s);
     w.dot = site->stamp.dot;
     w.time = site->stamp.time;
-    w.until_ms = options.until_ms;
-    if (!options.includes_hidden) vector_join(&w.after, &b->mass.hidden[type - ITEM_HASH]);
-    vector_join(&w.upto, causal_vector(site->causal));
+    w.expires_at_ms = options.until_ms;
+    if (!options.includes_hidden) version_vector_merge(&w.after, &b->bulk.hidden[type - ITEM_HASH]);
+    version_vector_merge(&w.upto, causal_vector(site->causal));
     /* A removal includes the earlier writes of its own entry. An expired collection has
      * no such writes, and the hidden range must not include the new elements. */
-    if (w.until_ms == 0) vector_raise(&w.upto, w.dot);
+    if (w.expires_at_ms == 0) version_vector_advance(&w.upto, w.dot);
     site->seen.len = 0;
     buf_put_u8(&site->seen, (uint8_t)type | SITE_MASS);
-    mass_encode(&site->seen, &w);
+    bulk_write_encode(&site->seen, &w);
 
     /* The range fails to cover the visible elements if some of them were restored while
      * others are still hidden. */
     const bool possible = site->seen.len <= META_BYTES_MAX &&
-                          (crdt_collection_tree(b, type)->lacks_spans
+                          (crdt_collection_visible_tree(b, type)->has_missing_spans
                                ? w.after.n == 0
-                               : crdt_mass_covers(b, type, &w));
+                               : crdt_bulk_covers_all_elements(b, type, &w));
     if (possible) {
         site->changes++;
         site->has_found = false;
         shard_log(s, &(struct effect){
                          .kind = EFFECT_REMOVE, .key = sb->key, .meta = buf_bytes(&site->seen)});
-        crdt_mass_apply(b, type, &w, true, format_of(s));
+        crdt_bulk_apply(b, type, &w, true, format_of(s));
     }
-    mass_free(&w);
+    bulk_write_free(&w);
     return possible;
 }
 
@@ -160,13 +160,13 @@ static struct effect scan_step_of(struct shard *s, const struct effect *mass)
 
 static bool scans_for(const struct crdt_collection *b, struct dot entry)
 {
-    return b->mass.scan != NULL && dot_equal(b->mass.scan->write.dot, entry);
+    return b->bulk.scan != NULL && dot_equal(b->bulk.scan->write.dot, entry);
 }
 
 static void apply_step(struct shard *s, struct log_index index, const struct effect *e)
 {
     struct store_crdt_collection sb;
-    struct mass_write w = mass_new(mem_temporary(s->config.mem));
+    struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
     struct cursor in = body_of(e);
     uint64_t cells, stable_ms;
 
@@ -175,14 +175,14 @@ static void apply_step(struct shard *s, struct log_index index, const struct eff
     check(get_varint(&in, &cells));
     if (type_of(e) == ITEM_NONE) {
         check(get_u64(&in, &stable_ms));
-        crdt_mass_pass(&sb.crdt, cells, (int64_t)stable_ms, format_of(s));
+        crdt_bulk_continue_pass(&sb.crdt, cells, (int64_t)stable_ms, format_of(s));
     } else {
-        check(mass_decode(&in, &w));
-        if (!scans_for(&sb.crdt, w.dot)) crdt_mass_begin_scan(&sb.crdt, type_of(e), &w);
-        crdt_mass_scan(&sb.crdt, cells, format_of(s));
+        check(bulk_write_decode(&in, &w));
+        if (!scans_for(&sb.crdt, w.dot)) crdt_bulk_begin_scan(&sb.crdt, type_of(e), &w);
+        crdt_bulk_continue_scan(&sb.crdt, cells, format_of(s));
     }
     store_crdt_collection_stage(&sb);
-    mass_free(&w);
+    bulk_write_free(&w);
 }
 
 void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e)
@@ -208,26 +208,26 @@ static void log_step(struct shard *s, struct effect e)
 static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget)
 {
     struct store_crdt_collection sb;
-    struct mass_write w = mass_new(mem_temporary(s->config.mem));
+    struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
     struct item item;
     bool needs = false;
 
     if (s->config.bugs.mass_unscanned) return false;
     if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     check(site_mass_decode(e, &w));
-    store_crdt_collection_read(&sb, s->store, &item);
-    if (!crdt_mass_covers(&sb.crdt, type_of(e), &w)) {
+    store_crdt_collection_open_item(&sb, s->store, &item);
+    if (!crdt_bulk_covers_all_elements(&sb.crdt, type_of(e), &w)) {
         const uint64_t count = crdt_collection_count(&sb.crdt, type_of(e));
 
         if (scans_for(&sb.crdt, w.dot))
-            needs = !sb.crdt.mass.scan->is_done;
+            needs = !sb.crdt.bulk.scan->is_done;
         else if (count > *budget)
             needs = true;
         else
             *budget -= count;
     }
     crdt_collection_close(&sb.crdt);
-    mass_free(&w);
+    bulk_write_free(&w);
     return needs;
 }
 
@@ -238,7 +238,7 @@ static bool takes_turn(struct shard *s, struct dot dot)
     struct site *site = s->site;
 
     if (!dot_equal(site->scanner, dot) &&
-        !vector_sees(causal_vector(site->causal), site->scanner) &&
+        !version_vector_includes(causal_vector(site->causal), site->scanner) &&
         site->n_scans_refused++ < SCAN_REFUSALS_MAX)
         return false;
     site->scanner = dot;
@@ -289,14 +289,14 @@ static void repeat_resets(struct shard *s, struct bytes key)
     evaluation_begin(s, s->wall);
     site_put_stamp(s);
     site_collection_open(s, &sb, key, s->next_index);
-    for (uint64_t n = step_cells(s); n > 0 && crdt_collection_take_reset(&sb.crdt, &room, &name);
+    for (uint64_t n = step_cells(s); n > 0 && crdt_collection_pop_reset(&sb.crdt, &room, &name);
          n--) {
-        const struct write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
+        const struct cell_write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
         const struct cell *c = site_collection_load(site, &sb.crdt, name);
 
         site->seen.len = 0;
         buf_put_u8(&site->seen, (uint8_t)name.type | SITE_ONLY_SEEN);
-        if (!s->config.bugs.mass_unreset) cell_see_resets(&site->seen, c, &w);
+        if (!s->config.bugs.mass_unreset) cell_list_partial_resets(&site->seen, c, &w);
         site->changes++;
         shard_log(s, &(struct effect){.kind = EFFECT_REMOVE,
                                       .key = key,
@@ -316,8 +316,8 @@ static void advance_pass(struct shard *s, struct bytes key, struct settled settl
     uint8_t stable_ms[sizeof settled.time_ms];
 
     site_collection_open(s, &sb, key, s->next_index);
-    const bool is_stable = sb.crdt.mass.index.v <= settled.index.v &&
-                           sb.crdt.mass.arrived.ms < settled.time_ms;
+    const bool is_stable = sb.crdt.bulk.index.v <= settled.index.v &&
+                           sb.crdt.bulk.applied_at.ms < settled.time_ms;
     crdt_collection_close(&sb.crdt);
     store_u64le(stable_ms, is_stable ? (uint64_t)settled.time_ms : 0);
     log_step(s, step_of(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
@@ -335,11 +335,11 @@ static bool free_pages(struct shard *s)
     uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes key;
 
-    if (!site_may_log(s) || !store_dead(s->store, &key)) return false;
+    if (!site_may_log(s) || !store_find_deleted_tree(s->store, &key)) return false;
     key.at = memcpy(copy, key.at, key.len);
     evaluation_begin(s, s->wall);
     site_stays_here(s);
-    shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+    shard_emit(s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
     evaluation_end(s, READ_ANY, &condition);
     s->tidying = s->next_index;
     s->config.budget->cleaned += SWEEP_UNITS;
@@ -356,14 +356,14 @@ bool site_mass_work(struct shard *s, struct settled settled)
     const bool freed = free_pages(s);
     if (!site_may_log(s)) return freed;
     evaluation_close(s);
-    if (!store_due(s->store, (struct wall){CRDT_WORK_NONE - 1}, &steps, &found))
+    if (!store_next_expired_key(s->store, (struct wall_time){CRDT_WORK_NONE - 1}, &steps, &found))
         return freed || steps == 0;
     struct buf key = buf_new(mem_temporary(s->config.mem));
     buf_put(&key, found.at, found.len);
     const bool works = store_find(s->store, buf_bytes(&key), &item) &&
                        meta_is_crdt_collection(item.meta) &&
-                       (item.deadline_ms != CRDT_WORK_RESETS || s->site->ready);
-    if (works && item.deadline_ms == CRDT_WORK_RESETS)
+                       (item.expires_at_ms != CRDT_WORK_RESETS || s->site->ready);
+    if (works && item.expires_at_ms == CRDT_WORK_RESETS)
         repeat_resets(s, buf_bytes(&key));
     else if (works)
         advance_pass(s, buf_bytes(&key), settled);

@@ -25,13 +25,13 @@ void site_records_free(struct site_records *r)
     buf_free(&r->packed);
 }
 
-void site_records_add_writers(struct writers *to, const struct writers *from)
+void site_records_add_writers(struct writer_table *to, const struct writer_table *from)
 {
     for (uint32_t i = 0; i < from->n; i++)
-        (void)writers_place(to, from->at[i]);
+        (void)writer_table_intern(to, from->at[i]);
 }
 
-static void translate_writers(struct site_records *r, struct cell_found *cell)
+static void translate_writers(struct site_records *r, struct stored_cell *cell)
 {
     r->cell.reg.lww = cell_name_is_lww(cell->name, r->format.lww);
     check(cell_decode(cell->bytes.meta, cell->bytes.value, r->format.writers, &r->cell));
@@ -40,12 +40,12 @@ static void translate_writers(struct site_records *r, struct cell_found *cell)
     cell->bytes.meta = buf_bytes(&r->meta);
 }
 
-bool site_records_put(struct site_records *r, struct buf *out, struct cell_found *cell)
+bool site_records_put(struct site_records *r, struct buf *out, struct stored_cell *cell)
 {
     r->has_ended = !store_next_cell(r->store, &r->at, &r->whole, cell);
     if (r->has_ended) return false;
     r->count++;
-    store_cell_catch_up(r->store, cell, r->format, &r->whole);
+    store_cell_apply_bulk_writes(r->store, cell, r->format, &r->whole);
     if (r->writers != NULL) translate_writers(r, cell);
     buf_put_u8(out, (uint8_t)cell->name.type);
     buf_put_blob(out, cell->key);
@@ -58,7 +58,7 @@ bool site_records_put(struct site_records *r, struct buf *out, struct cell_found
 static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
 {
     struct site_records *r = ctx;
-    struct cell_found cell;
+    struct stored_cell cell;
 
     *place = 0;
     *record = r->first;
@@ -66,7 +66,7 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     if (record->len > 0) return true;
     r->record.len = 0;
     if (!site_records_put(r, &r->record, &cell)) return false;
-    *place = r->at.place.v;
+    *place = r->at.position.v;
     *record = buf_bytes(&r->record);
     return true;
 }

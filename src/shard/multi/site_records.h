@@ -17,9 +17,9 @@ struct site_records {
     struct store *store;
     struct cell_format format; /* The format of the stored cells. */
     /* The table for the records, or NULL to use the table of the stored cells. */
-    struct writers *writers;
+    struct writer_table *writers;
     struct bytes first; /* A record that precedes the cells, or empty. */
-    struct cell_walk at;
+    struct cell_iter at;
     uint64_t count; /* The number of cells that were read. */
     bool has_ended;
     struct cell cell;
@@ -33,8 +33,8 @@ struct site_records site_records_new(struct mem *mem, struct store *store,
 void site_records_free(struct site_records *r);
 /* Appends the next cell's record to `out`, and sets *cell to that cell. Returns false at
  * the end. */
-bool site_records_put(struct site_records *r, struct buf *out, struct cell_found *cell);
+bool site_records_put(struct site_records *r, struct buf *out, struct stored_cell *cell);
 /* Returns a source of the reader's records. */
 struct record_source site_records_source(struct site_records *r);
 /* Adds to `to` the writers of `from` that it lacks, in their order. */
-void site_records_add_writers(struct writers *to, const struct writers *from);
+void site_records_add_writers(struct writer_table *to, const struct writer_table *from);

@@ -18,7 +18,7 @@ struct site_recovery {
     bool has_ended;
     struct instant began, first_report;
     /* The writes to wait for: those that `n_reports` connected peers had. */
-    struct vector target;
+    struct version_vector target;
     uint32_t n_reports;
     /* Until they are reported, each orphan has only the length of its payload. */
     struct raft_entry *orphans;
@@ -31,9 +31,9 @@ void site_recovery_begin(struct shard *s)
     struct site *site = s->site;
 
     if (site->recovery != NULL) return;
-    site->recovery = mem_zero(s->config.mem, sizeof *site->recovery);
+    site->recovery = mem_alloc_zeroed(s->config.mem, sizeof *site->recovery);
     site->recovery->began = s->now;
-    site->recovery->target = vector_new(s->config.mem);
+    site->recovery->target = version_vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
     /* Clients and readers of the change feed may have seen the ids of the lost writes. */
     s->config.causal.needs_new_writer = true;
@@ -45,7 +45,7 @@ void site_recovery_free(struct shard *s)
     struct site_recovery *r = s->site->recovery;
 
     if (r == NULL) return;
-    vector_free(&r->target);
+    version_vector_free(&r->target);
     buf_free(&r->payloads);
     mem_free(s->config.mem, r->orphans, r->orphans_cap * sizeof *r->orphans);
     mem_free(s->config.mem, r, sizeof *r);
@@ -57,8 +57,8 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
     site_recovery_begin(s);
     struct site_recovery *r = s->site->recovery;
 
-    r->orphans = rows_open(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap, r->n_orphans,
-                           sizeof *r->orphans);
+    r->orphans = array_insert_gap(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap,
+                                  r->n_orphans, sizeof *r->orphans);
     r->orphans[r->n_orphans - 1] = (struct raft_entry){.index = entry->index,
                                                        .term = entry->term,
                                                        .kind = entry->kind,
@@ -132,7 +132,7 @@ static void report_orphans(struct shard *s, struct shard_out *out)
 bool site_recovery_delays_checkpoint(const struct shard *s)
 {
     return site_has_orphans(s) &&
-           s->now.ns < s->site->recovery->began.ns + CHECKPOINT_WAIT_MS * MS_NS;
+           s->now.ns < s->site->recovery->began.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
 }
 
 void site_recovery_before_job(struct shard *s, struct shard_out *out)
@@ -157,14 +157,14 @@ static bool has_caught_up(struct shard *s, struct site_recovery *r, struct shard
     }
     if (n_reports == 0) return false;
     if (r->first_report.ns == 0) r->first_report = s->now;
-    const struct instant until = {r->first_report.ns + rtt_timeout_ns(PEERS_WAIT_MS * MS_NS,
+    const struct instant until = {r->first_report.ns + rtt_timeout_ns(PEERS_WAIT_MS * NS_PER_MS,
                                                                       PEERS_WAIT_ROUND_TRIPS,
                                                                       shard_rtt_ns(s))};
     if (n_reports < n_peers && s->now.ns < until.ns) {
         if (out->wake.ns == 0 || until.ns < out->wake.ns) out->wake = until;
         return false;
     }
-    return vector_covers(causal_durable_vector(core), &r->target);
+    return version_vector_covers(causal_durable_vector(core), &r->target);
 }
 
 void site_recovery_on_iteration(struct shard *s, struct shard_out *out)

@@ -36,10 +36,10 @@ static bool is_sound(struct shard *s, const struct effect *e, const struct stamp
         effect_encode(&s->site->remote.mass, e);
         return site_mass_takes(s, e, stamp);
     }
-    const struct write w = site_write_of(e, stamp);
+    const struct cell_write w = site_write_of(e, stamp);
     if (w.kind == 0) return false;
     return site_is_collection_key(e) ? site_collection_takes(e, w, s->site->lww)
-                                     : write_is_sound(&w, s->site->lww);
+                                     : write_is_valid(&w, s->site->lww);
 }
 
 static void end_validation(struct site_remote *r)
@@ -57,7 +57,7 @@ static enum verdict validate(struct shard *s, const struct causal_entry *entry)
     struct site_remote *r = &s->site->remote;
     const bool is_large = entry->block != NULL;
     const uint64_t most = is_large ? site_budget_step(s) * CHECKS_PER_UNIT : UINT64_MAX;
-    struct cursor in = entry_effects(entry->payload, NULL);
+    struct cursor in = entry_effects_cursor(entry->payload, NULL);
     enum effect_result got = EFFECT_OK;
     struct effect e;
     uint64_t n = 0;
@@ -70,7 +70,7 @@ static enum verdict validate(struct shard *s, const struct causal_entry *entry)
         if (!is_sound(s, &e, &entry->stamp)) break;
         if (!is_large && (e.flags & EFFECT_SYSTEM) == 0) store_prefetch_effect(s->store, &e);
     }
-    store_expected(s->store);
+    store_finish_prefetch(s->store);
     end_validation(r);
     if (is_large) site_budget_spend(s, n / CHECKS_PER_UNIT);
     if (n < most && got != EFFECT_END) return VERDICT_MALFORMED;
@@ -98,7 +98,7 @@ static void apply_step(struct shard *s, const struct stamp *stamp, uint64_t unit
     struct shard_reply_condition condition;
 
     site_budget_spend(s, site_join_remote(s, stamp, &r->rest, r->direct, units));
-    if (cursor_left(&r->rest) == 0) {
+    if (cursor_remaining(&r->rest) == 0) {
         r->rest.at = NULL;
         evaluation_end(s, READ_ANY, &condition);
     } else if (s->events != NULL) {
@@ -123,7 +123,7 @@ static void begin_entry(struct shard *s, const struct causal_entry *e)
         s->entry_block = block_ref(e->block);
         s->entry_lent = e->payload;
     }
-    r->rest = entry_effects(r->payload, NULL);
+    r->rest = entry_effects_cursor(r->payload, NULL);
     r->direct = !site->store_waits;
     if (r->direct) {
         store_commit(s->store, raft_last(s->raft));
@@ -144,7 +144,7 @@ static void continue_entry(struct shard *s, uint64_t units)
     struct stamp stamp;
     struct bytes meta;
 
-    (void)entry_effects(site->remote.payload, &meta);
+    (void)entry_effects_cursor(site->remote.payload, &meta);
     const bool ok = stamp_decode(meta, &site->grew, &stamp);
     check(ok);
     notifications_begin(s);

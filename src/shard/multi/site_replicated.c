@@ -25,9 +25,9 @@ bool site_have_all_reported(const struct shard *s)
 }
 
 /* Returns the version vector of the writes that another replica is known to have. */
-static const struct vector *replicated_vector(struct shard *s)
+static const struct version_vector *replicated_vector(struct shard *s)
 {
-    const struct vector *reported = site_holdings_of_all(s);
+    const struct version_vector *reported = site_holdings_of_all(s);
 
     /* The replica that once acknowledged a write may have been removed too. */
     if (reported != NULL) return reported;
@@ -41,16 +41,16 @@ bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
     struct bytes meta;
 
     if (s->site == NULL) return false;
-    const struct cursor effects = entry_effects(entry->payload, &meta);
+    const struct cursor effects = entry_effects_cursor(entry->payload, &meta);
     /* An entry without a stamp is local work, such as the removal of tombstones. */
-    if (meta.len == 0 || cursor_left(&effects) == 0) return true;
+    if (meta.len == 0 || cursor_remaining(&effects) == 0) return true;
     return stamp_decode(meta, &s->site->grew, &stamp) &&
-           vector_sees(replicated_vector(s), stamp_last(&stamp));
+           version_vector_includes(replicated_vector(s), stamp_last(&stamp));
 }
 
 bool shard_has_lost_checkpoint(const struct shard *s)
 {
-    return shard_is_halted(s) && store_base(s->store).index.v == 0;
+    return shard_is_halted(s) && store_checkpoint_base(s->store).index.v == 0;
 }
 
 bool shard_may_have_unreplicated(struct shard *s)
@@ -59,15 +59,15 @@ bool shard_may_have_unreplicated(struct shard *s)
     if (s->site == NULL) return false;
     return s->applied.v < raft_last(s->raft).v || site_has_orphans(s) ||
            shard_has_lost_checkpoint(s) ||
-           !vector_covers(replicated_vector(s), causal_vector(s->site->causal));
+           !version_vector_covers(replicated_vector(s), causal_vector(s->site->causal));
 }
 
 struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
 {
-    const struct vector *replicated = replicated_vector(s);
+    const struct version_vector *replicated = replicated_vector(s);
 
     causal_durable(s->site->causal, s->applied);
-    *is_complete = vector_covers(replicated, causal_before_log(s->site->causal));
+    *is_complete = version_vector_covers(replicated, causal_before_log(s->site->causal));
     return causal_first_unseen(s->site->causal, replicated);
 }
 
@@ -77,7 +77,7 @@ void site_replicated_restore(struct shard *s, struct bytes body)
 
     if (body.len <= 1) return;
     struct cursor in = cursor_of((struct bytes){body.at + 1, body.len - 1});
-    if (vector_decode(&in, &r->vector) && cursor_left(&in) == 0)
+    if (version_vector_decode(&in, &r->vector) && cursor_remaining(&in) == 0)
         r->saved_hash = hash64(body);
     else
         r->vector.n = 0;
@@ -93,15 +93,15 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
         if (out->wake.ns == 0 || r->save_at.ns < out->wake.ns) out->wake = r->save_at;
         return;
     }
-    if (!wal_room(wal)) return;
+    if (!wal_has_space(wal)) return;
     r->may_have_changed = false;
-    r->save_at.ns = s->now.ns + SAVE_EVERY_MS * MS_NS;
+    r->save_at.ns = s->now.ns + SAVE_EVERY_MS * NS_PER_MS;
     /* Forget what only a former peer had, or what a peer has lost. */
     if (site_have_all_reported(s)) r->vector.n = 0;
     if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
     s->scratch.len = 0;
     buf_put_u8(&s->scratch, 0);
-    vector_encode(&s->scratch, &r->vector);
+    version_vector_encode(&s->scratch, &r->vector);
     const struct wal_record record = {
         .kind = WAL_BASE, .group = s->config.group, .lazy = true, .body = buf_bytes(&s->scratch)};
     const uint64_t hash = hash64(record.body);

@@ -66,7 +66,7 @@ static void receiver_end(struct shard *s)
     for (uint32_t i = 0; i < 2 && t->session != NULL; i++)
         site_records_free(&t->old[i]);
     catch_up_free(t->session);
-    writers_free(&t->writers);
+    writer_table_free(&t->writers);
     for (uint32_t i = 0; i < 3; i++)
         if (cores[i] != NULL) causal_free(cores[i]);
     if (t->own != NULL) store_free(t->own);
@@ -96,7 +96,7 @@ void site_state_want(struct shard *s, struct server_id from)
 
     /* The merge would meet the corrupt records, and that would halt the replica. */
     if (s->site->receiver != NULL || shard_is_corrupt(s)) return;
-    t = s->site->receiver = mem_zero(s->config.mem, sizeof *t);
+    t = s->site->receiver = mem_alloc_zeroed(s->config.mem, sizeof *t);
     site_note_lacked_deletes(s);
     t->from = from;
     t->number = prng_next(&s->prng);
@@ -105,7 +105,7 @@ void site_state_want(struct shard *s, struct server_id from)
     t->other = cell_new(s->config.mem, s->site->lww);
     t->room = buf_new(s->config.mem);
     t->whole = buf_new(s->config.mem);
-    t->writers = writers_new(s->config.mem);
+    t->writers = writer_table_new(s->config.mem);
     t->next = site_state_open_store(s, SHARD_GROUP_NEXT, &found);
     store_set_owner(t->next, s->store);
     t->step = found ? STATE_CLEARS : STATE_MARKS;
@@ -119,7 +119,8 @@ struct log_index site_log_floor(const struct shard *s, struct log_index base)
     const struct site_receiver *t = s->site->receiver;
 
     if (t == NULL || t->step < STATE_TAKES) return base;
-    const struct log_index of = store_base(t->step < STATE_REPLAYS ? t->own : t->next).index;
+    const struct log_index of =
+        store_checkpoint_base(t->step < STATE_REPLAYS ? t->own : t->next).index;
     return of.v < base.v ? of : base;
 }
 
@@ -131,7 +132,7 @@ static bool take_saved(struct shard *s, struct site_receiver *t, struct bytes sa
     t->theirs = site_core(s, saved, (struct log_index){UINT64_MAX});
     if (t->theirs == NULL) return false;
     site_records_add_writers(&t->writers, causal_writers(t->theirs));
-    t->joined = causal_joined(t->ours, t->theirs, store_base(t->own).index);
+    t->joined = causal_joined(t->ours, t->theirs, store_checkpoint_base(t->own).index);
     return true;
 }
 
@@ -145,7 +146,7 @@ static void ask(struct shard *s, struct site_receiver *t)
 
 static struct instant ask_again_at(const struct shard *s, const struct site_receiver *t)
 {
-    return (struct instant){t->asked.ns + rtt_timeout_ns(ASK_AGAIN_MS * MS_NS,
+    return (struct instant){t->asked.ns + rtt_timeout_ns(ASK_AGAIN_MS * NS_PER_MS,
                                                          ASK_AGAIN_ROUND_TRIPS,
                                                          shard_peer_rtt_ns(s, t->from))};
 }
@@ -160,7 +161,7 @@ static void reject_part(struct shard *s, struct site_receiver *t)
  * item. */
 static void merge_part(struct shard *s, struct site_receiver *t)
 {
-    for (const uint64_t end = site_step_end(s); cursor_left(&t->items) > 0;) {
+    for (const uint64_t end = site_step_end(s); cursor_remaining(&t->items) > 0;) {
         if (!site_is_in_step(s, end)) return;
         if (site_merge_record(s, t, &t->items)) continue;
         reject_part(s, t);
@@ -190,16 +191,16 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number, uin
         reject_part(s, t);
         return;
     }
-    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += cursor_left(in);
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += cursor_remaining(in);
     t->is_last = last == 1;
     t->items = *in;
     t->part = block_ref(block);
     if (block != NULL) return;
     struct buf copy = buf_new(s->config.mem);
     /* An empty part also needs a buffer for the cursor to point into. */
-    buf_reserve(&copy, cursor_left(in) + 1);
-    buf_put(&copy, in->at, cursor_left(in));
-    t->part = block_take(&copy);
+    buf_reserve(&copy, cursor_remaining(in) + 1);
+    buf_put(&copy, in->at, cursor_remaining(in));
+    t->part = block_from_buf(&copy);
     t->items = cursor_of(buf_bytes(&t->part->bytes));
 }
 
@@ -224,7 +225,7 @@ static bool take_record(struct shard *s, struct site_receiver *t, struct bytes r
     struct cursor in = cursor_of(record);
 
     if (t->theirs == NULL) return take_saved(s, t, record);
-    return site_merge_record(s, t, &in) && cursor_left(&in) == 0;
+    return site_merge_record(s, t, &in) && cursor_remaining(&in) == 0;
 }
 
 /* Merges one step's records of the session, or lets the session produce more. */
@@ -271,7 +272,7 @@ static bool on_edits(struct shard *s, struct server_id from, uint64_t number,
 
     if (t == NULL || t->step != STATE_TAKES || t->session == NULL) return true;
     if (t->from.v != from.v || t->number != number) return true;
-    return catch_up_receive(t->session, (struct bytes){in->at, cursor_left(in)});
+    return catch_up_receive(t->session, (struct bytes){in->at, cursor_remaining(in)});
 }
 
 bool site_state_receive(struct shard *s, struct server_id from, struct bytes body,
@@ -283,7 +284,7 @@ bool site_state_receive(struct shard *s, struct server_id from, struct bytes bod
 
     if (!get_u8(&in, &kind) || !get_u64(&in, &number) || !get_varint(&in, &items)) return false;
     if (kind == STATE_WANT) {
-        if (!get_u8(&in, &all) || all > 1 || cursor_left(&in) > 0) return false;
+        if (!get_u8(&in, &all) || all > 1 || cursor_remaining(&in) > 0) return false;
         site_sender_on_want(s, from, number, items, all);
         return true;
     }
@@ -322,7 +323,7 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
  * disk, because the server has reached its memory limit. */
 static bool lacks_memory(const struct shard *s, const struct site_receiver *t)
 {
-    return !mem_room(s->config.mem, 0) && t->replayed == 0 &&
+    return !mem_has_space(s->config.mem, 0) && t->replayed == 0 &&
            store_memtable_bytes(t->next) >= TIGHT_TABLE_BYTES;
 }
 
@@ -342,7 +343,7 @@ static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool
         return;
     struct store_base base = base_of(s, t);
     if (t->step < STATE_KEEPS) base.index.v--;
-    give_job(s, t, store_checkpoint(t->next, &base), out);
+    give_job(s, t, store_checkpoint_job(t->next, &base), out);
 }
 
 static void mark(struct shard *s, struct site_receiver *t)
@@ -352,11 +353,13 @@ static void mark(struct shard *s, struct site_receiver *t)
 
     /* Wait for a complete checkpoint, which contains every write acknowledged before the
      * transfer began. */
-    if (s->want_checkpoint || s->job != NULL || store_mixed(s->store, &term).v != 0) return;
+    if (s->want_checkpoint || s->job != NULL ||
+        store_partial_checkpoint_index(s->store, &term).v != 0)
+        return;
     t->own = site_state_open_store(s, 0, &found);
     check(found);
     store_set_owner(t->own, s->store);
-    const struct store_base base = store_base(t->own);
+    const struct store_base base = store_checkpoint_base(t->own);
     t->ours = site_core(s, site_saved(base.extra), base.index);
     t->applied = base.index;
     t->applied_term = base.term;
@@ -413,7 +416,7 @@ static void approach(struct shard *s, struct site_receiver *t, struct shard_out 
     if (is_close && !t->near) {
         t->near = true;
         t->caught_up = false;
-        if (store_base(t->next).index.v < t->applied.v) {
+        if (store_checkpoint_base(t->next).index.v < t->applied.v) {
             checkpoint_next_store(s, t, true, out);
             return;
         }
@@ -423,11 +426,11 @@ static void approach(struct shard *s, struct site_receiver *t, struct shard_out 
      * must be replayed, because they advance the version vector. */
     if (t->applied.v < raft_last(s->raft).v) {
         checkpoint_next_store(s, t, false, out);
-    } else if (store_base(t->next).index.v < t->applied.v) {
+    } else if (store_checkpoint_base(t->next).index.v < t->applied.v) {
         checkpoint_next_store(s, t, true, out);
     } else {
         t->step = STATE_SWITCHES;
-        give_job(s, t, store_take_place(t->next, s->store), out);
+        give_job(s, t, store_replace_job(t->next, s->store), out);
     }
 }
 
@@ -476,7 +479,7 @@ static void start_io(struct shard *s, struct site_receiver *t, struct shard_out 
 
     switch (t->step) {
     case STATE_CLEARS:
-        if (s->job == NULL && out->job == NULL) give_job(s, t, store_drop(t->next), out);
+        if (s->job == NULL && out->job == NULL) give_job(s, t, store_drop_job(t->next), out);
         return;
     case STATE_MARKS: mark(s, t); return;
     case STATE_TAKES:

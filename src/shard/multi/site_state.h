@@ -77,13 +77,13 @@ struct site_receiver {
      * (`joined`), of this replica's checkpoint (`ours`), and of the sender's checkpoint
      * (`theirs`). */
     struct causal *joined, *ours, *theirs;
-    struct writers writers; /* The table to which the received records refer. */
+    struct writer_table writers; /* The table to which the received records refer. */
     /* From feature level 4, the session and its two scans of this replica's checkpoint.
      * The session remains after the last record, for the final report. */
     struct catch_up *session;
     struct site_records old[2];
     uint64_t shared;     /* The number of received cells that this replica has too. */
-    struct cell_walk at; /* Position of the scan over this replica's own checkpoint. */
+    struct cell_iter at; /* Position of the scan over this replica's own checkpoint. */
     /* Last entry of this replica's log that the new, merged store (`next`) contains. */
     struct log_index applied;
     struct term applied_term;
@@ -98,7 +98,7 @@ struct site_receiver {
     struct block *part;
     bool is_last;
     /* Position of the scan over the system items of this replica's checkpoint. */
-    struct key_place system_from;
+    struct key_position system_from;
     uint32_t system_skip;
     /* Bytes of the entry after `applied` that are already replayed. */
     size_t replayed;

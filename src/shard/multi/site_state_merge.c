@@ -8,7 +8,7 @@
  * work (site_budget.h). */
 enum { JOIN_UNITS = 6 };
 
-static uint64_t join_units(struct cell_bytes cell)
+static uint64_t join_units(struct encoded_cell cell)
 {
     return JOIN_UNITS + cell.value.len / SITE_UNIT_BYTES;
 }
@@ -21,14 +21,14 @@ static void put_string(struct shard *s, struct site_receiver *t, struct bytes ke
     struct buf meta = buf_new(mem_temporary(s->config.mem));
     struct effect e = {
         .kind = EFFECT_PUT,
-        .type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK,
+        .type = cell_counts_as_key(&site->cell) ? ITEM_STRING : ITEM_TOMBSTONE,
         .key = key,
         .value = cell_encode(&meta, &t->room, &site->cell, causal_writers(t->joined)),
     };
 
     e.flags = e.type == ITEM_STRING ? EFFECT_CREATED : 0;
     e.meta = buf_bytes(&meta);
-    e.deadline_ms = site_due_ms(site, meta.len > 0);
+    e.expires_at_ms = site_due_ms(site, meta.len > 0);
     store_apply(t->next, t->applied, &e);
     buf_free(&meta);
 }
@@ -46,14 +46,14 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
 
     store_crdt_collection_open(&sb, t->next, at->key, t->applied, s->wall);
     const bool is_first = !is_element || crdt_collection_count(&sb.crdt, type) == 0;
-    sb.crdt.mass.is_allowed |= site_may_merge(s);
-    crdt_collection_put(&sb.crdt, at->name, at->cell, causal_writers(t->joined));
+    sb.crdt.bulk.is_allowed |= site_may_merge(s);
+    crdt_collection_put_cell(&sb.crdt, at->name, at->cell, causal_writers(t->joined));
     /* Other replicas may know this reset only as a mass write (crdt/mass.h). */
-    if (is_element && sb.crdt.mass.is_allowed && cell_count_resets(at->cell) > 0)
-        crdt_collection_note_reset(&sb.crdt, at->name);
-    if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
+    if (is_element && sb.crdt.bulk.is_allowed && cell_count_partial_resets(at->cell) > 0)
+        crdt_collection_queue_reset(&sb.crdt, at->name);
+    if (is_element && at->cell->reg.expiries.n + at->cell->row_expiries.n > 0)
         site_restore_later(s, &sb, type);
-    if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
+    if (is_first && cell_counts_as_key(at->cell) && t->new_key == hash64(at->key)) {
         /* Stored values refer to their writers by an index into a table. Decode them with
          * the table of the merged store. */
         s->site->causal = t->joined;
@@ -67,8 +67,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
 /* Merges this replica's CRDT state of one key or element (`our`) with the sender's
  * (`their`), and writes the result to the new store. Returns false if the sender's state
  * is malformed. */
-static bool join_cell(struct shard *s, struct site_receiver *t, const struct cell_found *our,
-                      struct cell_bytes their)
+static bool join_cell(struct shard *s, struct site_receiver *t, const struct stored_cell *our,
+                      struct encoded_cell their)
 {
     const bool is_string = our->name.type == ITEM_STRING;
     struct cell *joined = is_string ? &s->site->cell : &s->site->element;
@@ -77,9 +77,9 @@ static bool join_cell(struct shard *s, struct site_receiver *t, const struct cel
     joined->reg.lww = cell_name_is_lww(our->name, s->site->lww);
     t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
     if (!cell_decode(their.meta, their.value, &t->writers, &t->other)) return false;
-    if (!is_string && !crdt_collection_takes_cell(our->name, &t->other)) return false;
+    if (!is_string && !crdt_collection_is_valid_cell(our->name, &t->other)) return false;
     check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours), &t->mine));
-    cell_join(joined, &t->mine, causal_vector(t->ours), &t->other, causal_vector(t->theirs));
+    cell_merge(joined, &t->mine, causal_vector(t->ours), &t->other, causal_vector(t->theirs));
     if (cell_is_empty(joined)) return true;
     const bool is_new = site_check_join(s, &(struct site_cell){our->key, our->name, joined},
                                         &(struct site_side){&t->mine, causal_vector(t->ours)},
@@ -94,25 +94,26 @@ static bool join_cell(struct shard *s, struct site_receiver *t, const struct cel
 }
 
 /* Applies the pending mass writes to a cell of this replica's checkpoint. */
-static void catch_up(struct shard *s, struct site_receiver *t, struct cell_found *our)
+static void catch_up(struct shard *s, struct site_receiver *t, struct stored_cell *our)
 {
-    store_cell_catch_up(t->own, our, (struct cell_format){causal_writers(t->ours), s->site->lww},
-                        &t->whole);
+    store_cell_apply_bulk_writes(
+        t->own, our, (struct cell_format){causal_writers(t->ours), s->site->lww}, &t->whole);
 }
 
 bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *in)
 {
-    struct cell_found our = {0};
-    struct cell_bytes their;
+    struct stored_cell our = {0};
+    struct encoded_cell their;
     uint8_t type;
 
     if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
     our.name.type = type;
-    if (type != ITEM_STRING && type != ITEM_MARK && !crdt_collection_has_type(type)) return false;
+    if (type != ITEM_STRING && type != ITEM_TOMBSTONE && !crdt_collection_has_type(type))
+        return false;
     if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
-    t->shared += store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
+    t->shared += store_read_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
     catch_up(s, t, &our);
     t->taken++;
     site_budget_spend(s, join_units(their));
@@ -121,8 +122,8 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
 
 void site_merge_own_cells(struct shard *s, struct site_receiver *t)
 {
-    struct cell_found our;
-    struct cell_bytes there;
+    struct stored_cell our;
+    struct encoded_cell there;
     /* The scan for the range summaries has counted this replica's cells. If the sender has
      * sent as many of them, none is left. That is usual for a replica that was down. */
     const bool are_all_merged = t->old[0].has_ended && t->old[0].count == t->shared;
@@ -130,25 +131,26 @@ void site_merge_own_cells(struct shard *s, struct site_receiver *t)
     for (const uint64_t end = site_step_end(s); site_is_in_step(s, end);) {
         if (are_all_merged || !store_next_cell(t->own, &t->at, &t->whole, &our)) {
             t->step = STATE_ADDS_SYSTEM;
-            t->system_from = system_kind_place(0);
+            t->system_from = system_kind_start(0);
             return;
         }
         site_budget_spend(s, join_units(our.bytes));
         if (s->config.bugs.own_elements_lost && our.name.field.len > 0) continue;
         catch_up(s, t, &our);
-        if (!store_cell(t->next, our.key, our.name, &t->room, &there))
-            check(join_cell(s, t, &our, (struct cell_bytes){0}));
+        if (!store_read_cell(t->next, our.key, our.name, &t->room, &there))
+            check(join_cell(s, t, &our, (struct encoded_cell){0}));
     }
 }
 
 void site_merge_system_items(struct shard *s, struct site_receiver *t)
 {
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
 
     for (const uint64_t end = site_step_end(s); site_is_in_step(s, end);) {
-        if (!store_walk_all(t->own, t->system_from, t->system_skip, &place, &key, &item)) {
+        if (!store_next_key_or_tombstone(t->own, t->system_from, t->system_skip, &place, &key,
+                                         &item)) {
             t->step = STATE_KEEPS;
             return;
         }
@@ -160,7 +162,8 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
             .value = item.value,
         };
         /* The new store has no pages of deleted trees, and may reuse their ids. */
-        if (key.at[0] != SYSTEM_DEAD) store_apply(t->next, store_base(t->own).index, &e);
+        if (key.at[0] != SYSTEM_DELETED_TREE)
+            store_apply(t->next, store_checkpoint_base(t->own).index, &e);
         site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);
         t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;
         t->system_from = place;

@@ -14,12 +14,12 @@ struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
-    struct cells *cells; /* Has the checkpoint's table of writers. */
+    struct cell_decoder *cells; /* Has the checkpoint's table of writers. */
     struct site_records records;
     /* From feature level 4, the session, and the table of writers for its records. */
     struct catch_up *session;
-    struct writers writers;
-    struct cell_walk before; /* The position in `records` of the last part. */
+    struct writer_table writers;
+    struct cell_iter before; /* The position in `records` of the last part. */
     /* Number of records before the next part and before the last part. */
     uint64_t given, given_before;
     struct instant asked;
@@ -34,9 +34,9 @@ void site_sender_end(struct shard *s, struct site_sender *g)
 {
     catch_up_free(g->session);
     site_records_free(&g->records);
-    writers_free(&g->writers);
+    writer_table_free(&g->writers);
     store_free(g->store);
-    cells_free(g->cells);
+    cell_decoder_free(g->cells);
     buf_free(&g->part);
     mem_free(s->config.mem, g, sizeof *g);
     s->site->sender = NULL;
@@ -53,13 +53,13 @@ static void begin_part(struct site_sender *g)
     site_state_put_head(out, STATE_PART, g->number, g->given);
     g->last_at = out->len;
     buf_put_u8(out, 0);
-    if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
+    if (g->given == 0) buf_put_blob(out, site_saved(store_checkpoint_base(g->store).extra));
 }
 
 /* Adds one step's items to the requested part, and sends the part if it is complete. */
 static void fill_part(struct shard *s, struct site_sender *g)
 {
-    struct cell_found cell;
+    struct stored_cell cell;
 
     for (const uint64_t end = site_step_end(s); g->fills && site_is_in_step(s, end);) {
         if (!site_records_put(&g->records, &g->part, &cell)) {
@@ -72,7 +72,7 @@ static void fill_part(struct shard *s, struct site_sender *g)
         g->given++;
         g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
     }
-    if (g->fills || store_failures(g->store) > 0) return;
+    if (g->fills || store_read_failure_count(g->store) > 0) return;
     site_send(s, g->to, buf_bytes(&g->part));
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += g->part.len;
 }
@@ -84,27 +84,27 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to, uint
     struct term term;
     bool found;
 
-    if (store_mixed(s->store, &term).v != 0) return NULL;
-    if (store_checkpoint_is_tainted(s->store)) {
+    if (store_partial_checkpoint_index(s->store, &term).v != 0) return NULL;
+    if (store_checkpoint_is_corrupt(s->store)) {
         s->want_checkpoint = true;
         return NULL;
     }
     struct store *store = site_state_open_store(s, 0, &found);
-    if (store_corruption(store).halted) {
+    if (store_corruption_status(store).is_halted) {
         store_halt(s->store);
         store_free(store);
         return NULL;
     }
-    struct site_sender *g = s->site->sender = mem_zero(s->config.mem, sizeof *g);
+    struct site_sender *g = s->site->sender = mem_alloc_zeroed(s->config.mem, sizeof *g);
     g->to = to;
     g->number = number;
     g->part = buf_new(s->config.mem);
     g->store = store;
-    const struct store_base base = store_base(g->store);
+    const struct store_base base = store_checkpoint_base(g->store);
     g->cells = site_cells(s, &base);
     g->records = site_records_new(s->config.mem, g->store,
                                   (struct cell_format){&g->cells->writers, s->site->lww});
-    g->writers = writers_new(s->config.mem);
+    g->writers = writer_table_new(s->config.mem);
     site_note_lacked_deletes(s);
     if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     return g;
@@ -141,11 +141,11 @@ void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number
 static bool begin_sending(struct shard *s, struct site_sender *g, struct bytes ids)
 {
     for (size_t i = 0; i < ids.len / sizeof(uint64_t); i++)
-        if (writers_place(&g->writers, load_u64le(ids.at + i * sizeof(uint64_t))) != i)
+        if (writer_table_intern(&g->writers, load_u64le(ids.at + i * sizeof(uint64_t))) != i)
             return false;
     site_records_add_writers(&g->writers, &g->cells->writers);
     g->records.writers = &g->writers;
-    g->records.first = site_saved(store_base(g->store).extra);
+    g->records.first = site_saved(store_checkpoint_base(g->store).extra);
     g->session = catch_up_new(s, &(struct catch_up_config){
                                      .peer = g->to,
                                      .seed = g->number,
@@ -161,7 +161,7 @@ bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t n
     struct site_sender *g = s->site->sender;
     struct bytes ids = {NULL, 0};
 
-    if (listed > cursor_left(in) ||
+    if (listed > cursor_remaining(in) ||
         (listed > 0 && !get_bytes(in, (size_t)(listed - 1) * sizeof(uint64_t), &ids)))
         return false;
     if (g != NULL && g->to.v != from.v) return true;
@@ -172,7 +172,7 @@ bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t n
         if (g == NULL) return true;
     }
     if ((g->session != NULL || begin_sending(s, g, ids)) &&
-        catch_up_receive(g->session, (struct bytes){in->at, cursor_left(in)}))
+        catch_up_receive(g->session, (struct bytes){in->at, cursor_remaining(in)}))
         return true;
     site_sender_end(s, g);
     return false;
@@ -208,7 +208,7 @@ static void run_step(const void *arg)
 
 void site_sender_step(struct shard *s, struct site_sender *g)
 {
-    if (store_try(g->store, run_step, &s) && store_failures(g->store) == 0) return;
+    if (store_try_read(g->store, run_step, &s) && store_read_failure_count(g->store) == 0) return;
     /* The scan has skipped a corrupt key, which the receiver would take for a delete. The
      * scan changes nothing, so the replica need not halt. A scrub finds the record if it
      * has not been overwritten since the transfer began. */

@@ -24,8 +24,8 @@ static void forget(struct site *site, struct crdt_collection *b, const struct ef
     const struct cell_name name = {e->meta.at[0], e->field};
     struct cell *c = site_collection_load(site, b, name);
 
-    cell_forget(c, (int64_t)load_u64le(e->meta.at + 1));
-    crdt_collection_put(b, name, c, causal_writers(site->causal));
+    cell_remove_garbage(c, (int64_t)load_u64le(e->meta.at + 1));
+    crdt_collection_put_cell(b, name, c, causal_writers(site->causal));
 }
 
 void site_collection_forget_again(struct shard *s, struct log_index index, const struct effect *e)
@@ -39,18 +39,18 @@ void site_collection_forget_again(struct shard *s, struct log_index index, const
 }
 
 static bool next_due(const struct crdt_collection *b, struct settled settled, struct buf *room,
-                     struct crdt_collection_due *due)
+                     struct crdt_cleanup_entry *due)
 {
-    return crdt_collection_due(b, room, due) && due->ms < settled.time_ms &&
+    return crdt_collection_next_cleanup(b, room, due) && due->cleanup_ms < settled.time_ms &&
            due->index.v <= settled.index.v;
 }
 
 static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_name name)
 {
-    struct crdt_collection_hidden x;
+    struct crdt_hidden_element x;
 
     return name.field.len > 0 &&
-           crdt_collection_hidden_part(site_collection_load(s->site, b, name), 0, &x);
+           crdt_cell_next_hidden_expiry(site_collection_load(s->site, b, name), 0, &x);
 }
 
 /* Makes the final decision on hidden elements: those of an expired collection that were
@@ -60,7 +60,7 @@ static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_na
 static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                            struct settled settled, struct buf *room)
 {
-    struct crdt_collection_due due;
+    struct crdt_cleanup_entry due;
     uint32_t n = 0;
 
     while (n < FORGET_CELLS && next_due(&sb->crdt, settled, room, &due) &&
@@ -78,12 +78,12 @@ static void forget_cells(struct shard *s, struct store_crdt_collection *sb, stru
 {
     uint8_t meta[1 + sizeof(int64_t)];
     struct effect e = {.kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
-    struct crdt_collection_due due;
+    struct crdt_cleanup_entry due;
 
     store_u64le(meta + 1, (uint64_t)settled.time_ms);
     for (uint32_t n = 0; n < FORGET_CELLS; n++) {
         if (!next_due(&sb->crdt, settled, room, &due) || cell_name_is_head(due.name)) return;
-        if (due.name.type == ITEM_MARK && n > 0) return;
+        if (due.name.type == ITEM_TOMBSTONE && n > 0) return;
         if (is_hidden(s, &sb->crdt, due.name)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
@@ -101,7 +101,7 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
 {
     struct site_search *x = &site->search;
 
-    if (dot_order(x->of, del) == 0 && bytes_equal(buf_bytes(&x->key), key)) return x;
+    if (dot_compare(x->of, del) == 0 && bytes_equal(buf_bytes(&x->key), key)) return x;
     x->of = del;
     x->type = ITEM_HASH;
     x->key.len = x->field.len = 0;
@@ -116,19 +116,22 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
 static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf *room)
 {
     struct crdt_collection *b = &sb->crdt;
-    const struct version del = *site_collection_load(s->site, b, CELL_CLEARED)->reg.at;
+    const struct value_version del =
+        *site_collection_load(s->site, b, CELL_DELETE_TOMBSTONE)->reg.at;
     struct site_search *x = search_of(s->site, sb->key, del.dot);
-    const uint64_t from = crdt_collection_rank(b,
-                                               (struct cell_name){x->type, buf_bytes(&x->field)});
-    struct cell_bytes bytes;
+    const uint64_t from = crdt_collection_cell_rank(
+        b, (struct cell_name){x->type, buf_bytes(&x->field)});
+    struct encoded_cell bytes;
     struct cell_name name;
     uint32_t n = 0;
 
-    for (; n < FORGET_CELLS && crdt_collection_at(b, from + n, room, &name, &bytes); n++) {
-        const struct version *v = reg_shown(&site_collection_load(s->site, b, name)->reg, 0);
+    for (; n < FORGET_CELLS && crdt_collection_cell_at_rank(b, from + n, room, &name, &bytes);
+         n++) {
+        const struct value_version *v = reg_visible_version(
+            &site_collection_load(s->site, b, name)->reg, 0);
 
         if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
-            struct version kept = del;
+            struct value_version kept = del;
             site_record_conflict(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
             site_collection_sweep(s, sb, name);
         }
@@ -147,7 +150,7 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
 static void end_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
     site_collection_sweep_type(s, sb, type, FORGET_CELLS);
-    if (!sb->was_key || crdt_collection_is_key(&sb->crdt)) return;
+    if (!sb->was_visible || crdt_collection_counts_as_key(&sb->crdt)) return;
     notifications_site_expired(s, sb->key);
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
@@ -156,11 +159,11 @@ bool site_collection_forget(struct shard *s, struct bytes key, struct settled se
 {
     struct buf room = buf_new(mem_temporary(s->config.mem));
     struct store_crdt_collection sb;
-    struct crdt_collection_due due;
+    struct crdt_cleanup_entry due;
 
     store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
     /* The indexes are out of date until the key's mass writes have reached all cells. */
-    if (crdt_mass_work(&sb.crdt) != CRDT_WORK_NONE) {
+    if (crdt_bulk_next_work(&sb.crdt) != CRDT_WORK_NONE) {
         crdt_collection_close(&sb.crdt);
         return false;
     }
@@ -170,7 +173,7 @@ bool site_collection_forget(struct shard *s, struct bytes key, struct settled se
         return true;
     }
     const bool any = next_due(&sb.crdt, settled, &room, &due);
-    const bool searched = any && due.name.type == ITEM_MARK && !s->config.bugs.leaves_behind &&
+    const bool searched = any && due.name.type == ITEM_TOMBSTONE && !s->config.bugs.leaves_behind &&
                           search(s, &sb, &room);
     if (any && cell_name_is_head(due.name))
         end_type(s, &sb, due.name.type);

@@ -42,7 +42,7 @@ void site_context_put(const struct shard *s, struct bytes key, const struct site
         buf_put_varint(&bytes, c->dots[i].n);
     }
     buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), seed_of(s, key)));
-    hex_put(text, buf_bytes(&bytes));
+    hex_encode(text, buf_bytes(&bytes));
     buf_free(&bytes);
 }
 
@@ -66,7 +66,7 @@ static void reply_context(const struct shard *s, struct bytes key, struct reply 
 static bool dots_get(struct cursor in, struct site_context *out)
 {
     out->n = 0;
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         struct dot *d = &out->dots[out->n];
         if (out->n == SITE_CONTEXT_MAX) return false;
         if (!get_u64(&in, &d->writer) || !get_varint(&in, &d->n) || d->n == 0) return false;
@@ -85,7 +85,7 @@ bool site_context(const struct shard *s, struct bytes key, struct bytes text,
     /* An empty context (list of versions from VGET) is valid, and means that the client
      * has not read the key. */
     if (text.len == 0) return true;
-    if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_get(text, &bytes) && bytes.len > 8) {
+    if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_decode(text, &bytes) && bytes.len > 8) {
         const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
         ok = load_u64le(bytes.at + body.len) == hash64_seed(body, seed_of(s, key)) &&
              body.at[0] == CONTEXT_FORMAT &&
@@ -115,14 +115,15 @@ bool site_lacks(const struct shard *s, const struct shard_request *q)
         if (!names_versions(q->commands[i])) continue;
         if (!site_context(s, q->args[i][1], q->args[i][2], &context)) continue;
         for (uint32_t d = 0; d < context.n; d++)
-            if (!vector_sees(causal_vector(s->site->causal), context.dots[d])) return true;
+            if (!version_vector_includes(causal_vector(s->site->causal), context.dots[d]))
+                return true;
     }
     return false;
 }
 
 /* ---- VGET, VSET, VDEL ---- */
 
-static uint32_t drop_equal(const struct version **at, uint32_t n)
+static uint32_t drop_equal(const struct value_version **at, uint32_t n)
 {
     uint32_t kept = 0;
 
@@ -135,10 +136,11 @@ static uint32_t drop_equal(const struct version **at, uint32_t n)
     return kept;
 }
 
-static void reply_merged(struct site *site, const struct shown *shown, struct reply *reply)
+static void reply_merged(struct site *site, const struct visible_state *shown, struct reply *reply)
 {
     reply_array(reply, 1);
-    reply_bulk(reply, merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
+    reply_bulk(reply,
+               merged_cell_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
 }
 
 /* Loads the CRDT state of a string key into site->cell. If the key is a collection,
@@ -150,7 +152,7 @@ static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
     site_load(s, key, &item);
     evaluation_saw(s, item.type != ITEM_NONE, &item);
     if (site_shown_type(s, item) == ITEM_STRING) return true;
-    reply_error(reply, error_row(ERROR_WRONGTYPE)->text);
+    reply_error(reply, error_by_code(ERROR_WRONGTYPE)->text);
     return false;
 }
 
@@ -159,19 +161,19 @@ static void versions(void *ctx, struct bytes key, struct reply *reply)
     struct shard *s = ctx;
     struct site *site = s->site;
     const struct reg *r = &site->cell.reg;
-    struct shown shown;
+    struct visible_state shown;
 
     if (!load_string(s, key, reply)) return;
     reply_array(reply, 2);
     reply_context(s, key, reply);
-    if (cell_shown(&site->cell, site->now.ms, &shown) &&
-        (shown.counts || (r->n > 1 && merged_loses_nothing(r, site->now.ms)))) {
+    if (cell_visible_state(&site->cell, site->now.ms, &shown) &&
+        (shown.has_increments || (r->n > 1 && merged_value_is_lossless(r, site->now.ms)))) {
         reply_merged(site, &shown, reply);
         return;
     }
     const uint32_t cap = r->n;
-    const struct version **at = mem_alloc(s->config.mem, cap * sizeof *at);
-    const uint32_t n = drop_equal(at, reg_alive(r, site->now.ms, at));
+    const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
+    const uint32_t n = drop_equal(at, reg_unexpired_versions(r, site->now.ms, at));
     reply_array(reply, n);
     for (uint32_t i = 0; i < n; i++) {
         struct bytes value = at[i]->value;
@@ -186,7 +188,7 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
 {
     struct shard *s = ctx;
     struct site_context context;
-    struct shown shown;
+    struct visible_state shown;
     uint32_t beside = 0;
 
     if (!site_context(s, key, text, &context)) {
@@ -194,14 +196,14 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
         return false;
     }
     if (!load_string(s, key, reply)) return false;
-    if (cell_shown(&s->site->cell, s->site->now.ms, &shown) && shown.counts) {
+    if (cell_visible_state(&s->site->cell, s->site->now.ms, &shown) && shown.has_increments) {
         reply_error(reply, "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
                            "keep concurrent increments");
         return false;
     }
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++)
-        beside += !dot_is_among(r->at[i].dot, context.dots, context.n);
+        beside += !dot_is_in_array(r->at[i].dot, context.dots, context.n);
     /* This VDEL names none of the key's existing versions, so reply OK without writing.
      * Under last-writer-wins, a logged delete would wrongly remove all versions. */
     if (!adds && beside == r->n) {
@@ -222,11 +224,11 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
  * the score and the member of a sorted set. */
 static void put_member(struct buf *out, struct cell_name name, struct bytes value)
 {
-    const struct bytes member = part_member(name.field);
+    const struct bytes member = tree_key_member(name.field);
     char score[DOUBLE_TEXT_MAX];
 
     if (name.type == ITEM_ZSET) {
-        double_format(score, score_load(value.at));
+        double_format(score, score_decode(value.at));
         buf_putf(out, "%s ", score);
     }
     buf_put(out, member.at, member.len);
@@ -235,37 +237,37 @@ static void put_member(struct buf *out, struct cell_name name, struct bytes valu
 /* Appends one version to a conflict record. A large value is read from the store, which
  * the conflicting write has not changed yet. */
 static void put_value(const struct shard *s, struct bytes key, struct cell_name name,
-                      const struct version *v, struct buf *out)
+                      const struct value_version *v, struct buf *out)
 {
     struct buf text = buf_new(s->config.mem);
     struct bytes value = v->value;
 
-    if (!v->gone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
+    if (!v->is_tombstone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
         put_member(&text, name, value);
         value = buf_bytes(&text);
     }
     const size_t len = value.len < CONFLICT_VALUE_MAX ? value.len : CONFLICT_VALUE_MAX;
 
     buf_put_u32(out, (uint32_t)(v->dot.writer >> 32));
-    buf_put_u8(out, v->gone);
+    buf_put_u8(out, v->is_tombstone);
     buf_put_varint(out, len);
     if (value.at == NULL && len > 0)
-        store_read(s->store, key, 0, len, out);
+        store_read_value(s->store, key, 0, len, out);
     else
         buf_put(out, value.at, len);
     buf_free(&text);
 }
 
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
-                          const struct reg *r, const struct version *lost)
+                          const struct reg *r, const struct value_version *lost)
 {
     struct site_conflicts *c = &s->site->conflicts;
-    if (c->at == NULL) c->at = mem_zero(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
+    if (c->at == NULL) c->at = mem_alloc_zeroed(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
     struct site_conflict *one = &c->at[c->n++ % SITE_CONFLICTS];
-    const struct version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
-    const uint32_t n = reg_alive(r, INT64_MIN, at);
+    const struct value_version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
+    const uint32_t n = reg_unexpired_versions(r, INT64_MIN, at);
 
-    minute_count(&c->lately, s->wall.ms);
+    minute_counter_add(&c->lately, s->wall.ms);
     one->when = s->wall;
     one->told.mem = one->error.mem = s->config.mem;
     one->told.len = one->error.len = 0;
@@ -301,7 +303,7 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     /* The key's conflict record may have been overwritten by newer records, or lost in a
      * restart. In that case, record the conflict again. */
     if (one == NULL) {
-        site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg, &(struct version){0});
+        site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg, &(struct value_version){0});
         one = conflict_of(s, key);
     }
     one->error.len = 0;
@@ -316,7 +318,8 @@ static bool may_see_conflict(const struct shard *s, const struct site_conflict *
     uint8_t policy;
 
     return get_u8(&in, &policy) && get_blob(&in, &key) &&
-           caller_may_see(s->request->caller, command_row(COMMAND_CONFLICTS), key, EXPOSES_VALUE);
+           caller_may_see_key(s->request->caller, command_by_id(COMMAND_CONFLICTS), key,
+                              EXPOSES_VALUE);
 }
 
 static void conflicts(void *ctx, uint64_t count, struct reply *reply)
@@ -357,5 +360,5 @@ static bool has_mass_writes(void *ctx)
     return site_may_merge(ctx);
 }
 
-const struct view_many site_many = {versions,   may_replace,   conflicts,
-                                    site_admit, site_merge_by, has_mass_writes};
+const struct multi_master_view site_many = {versions,   may_replace,   conflicts,
+                                            site_admit, site_merge_by, has_mass_writes};

@@ -7,7 +7,7 @@
 
 /* ---- local writes ---- */
 
-void site_begin(struct shard *s, struct wall now)
+void site_begin(struct shard *s, struct wall_time now)
 {
     s->site->now = now;
     s->site->stamped = s->site->stays_here = s->site->has_found = false;
@@ -28,7 +28,7 @@ void site_put_stamp(struct shard *s)
     causal_stamp(site->causal, site->now, &site->stamp);
     site->meta.len = 0;
     stamp_encode(&site->meta, &site->stamp);
-    entry_put_meta(&s->entry, buf_bytes(&site->meta));
+    entry_encode_meta(&s->entry, buf_bytes(&site->meta));
     site->stamped = true;
 }
 
@@ -39,7 +39,7 @@ void site_count(struct shard *s, struct bytes payload)
 
     if (!site->stamped || site->changes <= 1) return;
     site->stamp.changes = (uint16_t)(site->changes < UINT16_MAX ? site->changes : UINT16_MAX);
-    (void)entry_effects(payload, &meta);
+    (void)entry_effects_cursor(payload, &meta);
     stamp_count((uint8_t *)(uintptr_t)meta.at, site->stamp.changes);
 }
 
@@ -75,25 +75,25 @@ bool site_may_freeze(struct shard *s)
     return !s->site->store_waits;
 }
 
-struct write site_write_of(const struct effect *e, const struct stamp *stamp)
+struct cell_write site_write_of(const struct effect *e, const struct stamp *stamp)
 {
     static const enum write_kind kinds[EFFECT_KIND_END] = {
-        [EFFECT_PUT] = WRITE_PUT,           [EFFECT_ADD] = WRITE_ADD,
-        [EFFECT_CLEAR] = WRITE_REMOVE,      [EFFECT_REMOVE] = WRITE_REMOVE,
-        [EFFECT_DEADLINE] = WRITE_DEADLINE,
+        [EFFECT_PUT] = WRITE_PUT,       [EFFECT_ADD] = WRITE_ADD,
+        [EFFECT_DELETE] = WRITE_REMOVE, [EFFECT_REMOVE] = WRITE_REMOVE,
+        [EFFECT_EXPIRY] = WRITE_EXPIRY,
     };
 
-    return (struct write){
+    return (struct cell_write){
         .kind = kinds[e->kind],
         .dot = stamp->dot,
         .time = stamp->time,
         .value = e->value,
-        .deadline_ms = e->deadline_ms,
+        .expires_at_ms = e->expires_at_ms,
         .seen = e->meta,
     };
 }
 
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms)
+struct cell_write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms)
 {
     struct site *site = s->site;
     const int64_t now_ms = only_ms != 0       ? only_ms
@@ -104,18 +104,18 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e, i
     site_put_stamp(s);
     site->changes++;
     if (e->kind == EFFECT_ADD && site->conflict != CONFLICT_CRDT) e->kind = EFFECT_PUT;
-    struct write w = site_write_of(e, &site->stamp);
-    w.only_ms = only_ms;
+    struct cell_write w = site_write_of(e, &site->stamp);
+    w.only_expiring_at_ms = only_ms;
     site_choose_options(s, c, e->type, &w);
-    const struct amount more = {e->delta, e->part};
+    const struct amount more = {e->delta, e->float_delta};
     const bool by_context = site_context(s, e->key, e->context, &named);
     /* may_replace() in site_versions.c has validated the context of a VSET or VDEL. */
     check(by_context);
-    const struct context context = {named.dots, named.n};
+    const struct version_context context = {named.dots, named.n};
     const size_t from = site->seen.len;
-    cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
+    cell_prepare_write(&site->seen, c, &w, more, e->has_context ? &context : NULL, now_ms);
     if (s->config.bugs.unnamed && !site_is_collection_key(e) &&
-        (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
+        (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE))
         site->seen.len = 0;
     /* Replicate the increment, not the total, because each replica computes its own
      * sum. */
@@ -125,7 +125,7 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e, i
         w.value = e->value = site_exact_result(s, c, &w, e, now_ms);
     }
     w.seen = e->meta = buf_bytes(&site->seen);
-    e->deadline_ms = w.deadline_ms;
+    e->expires_at_ms = w.expires_at_ms;
     return w;
 }
 
@@ -149,8 +149,8 @@ static void emit(struct shard *s, struct effect *e)
     int8_t keys;
     const bool ok = site_join(s, &w, was_key, &staged, &keys);
     check(ok);
-    e->flags = e->kind == EFFECT_CLEAR ? (keys == 0 ? EFFECT_ABSENT : 0)
-                                       : (keys > 0 ? EFFECT_CREATED : 0);
+    e->flags = e->kind == EFFECT_DELETE ? (keys == 0 ? EFFECT_WAS_TOMBSTONE : 0)
+                                        : (keys > 0 ? EFFECT_CREATED : 0);
     if (staged.kind != 0) shard_put(s, e, &staged);
 }
 
@@ -193,14 +193,14 @@ struct joined {
 
 static int8_t more_noted(const struct effect *e)
 {
-    if (e->kind == EFFECT_CLEAR) return (e->flags & EFFECT_ABSENT) != 0 ? 0 : -1;
+    if (e->kind == EFFECT_DELETE) return (e->flags & EFFECT_WAS_TOMBSTONE) != 0 ? 0 : -1;
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
 static void note_more(uint8_t *flags, enum effect_kind kind, int8_t more)
 {
-    const uint8_t is = kind == EFFECT_CLEAR ? (more == 0 ? EFFECT_ABSENT : 0)
-                                            : (more > 0 ? EFFECT_CREATED : 0);
+    const uint8_t is = kind == EFFECT_DELETE ? (more == 0 ? EFFECT_WAS_TOMBSTONE : 0)
+                                             : (more > 0 ? EFFECT_CREATED : 0);
 
     *flags = (uint8_t)((*flags & EFFECT_META) | is);
 }
@@ -226,8 +226,8 @@ static void join_system(const struct joined *j, struct log_index index, struct e
     struct item item;
 
     if (!j->noted) {
-        const bool there = store_find_system(j->s->store, e->key, &item);
-        if (e->kind == EFFECT_CLEAR && !there) return;
+        const bool there = store_find_system_item(j->s->store, e->key, &item);
+        if (e->kind == EFFECT_DELETE && !there) return;
         e->flags = EFFECT_SYSTEM | (e->kind == EFFECT_PUT && !there ? EFFECT_CREATED : 0);
         if (!j->again) *flags = e->flags;
     }
@@ -236,9 +236,9 @@ static void join_system(const struct joined *j, struct log_index index, struct e
 
 /* For a simulator bug: removes the merge rule from a write and keeps its list of seen
  * versions. */
-static void drop_rule(struct write *w)
+static void drop_rule(struct cell_write *w)
 {
-    const struct bytes rule = write_rule(w);
+    const struct bytes rule = write_merge_rule(w);
 
     if (rule.len == 0) return;
     w->seen.len -= (size_t)(rule.at + rule.len - w->seen.at);
@@ -253,7 +253,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
 {
     struct shard *s = j->s;
     const int8_t noted = more_noted(e);
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     struct effect out;
     struct item item;
     int8_t more;
@@ -275,10 +275,10 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
      * from another replica may finish removing it before this replica's own cleanup does.
      * The `expired` keyspace event must then be created below. */
     const bool was_over = UNLIKELY(s->events != NULL) && !j->again && site_find(s, e->key, &item) &&
-                          item.deadline_ms != 0 && item.deadline_ms < s->wall.ms;
+                          item.expires_at_ms != 0 && item.expires_at_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
-    if (UNLIKELY(store_failures(s->store) != failures)) {
+    if (UNLIKELY(store_read_failure_count(s->store) != failures)) {
         if (site_is_collection_key(e)) return;
         /* A replay may later replace the key, so the number of keys must stay exact. */
         if (j->noted) store_count_skipped_effect(s->store, noted);
@@ -297,7 +297,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     if (out.kind != 0) to_store(j, index, &out);
 }
 
-/* The arguments of join_effect() or replay_local(), for store_try(). */
+/* The arguments of join_effect() or replay_local(), for store_try_read(). */
 struct effect_call {
     const struct joined *j;
     struct log_index index;
@@ -320,7 +320,7 @@ static void replay_local(const void *arg)
 
     if (!site_is_mass(c->e) && c->e->kind != EFFECT_REMOVE)
         to_store(c->j, c->index, c->e);
-    else if (!store_is_readable(s->store, c->e->key))
+    else if (!store_is_key_readable(s->store, c->e->key))
         return;
     else if (site_is_mass(c->e))
         site_mass_replay(s, c->index, c->e);
@@ -339,7 +339,7 @@ static uint64_t join_some(const struct joined *j, struct log_index index, struct
     uint64_t n = 0, spent = 0;
     struct effect e;
 
-    while (cursor_left(in) > 0 && (n == 0 || spent < units)) {
+    while (cursor_remaining(in) > 0 && (n == 0 || spent < units)) {
         const uint8_t *const start = in->at;
         uint8_t *flags = (uint8_t *)(uintptr_t)start + 1;
         const enum effect_result got = effect_decode(in, &e);
@@ -352,7 +352,7 @@ static uint64_t join_some(const struct joined *j, struct log_index index, struct
                 return spent + step;
             }
         }
-        (void)store_try(j->s->store, run_join, &(struct effect_call){j, index, &e, flags});
+        (void)store_try_read(j->s->store, run_join, &(struct effect_call){j, index, &e, flags});
         n += e.field.len > 0 ? ELEMENT_UNITS : 1;
         spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
         if (j->s->config.bugs.halves && !j->again) in->at = in->end;
@@ -381,13 +381,13 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     struct stamp stamp;
     struct bytes meta;
     struct effect e;
-    struct cursor in = entry_effects(entry->payload, &meta);
+    struct cursor in = entry_effects_cursor(entry->payload, &meta);
 
     if (meta.len == 0) {
         const struct joined local = {.s = s, .direct = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
-            (void)store_try(s->store, replay_local,
-                            &(struct effect_call){&local, entry->index, &e, NULL});
+            (void)store_try_read(s->store, replay_local,
+                                 &(struct effect_call){&local, entry->index, &e, NULL});
         /* An effect that a corrupt page has cut short leaves its changes staged. */
         if (shard_is_corrupt(s)) store_commit(s->store, entry->index);
         return;
@@ -414,7 +414,7 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
     struct stamp stamp;
     struct bytes meta;
     struct effect e;
-    struct cursor in = entry_effects(entry->payload, &meta);
+    struct cursor in = entry_effects_cursor(entry->payload, &meta);
 
     /* An entry without a replication header concerns only this replica. Apply only its
      * changes to internal records, such as request ids. Skip its tombstone removals,
@@ -430,7 +430,7 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
     check(ok);
     if (*done > 0)
         in.at = entry->payload.at + *done;
-    else if (vector_sees(causal_vector(site->causal), stamp.dot))
+    else if (version_vector_includes(causal_vector(site->causal), stamp.dot))
         return 0;
     else
         causal_logged(site->causal, entry->index, &stamp);
@@ -441,7 +441,7 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
                              .direct = true,
                              .prepares = true};
     const uint64_t spent = join_some(&j, entry->index, &in, units);
-    *done = cursor_left(&in) > 0 ? (size_t)(in.at - entry->payload.at) : 0;
+    *done = cursor_remaining(&in) > 0 ? (size_t)(in.at - entry->payload.at) : 0;
     return spent;
 }
 
@@ -453,9 +453,9 @@ void site_note_writer(struct shard *s, const struct raft_entry *entry)
     struct stamp stamp;
     struct bytes meta;
 
-    (void)entry_effects(entry->payload, &meta);
+    (void)entry_effects_cursor(entry->payload, &meta);
     if (entry->kind != RAFT_COMMAND || meta.len == 0) return;
     const bool ok = stamp_decode(meta, &s->site->grew, &stamp);
     check(ok);
-    (void)writers_place(causal_writers(s->site->causal), stamp.dot.writer);
+    (void)writer_table_intern(causal_writers(s->site->causal), stamp.dot.writer);
 }

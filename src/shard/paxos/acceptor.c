@@ -23,7 +23,7 @@ enum {
 void acceptor_new(struct shard *s)
 {
     struct mem *mem = s->config.mem;
-    struct acceptor *a = mem_zero(mem, sizeof *a);
+    struct acceptor *a = mem_alloc_zeroed(mem, sizeof *a);
     struct paxos_config config = s->config.paxos;
 
     config.mem = mem;
@@ -65,13 +65,13 @@ void acceptor_save(const struct shard *s, struct buf *out)
 /* Loads each hash slot's Paxos state from the store's system items. */
 static void load(struct shard *s)
 {
-    const struct key_place end = system_kind_place(SYSTEM_BUCKET + 1);
-    struct key_place from = system_kind_place(SYSTEM_BUCKET), at;
+    const struct key_position end = system_kind_start(SYSTEM_ACCEPTOR + 1);
+    struct key_position from = system_kind_start(SYSTEM_ACCEPTOR), at;
     uint32_t skip = 0;
     struct bytes key;
     struct item item;
 
-    while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const bool ok = key.len == 3 &&
                         paxos_load(s->acceptor->core, acceptor_bucket_of(key), item.value);
         /* This server saved the hash slot's Paxos state itself, so that state must
@@ -87,7 +87,8 @@ bool acceptor_open(struct shard *s, struct cursor saved)
 {
     uint8_t kind;
 
-    if (cursor_left(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR) return false;
+    if (cursor_remaining(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR)
+        return false;
     acceptor_new(s);
     load(s);
     return true;
@@ -211,7 +212,7 @@ static bool gives_positions(const struct shard *s)
     return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
 }
 
-void acceptor_begin_own(struct shard *s, struct wall now, uint32_t bucket)
+void acceptor_begin_own(struct shard *s, struct wall_time now, uint32_t bucket)
 {
     const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
 
@@ -272,7 +273,7 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     if (s->refused != SHARD_TAKEN) return s->refused;
     const bool has_keys = a->bucket != PAXOS_BUCKETS;
     if (a->walked_first <= a->walked_last) {
-        const struct key_place own = acceptor_place(a->bucket);
+        const struct key_position own = acceptor_place(a->bucket);
         if (has_keys) acceptor_walked(s, own, &own);
         acceptor_confirm_range(s, q, a->walked_first, a->walked_last, condition);
     } else if (has_keys) {
@@ -341,7 +342,7 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
     a->looking = !writes;
     for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
         if (writes)
-            (void)command_expire(&s->view, args[at], q->now);
+            (void)command_delete_if_expired(&s->view, args[at], q->now);
         else
             acceptor_saw(s, args[at], store_find(s->store, args[at], &item), &item);
     a->looking = false;
@@ -422,18 +423,18 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
 /* Returns whether this server should delete an expired key. Normally the hash slot's
  * owner does. After STRAY_MS any server may acquire the hash slot, in case it has no
  * active owner. */
-static bool is_ours(struct shard *s, struct bytes key, struct wall now)
+static bool is_ours(struct shard *s, struct bytes key, struct wall_time now)
 {
     const uint32_t bucket = key_slot(key);
     struct item item;
 
     if (paxos_has(s->acceptor->core, bucket)) return true;
     return store_find(s->store, key, &item) &&
-           item_is_due(&item, (struct wall){now.ms - STRAY_MS}) &&
+           item_has_expired_data(&item, (struct wall_time){now.ms - STRAY_MS}) &&
            paxos_owns(s->acceptor->core, bucket, s->now);
 }
 
-bool acceptor_expire(struct shard *s, struct wall now)
+bool acceptor_expire(struct shard *s, struct wall_time now)
 {
     struct acceptor *a = s->acceptor;
     uint32_t steps = EXPIRED_STEPS;
@@ -441,9 +442,10 @@ bool acceptor_expire(struct shard *s, struct wall now)
     uint32_t n = 0;
 
     while (n < EXPIRED_PER_ITERATION &&
-           store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) && is_ours(s, key, now)) {
+           store_next_expired_key(s->store, (struct wall_time){now.ms - 1}, &steps, &key) &&
+           is_ours(s, key, now)) {
         acceptor_begin_own(s, now, key_slot(key));
-        const uint32_t gone = command_expire(&s->view, key, now);
+        const uint32_t gone = command_delete_if_expired(&s->view, key, now);
         if (gone == 0) break;
         acceptor_end_own(s);
         /* The hash may have more expired fields, so request another pass. */

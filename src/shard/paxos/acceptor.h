@@ -113,7 +113,7 @@ struct acceptor {
 };
 
 /* Begins a log entry for a hash slot that this server owns. */
-void acceptor_begin_own(struct shard *s, struct wall now, uint32_t bucket);
+void acceptor_begin_own(struct shard *s, struct wall_time now, uint32_t bucket);
 /* Proposes the current log entry, which no client requested. No reply waits for the
  * entry, so its outcome is not tracked. */
 void acceptor_end_own(struct shard *s);
@@ -178,16 +178,16 @@ static inline uint32_t acceptor_bucket_of(struct bytes system_key)
 {
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
 }
-/* Returns the flags of the EFFECT_CLEAR that deletes a key of this type. */
+/* Returns the flags of the EFFECT_DELETE that deletes a key of this type. */
 static inline uint8_t acceptor_clear_flags(enum item_type type)
 {
-    return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
+    return item_is_tree_type(type) ? EFFECT_WAS_COLLECTION : 0;
 }
 /* Returns the position in the store's key order at which a hash slot begins. */
-struct key_place acceptor_place(uint32_t bucket);
+struct key_position acceptor_place(uint32_t bucket);
 /* Returns the hash slot of a position in the store's key order, or PAXOS_BUCKETS for a
  * position after the last key. */
-uint32_t acceptor_bucket_at(struct key_place place);
+uint32_t acceptor_bucket_at(struct key_position place);
 /* Writes the header of the current log entry, which names the hash slot and ballot.
  * `is_own` means that this server proposes the write. Call this directly after
  * evaluation_begin(). */

@@ -34,7 +34,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct stored *stored = ctx;
 
-    return store_page(stored->store, stored->c.id, number);
+    return store_get_page(stored->store, stored->c.id, number);
 }
 
 static void stored_open(struct stored *stored, struct shard *s, const struct item *item)
@@ -46,12 +46,12 @@ static void stored_open(struct stored *stored, struct shard *s, const struct ite
 
 /* ---- transfer ---- */
 
-static void put_element(const struct stored *from, struct element e, struct buf *field,
+static void put_element(const struct stored *from, struct tree_element e, struct buf *field,
                         struct buf *out)
 {
     if (e.key.at[0] == PART_SCORES) {
         field->len = 0;
-        part_put_field(field, part_member(e.key));
+        tree_key_append_field(field, tree_key_member(e.key));
         e.value = (struct bytes){e.key.at + 1, SCORE_BYTES};
         e.key = buf_bytes(field);
     }
@@ -60,7 +60,7 @@ static void put_element(const struct stored *from, struct element e, struct buf 
     if (e.value.at != NULL || e.value.len == 0)
         buf_put(out, e.value.at, e.value.len);
     else
-        store_read_page(from->store, from->c.id, e.apart, out);
+        store_read_page(from->store, from->c.id, e.external_page, out);
 }
 
 void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out)
@@ -69,12 +69,12 @@ void acceptor_put_collection(struct shard *s, const struct item *item, struct bu
                all = buf_new(mem_temporary(s->config.mem));
     struct ordered_walk w;
     struct stored from;
-    struct element e;
+    struct tree_element e;
 
     stored_open(&from, s, item);
     const bool ordered = item->type == ITEM_HASH && hash_is_ordered(&from.c);
     /* The TTLs of hash fields follow the fields in the tree. */
-    uint64_t n = collection_count(&from.c, item->type) + from.c.timed.count;
+    uint64_t n = collection_count(&from.c, item->type) + from.c.ttls.count;
     s->acceptor->work += n;
     buf_put_u8(&all, ordered);
     ordered_walk_begin(&w, &from.c, ordered ? ITEM_HASH : ITEM_NONE, 0);
@@ -94,7 +94,7 @@ static bool first_put(const struct effect *whole, struct cursor *in, struct effe
     uint8_t ordered = 0;
 
     *in = cursor_of(whole->value);
-    const bool ok = get_u8(in, &ordered) && ordered <= 1 && cursor_left(in) > 0;
+    const bool ok = get_u8(in, &ordered) && ordered <= 1 && cursor_remaining(in) > 0;
     *put = (struct effect){.kind = EFFECT_PUT,
                            .flags = EFFECT_CREATED | (ordered ? EFFECT_ORDERED : 0),
                            .type = whole->type,
@@ -113,18 +113,18 @@ bool acceptor_collection_is_sound(const struct effect *whole)
     struct effect put;
     struct cursor in;
 
-    if (whole->flags != 0 || whole->deadline_ms < 0 || !first_put(whole, &in, &put)) return false;
-    for (; cursor_left(&in) > 0; put.flags = 0)
-        if (!next_put(&in, &put) || !effect_is_sound(&put)) return false;
+    if (whole->flags != 0 || whole->expires_at_ms < 0 || !first_put(whole, &in, &put)) return false;
+    for (; cursor_remaining(&in) > 0; put.flags = 0)
+        if (!next_put(&in, &put) || !effect_is_valid(&put)) return false;
     return true;
 }
 
 void acceptor_take_collection(struct shard *s, const struct effect *whole)
 {
-    const struct effect deadline = {.kind = EFFECT_DEADLINE,
+    const struct effect deadline = {.kind = EFFECT_EXPIRY,
                                     .key = whole->key,
                                     .meta = whole->meta,
-                                    .deadline_ms = whole->deadline_ms};
+                                    .expires_at_ms = whole->expires_at_ms};
     struct effect put;
     struct cursor in;
 
@@ -133,7 +133,7 @@ void acceptor_take_collection(struct shard *s, const struct effect *whole)
         shard_put(s, &put, &put);
         s->acceptor->work++;
     }
-    if (whole->deadline_ms != 0) shard_put(s, &deadline, &deadline);
+    if (whole->expires_at_ms != 0) shard_put(s, &deadline, &deadline);
     acceptor_forget_size(s->acceptor, whole->key);
 }
 
@@ -166,7 +166,7 @@ void acceptor_note_growth(struct acceptor *a, const struct effect *e)
     const struct bytes key = renames ? e->value : e->key;
     struct bytes last;
 
-    if (!renames && !item_has_fields(e->type)) return;
+    if (!renames && !item_is_tree_type(e->type)) return;
     const uint64_t bound = renames ? 0 : size_bound(a, key);
     if (bound == 0)
         acceptor_forget_size(a, key);
@@ -183,12 +183,12 @@ void acceptor_note_growth(struct acceptor *a, const struct effect *e)
 static uint64_t measure(const struct collection *c, uint64_t n, struct bytes key)
 {
     uint64_t bytes = n * key.len;
-    struct tree_walk w;
-    struct element e;
+    struct tree_iter w;
+    struct tree_element e;
 
     for (tree_seek_rank(&w, &c->tree, 0); n > 0 && tree_next(&w, &e); n--)
         bytes += e.key.len + e.value.len;
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     return bytes;
 }
 
@@ -198,7 +198,7 @@ static bool is_too_large(struct shard *s, struct bytes key)
     struct stored stored;
     struct item item;
 
-    if (!store_find(s->store, key, &item) || !item_has_fields(item.type)) return false;
+    if (!store_find(s->store, key, &item) || !item_is_tree_type(item.type)) return false;
     stored_open(&stored, s, &item);
     const uint64_t n = collection_count(&stored.c, item.type);
     if (n <= PAXOS_ELEMENTS_MAX && (bytes == 0 || bytes > PAXOS_COLLECTION_BYTES_MAX)) {

@@ -13,7 +13,7 @@
 #include "shard/repair.h"
 #include "store/orphan_pages.h"
 
-enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
+enum { BUCKET_SHIFT = KEY_POSITION_BITS - 14 };
 static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
 
 /* The budget of one event loop iteration for transfers, in the units of acceptor.work,
@@ -45,7 +45,7 @@ void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_ow
     set_stamp(a, stamp, is_own);
     a->scratch.len = 0;
     paxos_stamp_put(&a->scratch, stamp);
-    entry_put_meta(&s->entry, buf_bytes(&a->scratch));
+    entry_encode_meta(&s->entry, buf_bytes(&a->scratch));
 }
 
 /* Returns the effect in the form in which it is stored: with the ballot of the current
@@ -56,9 +56,9 @@ static struct effect marked(struct shard *s, const struct effect *e)
     struct effect own = *e;
 
     if (!a->stamped) return own;
-    if (e->kind == EFFECT_CLEAR && (e->flags & EFFECT_SYSTEM) == 0) a->deletes = true;
+    if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->deletes = true;
     if (e->kind == EFFECT_RENAME) a->deletes = true;
-    if (e->kind != EFFECT_CLEAR && e->meta.len == 0) own.meta = buf_bytes(&a->change);
+    if (e->kind != EFFECT_DELETE && e->meta.len == 0) own.meta = buf_bytes(&a->change);
     if (e->field.len > 0 && s->config.paxos.without == RULE_ELEMENT_VERSION)
         own.meta = BYTES_OF("\1\1");
     return own;
@@ -75,7 +75,7 @@ void acceptor_emit(struct shard *s, const struct effect *e)
 
 static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
 {
-    at[0] = SYSTEM_BUCKET;
+    at[0] = SYSTEM_ACCEPTOR;
     at[1] = (uint8_t)(bucket >> 8);
     at[2] = (uint8_t)bucket;
     return (struct bytes){at, 3};
@@ -117,7 +117,7 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
 {
     struct acceptor *a = s->acceptor;
     struct bytes meta;
-    struct cursor in = entry_effects(entry->payload, &meta);
+    struct cursor in = entry_effects_cursor(entry->payload, &meta);
     struct paxos_stamp stamp;
     struct effect e;
     uint8_t key[3];
@@ -129,13 +129,13 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
         set_stamp(a, &stamp, false);
     }
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        const uint64_t failures = store_failures(s->store);
+        const uint64_t failures = store_read_failure_count(s->store);
         e.block = entry->block;
         e = marked(s, &e);
-        store_stage_final(s->store, entry->index, &e);
+        store_stage_committed(s->store, entry->index, &e);
         /* The deletion ends the key's quarantine, so nothing else would start a repair. */
-        if (e.kind == EFFECT_CLEAR && store_failures(s->store) != failures)
-            store_note_orphan_pages(s->store);
+        if (e.kind == EFFECT_DELETE && store_read_failure_count(s->store) != failures)
+            store_flag_orphan_pages(s->store);
         close_note(s, &e);
     }
     store_commit(s->store, entry->index);
@@ -175,7 +175,7 @@ static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
 static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
 {
     if (!system) return key.len <= KEY_MAX && key_slot(key) == bucket;
-    return key.len > 3 && key.len <= SYSTEM_KEY_MAX && key.at[0] == SYSTEM_AGREED &&
+    return key.len > 3 && key.len <= SYSTEM_KEY_MAX && key.at[0] == SYSTEM_PAXOS_DEDUP &&
            acceptor_bucket_of(key) == bucket;
 }
 
@@ -186,10 +186,10 @@ static bool is_collection(enum item_type type)
 
 static bool is_sound_effect(const struct effect *e, uint32_t bucket)
 {
-    if (e->kind == EFFECT_WIPE || e->meta.len > 0) return false;
+    if (e->kind == EFFECT_FLUSH || e->meta.len > 0) return false;
     if (e->kind == EFFECT_REMOVE && e->field.len == 0) return false;
     if (e->kind == EFFECT_RENAME && !is_in_bucket(e->value, false, bucket)) return false;
-    if (item_has_fields(e->type) && !is_collection(e->type)) return false;
+    if (item_is_tree_type(e->type) && !is_collection(e->type)) return false;
     return is_in_bucket(e->key, (e->flags & EFFECT_SYSTEM) != 0, bucket);
 }
 
@@ -198,7 +198,7 @@ static bool is_sound_effect(const struct effect *e, uint32_t bucket)
  * completely or not at all (B2 in acceptor.h). */
 static bool is_sound(struct bytes payload, uint32_t bucket)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     enum effect_result got;
     struct effect e;
 
@@ -211,7 +211,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, st
                                   struct block *block)
 {
     struct shard *s = ctx;
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     struct effect e;
 
     if (!is_sound(payload, stamp->bucket)) return PAXOS_SENSELESS;
@@ -226,7 +226,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, st
         s->entry_block = block_ref(block);
         s->entry_lent = payload;
     }
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = block;
         const struct effect staged = marked(s, &e);
@@ -237,19 +237,19 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, st
         acceptor_forget_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
         if (s->awaits != NULL) s->awaits(s->awaits_ctx, &e);
     }
-    (void)store_take_failures(s->store, failures);
+    (void)store_clear_failures_since(s->store, failures);
     end(s);
     return PAXOS_TOOK;
 }
 
 /* ---- transferring a whole hash slot ---- */
 
-struct key_place acceptor_place(uint32_t bucket)
+struct key_position acceptor_place(uint32_t bucket)
 {
-    return (struct key_place){(uint64_t)bucket << BUCKET_SHIFT};
+    return (struct key_position){(uint64_t)bucket << BUCKET_SHIFT};
 }
 
-uint32_t acceptor_bucket_at(struct key_place place)
+uint32_t acceptor_bucket_at(struct key_position place)
 {
     const uint64_t bucket = place.v >> BUCKET_SHIFT;
 
@@ -259,7 +259,7 @@ uint32_t acceptor_bucket_at(struct key_place place)
 /* One item of a hash slot. Lists of items are in store order: first the keys, then the
  * request ids. */
 struct known {
-    struct key_place place;
+    struct key_position place;
     struct bytes key, meta;
     bool system;
     /* The list that another replica sent includes this item's value, not only its key and
@@ -271,7 +271,7 @@ struct known {
 struct walk {
     struct shard *s;
     uint32_t bucket;
-    struct key_place at;
+    struct key_position at;
     uint32_t skip;
     struct known now;
 };
@@ -282,12 +282,12 @@ static struct walk walk_from(struct shard *s, uint32_t bucket)
     return (struct walk){.s = s, .bucket = bucket, .at = acceptor_place(bucket)};
 }
 
-static bool walk_part(struct walk *w, struct key_place end)
+static bool walk_part(struct walk *w, struct key_position end)
 {
     struct known *k = &w->now;
 
-    *k = (struct known){.system = key_place_is_system(w->at)};
-    if (!store_walk(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
+    *k = (struct known){.system = key_position_is_system(w->at)};
+    if (!store_next_key(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
         k->place.v >= end.v)
         return false;
     w->s->acceptor->work++;
@@ -299,12 +299,12 @@ static bool walk_part(struct walk *w, struct key_place end)
 
 static bool walk_next(struct walk *w)
 {
-    if (!key_place_is_system(w->at)) {
+    if (!key_position_is_system(w->at)) {
         if (walk_part(w, acceptor_place(w->bucket + 1))) return true;
-        w->at = system_agreed_place(w->bucket);
+        w->at = system_paxos_dedup_start(w->bucket);
         w->skip = 0;
     }
-    return walk_part(w, system_agreed_place(w->bucket + 1));
+    return walk_part(w, system_paxos_dedup_start(w->bucket + 1));
 }
 
 enum { LISTED_VALUE = 1, LISTED_SYSTEM = 2 };
@@ -321,25 +321,25 @@ static void put_listed(struct buf *out, const struct known *k, bool with_value)
 static void put_known(void *ctx, uint32_t bucket, struct buf *out)
 {
     struct walk w = walk_from(ctx, bucket);
-    const uint64_t failures = store_failures(w.s->store);
+    const uint64_t failures = store_read_failure_count(w.s->store);
 
     while (walk_next(&w))
         put_listed(out, &w.now, false);
-    (void)store_take_failures(w.s->store, failures);
+    (void)store_clear_failures_since(w.s->store, failures);
 }
 
 /* Returns whether the hash slot has an item that is known to be corrupt. */
 static bool has_corrupt_item(struct shard *s, uint32_t bucket)
 {
     if (LIKELY(!shard_is_corrupt(s))) return false;
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     for (struct walk w = walk_from(s, bucket); walk_next(&w);) {
     }
-    return store_take_failures(s->store, failures);
+    return store_clear_failures_since(s->store, failures);
 }
 
-static const struct known *find_known(const struct known *list, uint32_t n, struct key_place place,
-                                      struct bytes key)
+static const struct known *find_known(const struct known *list, uint32_t n,
+                                      struct key_position place, struct bytes key)
 {
     uint32_t from = 0, to = n;
 
@@ -373,7 +373,7 @@ static struct effect put_of(const struct known *k)
                            .flags = k->system ? EFFECT_SYSTEM : 0,
                            .type = k->item.type,
                            .key = k->key,
-                           .deadline_ms = k->item.deadline_ms,
+                           .expires_at_ms = k->item.expires_at_ms,
                            .meta = k->meta,
                            .value = k->item.value};
 }
@@ -383,7 +383,7 @@ static bool is_ballot(struct bytes meta)
     struct cursor in = cursor_of(meta);
     struct ballot ballot;
 
-    return ballot_get(&in, &ballot) && cursor_left(&in) == 0;
+    return ballot_get(&in, &ballot) && cursor_remaining(&in) == 0;
 }
 
 static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
@@ -397,15 +397,15 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
     k->there = (flags & LISTED_VALUE) != 0;
     k->system = (flags & LISTED_SYSTEM) != 0;
     if (!is_in_bucket(k->key, k->system, bucket)) return false;
-    k->place = k->system ? system_place_of(k->key) : key_place_of(k->key);
+    k->place = k->system ? system_item_position(k->key) : key_position_of(k->key);
     if (!k->there) return true;
     if (!get_u8(in, &type) || !get_u64(in, &deadline) || !get_blob(in, &k->item.value))
         return false;
     k->item.type = (enum item_type)type;
-    k->item.deadline_ms = (int64_t)deadline;
+    k->item.expires_at_ms = (int64_t)deadline;
     const struct effect e = put_of(k);
     return is_collection(e.type) ? acceptor_collection_is_sound(&e)
-                                 : e.type == ITEM_STRING && effect_is_sound(&e);
+                                 : e.type == ITEM_STRING && effect_is_valid(&e);
 }
 
 /* Parses a list of a hash slot's items, as written by put_known() or put_state(). Returns
@@ -417,7 +417,7 @@ static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket, struc
 
     *list = NULL;
     *n = *cap = 0;
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         struct known k = {.there = false};
         if (!get_listed(&in, bucket, &k)) return false;
         if (*n > 0 && k.place.v < (*list)[*n - 1].place.v) return false;
@@ -429,7 +429,7 @@ static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket, struc
 
 static void put_value(struct shard *s, struct bytes key, const struct item *item, struct buf *out)
 {
-    if (item_has_fields(item->type)) {
+    if (item_is_tree_type(item->type)) {
         acceptor_put_collection(s, item, out);
         return;
     }
@@ -437,10 +437,10 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
     if (item->value.at != NULL || item->value.len == 0)
         buf_put(out, item->value.at, item->value.len);
     else
-        store_read(s->store, key, 0, item->value.len, out);
+        store_read_value(s->store, key, 0, item->value.len, out);
 }
 
-/* The arguments of put_items(), for store_try(). */
+/* The arguments of put_items(), for store_try_read(). */
 struct slot_copy {
     struct shard *s;
     uint32_t bucket;
@@ -460,7 +460,7 @@ static void put_items(const void *arg)
         put_listed(c->out, &w.now, !has);
         if (has) continue;
         buf_put_u8(c->out, (uint8_t)item->type);
-        buf_put_u64(c->out, (uint64_t)item->deadline_ms);
+        buf_put_u64(c->out, (uint64_t)item->expires_at_ms);
         put_value(c->s, w.now.key, item, c->out);
     }
 }
@@ -473,22 +473,23 @@ static void put_items(const void *arg)
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     struct known *list;
     uint32_t n, cap;
 
     const bool ok = read_list(mem_temporary(s->config.mem), known, bucket, &list, &n, &cap);
-    if (ok) (void)store_try(s->store, put_items, &(struct slot_copy){s, bucket, list, n, out});
+    if (ok) (void)store_try_read(s->store, put_items, &(struct slot_copy){s, bucket, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
-    if (!store_take_failures(s->store, failures)) return ok;
+    if (!store_clear_failures_since(s->store, failures)) return ok;
     repair_count_refused_transfer(s);
     return false;
 }
 
 static bool find(struct shard *s, const struct known *k, struct item *out)
 {
-    return k->system ? store_find_system(s->store, k->key, out) : store_find(s->store, k->key, out);
+    return k->system ? store_find_system_item(s->store, k->key, out)
+                     : store_find(s->store, k->key, out);
 }
 
 static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
@@ -508,7 +509,7 @@ static void clear_others(struct shard *s, uint32_t bucket, const struct known *l
 {
     struct walk w = walk_from(s, bucket);
     struct buf gone = buf_new(mem_temporary(s->config.mem));
-    struct effect e = {.kind = EFFECT_CLEAR};
+    struct effect e = {.kind = EFFECT_DELETE};
 
     while (walk_next(&w)) {
         if (find_known(list, n, w.now.place, w.now.key) != NULL) continue;
@@ -528,14 +529,14 @@ static void put_changed(struct shard *s, const struct known *k)
     if (!k->there) return;
     struct effect e = put_of(k);
     const bool found = find(s, k, &item);
-    const bool clears = found && (item_has_fields(item.type) || item_has_fields(e.type));
+    const bool clears = found && (item_is_tree_type(item.type) || item_is_tree_type(e.type));
     if (clears) {
         const struct effect clear = {
-            .kind = EFFECT_CLEAR, .flags = acceptor_clear_flags(item.type), .key = e.key};
+            .kind = EFFECT_DELETE, .flags = acceptor_clear_flags(item.type), .key = e.key};
         if (item.type != e.type || s->config.paxos.without != RULE_STATE_REPLACES)
             shard_put(s, &clear, &clear);
     }
-    if (item_has_fields(e.type)) {
+    if (item_is_tree_type(e.type)) {
         acceptor_take_collection(s, &e);
         return;
     }
@@ -600,7 +601,7 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
 {
     struct shard *s = ctx;
     struct buf *own = &s->acceptor->scratch;
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     struct cursor in = cursor_of(looks);
     struct ballot change;
     struct bytes key;
@@ -612,7 +613,7 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
         const bool there = store_find(s->store, key, &item);
         put_look(s, bucket, key, there, &item, own);
     }
-    return !store_take_failures(s->store, failures) && bytes_equal(buf_bytes(own), looks);
+    return !store_clear_failures_since(s->store, failures) && bytes_equal(buf_bytes(own), looks);
 }
 
 const struct paxos_log acceptor_log = {

@@ -12,7 +12,7 @@
  * step works ahead on at most AHEAD_SLOTS further slots and about AHEAD_KEYS keys. */
 enum { FLUSHED_PER_ENTRY = 500, AHEAD_SLOTS = 512, AHEAD_KEYS = 2000 };
 
-void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to)
+void acceptor_walked(struct shard *s, struct key_position from, const struct key_position *to)
 {
     struct acceptor *a = s->acceptor;
     const uint32_t first = acceptor_bucket_at(from);
@@ -103,33 +103,33 @@ void acceptor_catch_up_on_iteration(struct shard *s)
 
 /* ---- FLUSHALL ---- */
 
-static struct key_place flush_start(const struct shard_request *q)
+static struct key_position flush_start(const struct shard_request *q)
 {
     int64_t place;
 
     if (q->n_args[0] > 1 && parse_i64(q->args[0][1], &place))
-        return (struct key_place){(uint64_t)place};
-    return (struct key_place){0};
+        return (struct key_position){(uint64_t)place};
+    return (struct key_position){0};
 }
 
 /* Returns whether a step that starts at `at` would skip a corrupt key. Such a key would
  * survive the flush on the other replicas. */
-static bool meets_corruption(struct shard *s, struct key_place at)
+static bool meets_corruption(struct shard *s, struct key_position at)
 {
-    const uint64_t failures = store_failures(s->store);
+    const uint64_t failures = store_read_failure_count(s->store);
     uint32_t first = PAXOS_BUCKETS, skip = 0;
-    struct key_place next;
+    struct key_position next;
     struct bytes key;
     struct item item;
 
     for (uint32_t n = 0;
-         n <= FLUSHED_PER_ENTRY && store_walk(s->store, at, skip, &next, &key, &item); n++) {
+         n <= FLUSHED_PER_ENTRY && store_next_key(s->store, at, skip, &next, &key, &item); n++) {
         if (n == 0) first = key_slot(key);
         if (key_slot(key) != first) break;
         skip = next.v == at.v ? skip + 1 : 1;
         at = next;
     }
-    return store_take_failures(s->store, failures);
+    return store_clear_failures_since(s->store, failures);
 }
 
 bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request *q)
@@ -140,13 +140,13 @@ bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request
 bool acceptor_flush_skips(struct shard *s, const struct shard_request *q, struct reply *reply,
                           struct shard_reply_condition *condition)
 {
-    struct key_place at = flush_start(q);
+    struct key_position at = flush_start(q);
     struct bytes key;
     struct item item;
 
     uint32_t first = acceptor_bucket_at(at), last = PAXOS_BUCKETS - 1;
     clamp_to_shard(s, &first, &last);
-    const bool found = first <= last && store_walk(s->store, at, 0, &at, &key, &item);
+    const bool found = first <= last && store_next_key(s->store, at, 0, &at, &key, &item);
     if (!found) {
         reply_ok(reply);
     } else if (key_slot(key) > first) {
@@ -165,19 +165,19 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q, struct
 static uint32_t clear_keys(struct shard *s, uint32_t bucket)
 {
     struct acceptor *a = s->acceptor;
-    struct key_place at = acceptor_place(bucket);
+    struct key_position at = acceptor_place(bucket);
     struct bytes key;
     struct item item;
     uint32_t n = 0;
 
-    for (; n < FLUSHED_PER_ENTRY && store_walk(s->store, at, 0, &at, &key, &item) &&
+    for (; n < FLUSHED_PER_ENTRY && store_next_key(s->store, at, 0, &at, &key, &item) &&
            key_slot(key) == bucket;
          n++) {
         a->looks.len = 0;
         /* Copy the key, because the store's pointer is valid only until the next store
          * call. */
         buf_put(&a->looks, key.at, key.len);
-        shard_emit(s, &(struct effect){.kind = EFFECT_CLEAR,
+        shard_emit(s, &(struct effect){.kind = EFFECT_DELETE,
                                        .flags = acceptor_clear_flags(item.type),
                                        .key = buf_bytes(&a->looks)});
     }
@@ -200,14 +200,14 @@ void acceptor_flush_ahead(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
     uint32_t bucket = a->bucket, keys = 0;
-    struct key_place at;
+    struct key_position at;
     struct bytes key;
     struct item item;
 
     for (uint32_t n = 0; n < AHEAD_SLOTS && keys < AHEAD_KEYS; n++) {
         if (++bucket == PAXOS_BUCKETS || raft_may_propose(s->raft) != RAFT_PROPOSED ||
             meets_corruption(s, acceptor_place(bucket)) ||
-            !store_walk(s->store, acceptor_place(bucket), 0, &at, &key, &item))
+            !store_next_key(s->store, acceptor_place(bucket), 0, &at, &key, &item))
             return;
         bucket = key_slot(key);
         if (!paxos_has(a->core, bucket)) {

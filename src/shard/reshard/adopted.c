@@ -30,11 +30,12 @@ static bool has_prefix(struct bytes name, struct bytes prefix)
     return prefix.len == 0 || (meta_key_prefix(name, &own) && bytes_equal(own, prefix));
 }
 
-static bool visit_key(void *ctx, struct key_place place, struct bytes key, const struct item *item)
+static bool visit_key(void *ctx, struct key_position place, struct bytes key,
+                      const struct item *item)
 {
     struct pass *p = ctx;
-    const struct effect e = {.kind = EFFECT_CLEAR,
-                             .flags = item_has_fields(item->type) ? EFFECT_ELEMENTS : 0,
+    const struct effect e = {.kind = EFFECT_DELETE,
+                             .flags = item_is_tree_type(item->type) ? EFFECT_WAS_COLLECTION : 0,
                              .key = key};
 
     (void)place;
@@ -43,7 +44,8 @@ static bool visit_key(void *ctx, struct key_place place, struct bytes key, const
 }
 
 /* Adds the deletion of some keys to the current entry. Returns where to continue. */
-static struct key_place delete_keys(struct shard *s, struct key_place from, struct bytes prefix)
+static struct key_position delete_keys(struct shard *s, struct key_position from,
+                                       struct bytes prefix)
 {
     struct pass p = {prefix, buf_new(s->config.mem)};
     struct store_scan scan = {.from = from, .steps = SCAN_STEPS, .visit = visit_key, .ctx = &p};
@@ -56,19 +58,21 @@ static struct key_place delete_keys(struct shard *s, struct key_place from, stru
          effect_decode(&in, &e) == EFFECT_OK;)
         shard_emit(s, &e);
     buf_free(&p.deletions);
-    return has_more ? scan.from : system_kind_place(SYSTEM_LOCK);
+    return has_more ? scan.from : system_kind_start(SYSTEM_LOCK);
 }
 
 /* Adds the deletion of some locks to the current entry. Returns where to continue. */
-static struct key_place delete_locks(struct shard *s, struct key_place from, struct bytes prefix)
+static struct key_position delete_locks(struct shard *s, struct key_position from,
+                                        struct bytes prefix)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
-    struct key_place at;
+    struct key_position at;
     struct bytes key;
     struct item item;
 
     for (uint32_t steps = 0, skip = 0;
-         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK; steps++) {
+         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK;
+         steps++) {
         if (at.v != from.v && steps >= SCAN_STEPS) return at;
         if (at.v != from.v) skip = 0;
         from = at;
@@ -78,7 +82,7 @@ static struct key_place delete_locks(struct shard *s, struct key_place from, str
         else
             skip++;
     }
-    return (struct key_place){PASS_DONE};
+    return (struct key_position){PASS_DONE};
 }
 
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
@@ -106,8 +110,8 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
     evaluation_begin(s, s->wall);
-    r->delete_at = key_place_is_system(r->delete_at) ? delete_locks(s, r->delete_at, prefix)
-                                                     : delete_keys(s, r->delete_at, prefix);
+    r->delete_at = key_position_is_system(r->delete_at) ? delete_locks(s, r->delete_at, prefix)
+                                                        : delete_keys(s, r->delete_at, prefix);
     evaluation_end(s, READ_ANY, &condition);
     *has_advanced = true;
     return r->delete_at.v == PASS_DONE;

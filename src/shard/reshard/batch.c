@@ -62,7 +62,7 @@ bool stream_record_decode(struct bytes key, struct bytes value, struct stream_re
            get_u64(&in, &out->index.v) && get_u64(&in, &out->term.v) &&
            get_u64(&in, &out->requests) && get_u64(&in, &out->token) && get_u8(&in, &out->flags) &&
            out->sequence > 0 && (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
-           (!out->has_position || get_position(&in, &out->position)) && cursor_left(&in) == 0;
+           (!out->has_position || get_position(&in, &out->position)) && cursor_remaining(&in) == 0;
 }
 
 static size_t value_bytes(const struct stream_record *record)
@@ -131,14 +131,14 @@ bool reshard_entry_is_batch(struct bytes payload)
 
 static bool is_valid_import(const struct effect *e)
 {
-    if (e->type == ITEM_APART) return true;
-    if (e->type == ITEM_PAGE) return page_is_sound(e->value);
-    return collection_is_sound(e->value) && (e->type != ITEM_HASH || hash_order_is_sound(e->value));
+    if (e->type == ITEM_EXTERNAL_VALUE) return true;
+    if (e->type == ITEM_PAGE) return page_is_valid(e->value);
+    return collection_is_valid(e->value) && (e->type != ITEM_HASH || hash_order_is_valid(e->value));
 }
 
 static bool takes_key_effect(const struct effect *e)
 {
-    if (e->meta.len > 0 || e->type == ITEM_MARK || e->kind == EFFECT_WIPE) return false;
+    if (e->meta.len > 0 || e->type == ITEM_TOMBSTONE || e->kind == EFFECT_FLUSH) return false;
     return e->kind != EFFECT_IMPORT || is_valid_import(e);
 }
 
@@ -147,9 +147,9 @@ bool batch_takes_system_effect(const struct effect *e)
     const uint8_t kind = e->key.at[0];
 
     if (e->key.len < 2) return false;
-    if (e->kind == EFFECT_CLEAR) return kind == SYSTEM_LOCK && e->flags == EFFECT_SYSTEM;
+    if (e->kind == EFFECT_DELETE) return kind == SYSTEM_LOCK && e->flags == EFFECT_SYSTEM;
     return e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
-           (kind == SYSTEM_REQUEST || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR ||
+           (kind == SYSTEM_DEDUP || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR ||
             kind == SYSTEM_FORMER_LOG);
 }
 
@@ -213,8 +213,8 @@ static bool get_reply(struct cursor *in, struct batch_reply *out)
     if (status < BATCH_COMMITTED || status >= BATCH_STATUS_END) return false;
     out->status = (enum batch_status)status;
     if (!get_u64(in, &out->sequence) || !get_u32(in, &out->leader.v)) return false;
-    out->has_position = cursor_left(in) > 0;
-    return (!out->has_position || get_position(in, &out->position)) && cursor_left(in) == 0;
+    out->has_position = cursor_remaining(in) > 0;
+    return (!out->has_position || get_position(in, &out->position)) && cursor_remaining(in) == 0;
 }
 
 bool reshard_message_decode(struct bytes body, struct reshard_message *out)
@@ -227,5 +227,5 @@ bool reshard_message_decode(struct bytes body, struct reshard_message *out)
     out->is_reply = kind == KIND_REPLY;
     if (out->is_reply) return get_reply(&in, &out->reply);
     return kind == KIND_BATCH &&
-           reshard_batch_decode((struct bytes){in.at, cursor_left(&in)}, &out->batch);
+           reshard_batch_decode((struct bytes){in.at, cursor_remaining(&in)}, &out->batch);
 }

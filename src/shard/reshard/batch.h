@@ -40,7 +40,7 @@ enum stream_flag {
 
 /* What a destination has received from one source. See resume.h. */
 struct stream_position {
-    /* The destination has the items before this place (struct key_place), and no others. */
+    /* The destination has the items before this place (struct key_position), and no others. */
     uint64_t next_place;
     uint64_t key_hash; /* A hash of the last copied key. */
     /* These items have all effects of the entries before `index`, and the effects of that

@@ -46,10 +46,10 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     uint64_t entry, nth;
     bool has_pages;
 
-    check(collection_id(item->value, &copy->old_id, &has_pages));
+    check(collection_read_id(item->value, &copy->old_id, &has_pages));
     check(get_varint(&rest, &entry) && get_varint(&rest, &nth));
     copy->new_id = imported_tree_id(s->config.group, ++copy->trees);
-    copy->after_record = resume_after_item(s, copy->to, item->place, item->key);
+    copy->after_record = resume_after_item(s, copy->to, item->position, item->key);
     copy->after_record.trees = copy->trees;
     if (s->config.reshard_bugs.keeps_tree_ids) copy->new_id = copy->old_id;
 
@@ -57,12 +57,12 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     value->len = 0;
     buf_put_varint(value, copy->new_id.entry);
     buf_put_varint(value, copy->new_id.nth);
-    buf_put(value, rest.at, cursor_left(&rest));
+    buf_put(value, rest.at, cursor_remaining(&rest));
     const struct effect e = {.kind = EFFECT_IMPORT,
                              .flags = EFFECT_CREATED,
                              .type = item->type,
                              .key = item->key,
-                             .deadline_ms = item->deadline_ms,
+                             .expires_at_ms = item->expires_at_ms,
                              .value = buf_bytes(value)};
     if (has_pages)
         effect_encode(&copy->record, &e);
@@ -70,7 +70,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
         reshard_stream_put(copy->to, &e, copy->after_record);
 }
 
-static void copy_system_item(struct shard *s, struct key_place place, const struct effect *e)
+static void copy_system_item(struct shard *s, struct key_position place, const struct effect *e)
 {
     uint32_t n;
 
@@ -90,21 +90,21 @@ static enum item_read copy_item(struct shard *s)
                        .flags = EFFECT_CREATED,
                        .type = item.type,
                        .key = item.key,
-                       .deadline_ms = item.deadline_ms,
+                       .expires_at_ms = item.expires_at_ms,
                        .value = item.value};
-    if (key_place_is_system(item.place)) {
+    if (key_position_is_system(item.position)) {
         e.flags |= EFFECT_SYSTEM;
-        copy_system_item(s, item.place, &e);
+        copy_system_item(s, item.position, &e);
         return ITEM_READ_OK;
     }
     copy->keys_read++;
     struct reshard_stream *to = source_stream_of(s, item.key);
-    if (to == NULL || resume_has_item(s, to, item.place, item.key)) return ITEM_READ_OK;
+    if (to == NULL || resume_has_item(s, to, item.position, item.key)) return ITEM_READ_OK;
     copy->to = to;
-    if (item_has_fields(item.type))
+    if (item_is_tree_type(item.type))
         copy_collection(s, &item);
     else
-        put(copy, &e, resume_after_item(s, to, item.place, item.key));
+        put(copy, &e, resume_after_item(s, to, item.position, item.key));
     return ITEM_READ_OK;
 }
 
@@ -119,7 +119,8 @@ static enum item_read copy_page(struct source_copy *copy)
         struct stream_position after = copy->to->record.position;
         after.trees = copy->trees;
         after.has_partial_tree = true;
-        page_key(key, copy->new_id, load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
+        page_key_encode(key, copy->new_id,
+                        load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
         put(copy,
             &(struct effect){.kind = EFFECT_IMPORT,
                              .type = page.type,
@@ -140,7 +141,7 @@ static enum item_read copy_piece(struct source_copy *copy)
 {
     struct bytes piece;
 
-    if (item_reader_piece(copy->reader, &piece) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
+    if (item_reader_next_piece(copy->reader, &piece) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
     reshard_stream_fill(copy->to, piece);
     if (copy->to->missing_bytes == 0) copy->large.kind = 0;
     return ITEM_READ_OK;

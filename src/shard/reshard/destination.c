@@ -18,9 +18,9 @@ bool destination_find_stream(struct shard *s, struct group_id source, struct str
     const struct bytes key = stream_record_key(buffer, source);
     struct item item;
 
-    if (!store_find_system(s->store, key, &item)) return false;
+    if (!store_find_system_item(s->store, key, &item)) return false;
     check(stream_record_decode(key, item.value, out));
-    *change = item.change;
+    *change = item.changed_at_index;
     return true;
 }
 
@@ -34,21 +34,21 @@ struct summary {
 
 static struct summary summarize(struct shard *s)
 {
-    struct key_place from = system_kind_place(SYSTEM_RESHARD), at;
+    struct key_position from = system_kind_start(SYSTEM_RESHARD), at;
     struct summary sum = {0};
     struct stream_record record;
     struct bytes key;
     struct item item;
 
     for (uint32_t skip = 0;
-         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_RESHARD;
+         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_RESHARD;
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
         if (!stream_record_decode(key, item.value, &record)) continue;
         sum.n_streams++;
         sum.requests += record.requests;
         sum.flags |= record.flags;
-        if (item.change.v > sum.last_change.v) sum.last_change = item.change;
+        if (item.changed_at_index.v > sum.last_change.v) sum.last_change = item.changed_at_index;
     }
     return sum;
 }
@@ -199,7 +199,7 @@ static void merge_system_items(struct shard *s, struct bytes effects)
     struct item old;
 
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
-        const bool exists = store_find_system(s->store, e.key, &old);
+        const bool exists = store_find_system_item(s->store, e.key, &old);
         if (e.kind == EFFECT_PUT) e.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
         if (e.kind == EFFECT_PUT || exists) shard_emit(s, &e);
     }
@@ -231,14 +231,14 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     struct stream_record record = *first;
     struct shard_reply_condition condition;
     struct buf head = buf_new(s->config.mem);
-    uint8_t key[STORE_DEAD_KEY_BYTES];
+    uint8_t key[STORE_DELETED_TREE_KEY_BYTES];
 
     record.flags = STREAM_IS_TAKEOVER;
     record.position = old->position;
     record.position.has_partial_tree = false;
     stream_record_put(&head, &record);
     if (old->position.has_partial_tree && !s->config.reshard_bugs.keeps_partial_tree) {
-        const struct effect dead = store_dead_effect(
+        const struct effect dead = store_deleted_tree_effect(
             key, imported_tree_id(old->source, old->position.trees));
         effect_encode(&head, &dead);
     }

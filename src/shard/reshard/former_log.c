@@ -46,6 +46,6 @@ bool former_log_has(struct shard *s, struct group_id former, const struct shard_
     uint8_t key[FORMER_LOG_KEY_BYTES];
     struct item item;
 
-    return store_find_system(s->store, key_of(key, former), &item) &&
+    return store_find_system_item(s->store, key_of(key, former), &item) &&
            term_history_of_leader_has(item.value, p);
 }

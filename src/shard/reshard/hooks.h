@@ -48,7 +48,7 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the key or lock must not expire or be evicted, because the replica is importing
  * or the seal covers the key. For the empty key, the result applies to all keys. */
 bool reshard_is_frozen(struct shard *s, struct bytes key);
-/* Sets view.has_left if the shard has old copies of keys that an ADOPT has moved away. */
+/* Sets view.is_moved_out if the shard has old copies of keys that an ADOPT has moved away. */
 void seal_refresh_view(struct shard *s);
 /* Makes a backup omit the keys that an ADOPT has moved away. */
 void seal_filter_export(struct shard *s, struct store_export *x);
@@ -64,7 +64,7 @@ void source_note_flush(struct shard *s);
 /* Returns the index up to which the log may be truncated, given that the last checkpoint
  * is at `base`. The result is `base` unless the shard is a source. */
 struct log_index source_log_floor(const struct shard *s, struct log_index base);
-/* Implements view.will_separate. `ctx` is the shard. */
+/* Implements view.reshard_separates. `ctx` is the shard. */
 bool source_will_separate(void *ctx, struct bytes a, struct bytes b);
 
 /* ---- destination.c ---- */

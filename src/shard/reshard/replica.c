@@ -35,7 +35,7 @@ static bool has_many_pages(const struct shard *s)
 {
     const uint64_t bytes = store_memtable_bytes(s->store);
 
-    return !store_is_frozen(s->store) && bytes >= IMPORTED_PAGES_BYTES &&
+    return !store_has_frozen_memtable(s->store) && bytes >= IMPORTED_PAGES_BYTES &&
            store_checkpoint_bytes(s->store) >= bytes + IMPORTED_PAGES_BYTES;
 }
 
@@ -44,8 +44,8 @@ static bool stores_deleted_data(struct shard *s)
 {
     const struct log_index final = shard_reshard_final(s);
 
-    return final.v > store_base(s->store).index.v && final.v <= s->applied.v &&
-           !store_is_frozen(s->store);
+    return final.v > store_checkpoint_base(s->store).index.v && final.v <= s->applied.v &&
+           !store_has_frozen_memtable(s->store);
 }
 
 void reshard_after_apply(struct shard *s, struct shard_out *out)
@@ -76,7 +76,7 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
         return;
     (void)shard_reshard_unseal(s);
     if (shard_reshard_seal(s, &seal))
-        out->wake.ns = s->now.ns + UNSEAL_RETRY_MS * MS_NS;
+        out->wake.ns = s->now.ns + UNSEAL_RETRY_MS * NS_PER_MS;
     else
         out->progressed = true;
 }
@@ -94,9 +94,9 @@ enum shard_refusal reshard_check_request(struct shard *s, const struct shard_req
 static bool needs_sync(const struct raft_entry *entry)
 {
     if (entry->kind != RAFT_COMMAND) return false;
-    const struct cursor in = entry_effects(entry->payload, NULL);
+    const struct cursor in = entry_effects_cursor(entry->payload, NULL);
 
-    return cursor_left(&in) > 3 && (in.at[1] & EFFECT_SYSTEM) != 0 && in.at[2] < 0x80 &&
+    return cursor_remaining(&in) > 3 && (in.at[1] & EFFECT_SYSTEM) != 0 && in.at[2] < 0x80 &&
            in.at[3] == SYSTEM_RESHARD;
 }
 

@@ -67,7 +67,7 @@ static uint64_t hash_of(const struct reshard_source *src, struct bytes key)
     return hash64_seed(key, src->staging);
 }
 
-bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_place place,
+bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_position place,
                      struct bytes key)
 {
     struct reshard_source *src = s->reshard.source;
@@ -89,7 +89,7 @@ bool resume_has_all_items(const struct reshard_source *src)
 /* ---- the replay ---- */
 
 /* Returns whether the destination has the item, as it was before the current effect. */
-static bool has_old_item(struct shard *s, const struct reshard_stream *x, struct key_place place,
+static bool has_old_item(struct shard *s, const struct reshard_stream *x, struct key_position place,
                          struct bytes key)
 {
     const struct reshard_source *src = s->reshard.source;
@@ -103,7 +103,8 @@ bool resume_needs_effect(struct shard *s, const struct reshard_stream *x, const 
 {
     const bool is_system = (e->flags & EFFECT_SYSTEM) != 0;
 
-    return has_old_item(s, x, is_system ? system_place_of(e->key) : key_place_of(e->key), e->key);
+    return has_old_item(s, x, is_system ? system_item_position(e->key) : key_position_of(e->key),
+                        e->key);
 }
 
 static void add_gap(struct shard *s, struct reshard_stream *x, struct bytes key)
@@ -120,10 +121,11 @@ void resume_replay_rename(struct shard *s, const struct effect *e)
 {
     struct reshard_stream *from = source_stream_of(s, e->key);
     struct reshard_stream *to = source_stream_of(s, e->value);
-    const bool has_from = has_old_item(s, from, key_place_of(e->key), e->key);
-    const bool has_to = has_old_item(s, to, key_place_of(e->value), e->value);
+    const bool has_from = has_old_item(s, from, key_position_of(e->key), e->key);
+    const bool has_to = has_old_item(s, to, key_position_of(e->value), e->value);
     const bool can_rename = has_from && has_to && from == to;
-    const struct effect clear = {.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
+    const struct effect clear = {
+        .kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
 
     if (has_to && !can_rename) add_gap(s, to, e->value);
     if (has_from) reshard_stream_put(from, can_rename ? e : &clear, resume_after_effect(s, from));
@@ -139,7 +141,7 @@ static void set_log_position(const struct shard *s, struct stream_position *p, s
 }
 
 struct stream_position resume_after_item(const struct shard *s, const struct reshard_stream *x,
-                                         struct key_place place, struct bytes key)
+                                         struct key_position place, struct bytes key)
 {
     struct stream_position p = x->record.position;
 

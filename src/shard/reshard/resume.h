@@ -37,7 +37,7 @@ bool resume_check_positions(struct shard *s);
 /* Returns the first entry of the replay, given the entry after the checkpoint. */
 struct log_index resume_first_entry(const struct shard *s, struct log_index after);
 /* Returns whether the destination of `x` received the item from a previous leader. */
-bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_place place,
+bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_position place,
                      struct bytes key);
 /* Returns whether the destination of `x` needs the effect that the replay has reached. */
 bool resume_needs_effect(struct shard *s, const struct reshard_stream *x, const struct effect *e);
@@ -47,7 +47,7 @@ void resume_replay_rename(struct shard *s, const struct effect *e);
 bool resume_has_all_items(const struct reshard_source *src);
 /* Returns the position of `x` after the copy has sent the item. */
 struct stream_position resume_after_item(const struct shard *s, const struct reshard_stream *x,
-                                         struct key_place place, struct bytes key);
+                                         struct key_position place, struct bytes key);
 /* Returns the position of `x` after the replay or the tail has sent the current effect. */
 struct stream_position resume_after_effect(const struct shard *s, const struct reshard_stream *x);
 /* Records in all streams that the copy is complete. */

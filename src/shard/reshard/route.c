@@ -33,7 +33,7 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
 
     *n = 0;
     if (!batch_takes_system_effect(e)) return NULL;
-    if (e->key.at[0] == SYSTEM_REQUEST) {
+    if (e->key.at[0] == SYSTEM_DEDUP) {
         if (!s->config.reshard_bugs.omits_requests) *n = src->n_streams;
         return src->streams;
     }
@@ -54,7 +54,8 @@ bool source_begin_large(struct shard *s, struct reshard_stream *to, const struct
 {
     const uint64_t cached = s->config.kept != NULL ? s->config.kept->bytes : 0;
 
-    if (!mem_room(s->config.mem, e->value.len > cached ? e->value.len - cached : 0)) return false;
+    if (!mem_has_space(s->config.mem, e->value.len > cached ? e->value.len - cached : 0))
+        return false;
     reshard_stream_put_head(to, e, after);
     return true;
 }

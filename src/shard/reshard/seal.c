@@ -42,16 +42,17 @@ static void decode(struct bytes value, struct shard_seal *out)
     uint8_t format = 0;
 
     check(get_u8(&in, &format) && format == SEAL_FORMAT && get_u64(&in, &out->round));
-    out->prefix = (struct bytes){in.at, cursor_left(&in)};
+    out->prefix = (struct bytes){in.at, cursor_remaining(&in)};
 }
 
 bool shard_reshard_seal(struct shard *s, struct shard_seal *out)
 {
     struct item item;
 
-    if (!s->reshard.may_be_sealed || !store_find_system(s->store, seal_key(), &item)) return false;
+    if (!s->reshard.may_be_sealed || !store_find_system_item(s->store, seal_key(), &item))
+        return false;
     decode(item.value, out);
-    out->index = item.change;
+    out->index = item.changed_at_index;
     return true;
 }
 
@@ -135,7 +136,7 @@ bool shard_reshard_restore_seal(struct shard *s)
 
 bool shard_reshard_unseal(struct shard *s)
 {
-    const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = seal_key()};
+    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = seal_key()};
     struct shard_seal seal;
 
     if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
@@ -150,8 +151,8 @@ struct log_index shard_reshard_final(struct shard *s)
 {
     struct item item;
 
-    return s->reshard.may_be_sealed && store_find_system(s->store, final_key(), &item)
-               ? item.change
+    return s->reshard.may_be_sealed && store_find_system_item(s->store, final_key(), &item)
+               ? item.changed_at_index
                : (struct log_index){0};
 }
 
@@ -179,7 +180,7 @@ bool shard_reshard_log_final(struct shard *s)
                                              .type = ITEM_STRING,
                                              .key = final_key(),
                                              .value = {&format, 1}});
-    effect_encode(&effects, &(struct effect){.kind = EFFECT_WIPE});
+    effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_TAKEN;
@@ -225,7 +226,8 @@ static bool visits_any_key(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct command *c = q->commands[i];
-        if ((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) || c->id == COMMAND_LOCK_LIST)
+        if ((c->flags & CF_FANOUT) != 0 || command_uses_undeclared_keys(c) ||
+            c->id == COMMAND_LOCK_LIST)
             return true;
     }
     return q->n_commands == 0 && q->n_watches == 0;
@@ -279,7 +281,7 @@ void seal_refresh_view(struct shard *s)
     if (!shard_reshard_seal(s, &seal) || !is_adopted(s, &seal)) return;
     s->reshard.hidden_prefix.len = 0;
     buf_put(&s->reshard.hidden_prefix, seal.prefix.at, seal.prefix.len);
-    s->view.has_left = has_left;
+    s->view.is_moved_out = has_left;
 }
 
 /* The checkpoint may be older than the replica's state, so its own seal decides. */
@@ -288,7 +290,7 @@ void seal_filter_export(struct shard *s, struct store_export *x)
     struct shard_seal seal;
     struct bytes value;
 
-    if (!store_export_find_system(x, seal_key(), &value)) return;
+    if (!store_export_find_system_item(x, seal_key(), &value)) return;
     decode(value, &seal);
-    if (is_adopted(s, &seal)) store_export_omit(x, meta_key_prefix, seal.prefix);
+    if (is_adopted(s, &seal)) store_export_omit_prefix(x, meta_key_prefix, seal.prefix);
 }

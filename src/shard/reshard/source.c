@@ -47,7 +47,7 @@ static void begin(struct shard *s)
 {
     const struct meta *m = s->config.meta;
     struct mem *mem = s->config.mem;
-    struct reshard_source *src = mem_zero(mem, sizeof *src);
+    struct reshard_source *src = mem_alloc_zeroed(mem, sizeof *src);
 
     s->reshard.source = src;
     src->staging = m->reshard.staging;
@@ -140,8 +140,9 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
         raft_hurry(s->raft);
         status->must_step = true;
     }
-    if (store_base(s->store).index.v < src->awaited.v) {
-        if (s->applied.v < src->awaited.v || store_is_frozen(s->store) || s->want_checkpoint)
+    if (store_checkpoint_base(s->store).index.v < src->awaited.v) {
+        if (s->applied.v < src->awaited.v || store_has_frozen_memtable(s->store) ||
+            s->want_checkpoint)
             return PAUSE_EVENT;
         shard_want_checkpoint(s);
         status->must_step = true;
@@ -149,9 +150,9 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
     }
     src->copy.reader = item_reader_open(s->store);
     if (src->copy.reader == NULL) return PAUSE_TIMER;
-    src->copy.keys_total = item_reader_keys(src->copy.reader);
+    src->copy.keys_total = item_reader_key_count(src->copy.reader);
     src->log.next = resume_first_entry(
-        s, (struct log_index){item_reader_index(src->copy.reader).v + 1});
+        s, (struct log_index){item_reader_log_index(src->copy.reader).v + 1});
     src->step = STEP_REPLAYS;
     return PAUSE_DONE;
 }
@@ -159,7 +160,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
 static enum source_pause replay_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const enum source_pause pause = source_tail(s, item_reader_index(src->copy.reader),
+    const enum source_pause pause = source_tail(s, item_reader_log_index(src->copy.reader),
                                                 budget_bytes);
 
     if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE) src->step = STEP_COPIES;
@@ -210,7 +211,7 @@ static bool follow_round(struct shard *s, struct source_status *status)
     if (src->end_after.v == 0 && (shard_settled(s, src->sealed) || bugs->ends_prepared))
         src->end_after.v = last_index(s).v - bugs->seal_unsynced;
     if (bugs->reopens_on_timer && src->has_sent_end &&
-        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS && shard_reshard_seal(s, &seal))
+        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * NS_PER_MS && shard_reshard_seal(s, &seal))
         status->must_step |= !shard_reshard_unseal(s);
     return true;
 }
@@ -330,13 +331,14 @@ void shard_source_step(struct shard *s, struct source_turn *turn, struct source_
 
     if (log_reader_wants_load(&src->log)) status->load_from = src->log.next;
     if (pause == PAUSE_BUDGET) status->wake = s->now;
-    if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * MS_NS;
+    if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * NS_PER_MS;
     status->progress = progress_of(s, pause);
     status->failure = src->failure;
     status->has_checkpoint = src->copy.reader != NULL;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
-    status->keys_total = src->step < STEP_REPLAYS ? store_count(s->store) : src->copy.keys_total;
+    status->keys_total = src->step < STEP_REPLAYS ? store_key_count(s->store)
+                                                  : src->copy.keys_total;
     status->bytes_sent = src->totals.committed_bytes;
     status->lag_bytes = lag_bytes(s);
 }
@@ -367,7 +369,7 @@ void shard_source_on_reply(struct shard *s, struct group_id destination,
         reshard_stream_on_reply(&src->streams[i], reply, now);
 }
 
-void shard_source_on_load(struct shard *s, const struct wal_read_done *done)
+void shard_source_on_load(struct shard *s, const struct wal_read_result *done)
 {
     if (s->reshard.source != NULL) log_reader_loaded(&s->reshard.source->log, done);
 }

@@ -65,4 +65,4 @@ struct reshard_stream *shard_source_streams(struct shard *s, uint32_t *n);
 void shard_source_on_reply(struct shard *s, struct group_id destination,
                            const struct batch_reply *reply, struct instant now);
 /* Takes the log entries that source_status.load_from asked for. */
-void shard_source_on_load(struct shard *s, const struct wal_read_done *done);
+void shard_source_on_load(struct shard *s, const struct wal_read_result *done);

@@ -31,14 +31,14 @@ static void open_batch(struct reshard_stream *x)
 
 static void close_batch(struct reshard_stream *x)
 {
-    struct closed_batch *batch = mem_zero(x->open.mem, sizeof *batch);
+    struct closed_batch *batch = mem_alloc_zeroed(x->open.mem, sizeof *batch);
 
     open_batch(x);
     x->record.sequence++;
     batch_set_head(&x->open, &x->record);
     buf_put(&x->open, x->open_system.at, x->open_system.len);
     buf_free(&x->open_system);
-    batch->block = block_take(&x->open);
+    batch->block = block_from_buf(&x->open);
     *(x->first == NULL ? &x->first : &x->last->next) = batch;
     x->last = batch;
 }
@@ -100,7 +100,7 @@ void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e,
     open_batch(x);
     x->record.position = after;
     buf_reserve(&x->open, effect_size_max(e));
-    effect_encode_head(&x->open, e);
+    effect_encode_header(&x->open, e);
     x->totals->queued_bytes += x->open.len - batch_head_bytes(&x->record);
     x->missing_bytes = e->value.len;
 }
@@ -168,7 +168,7 @@ static void go_back(struct reshard_stream *x, uint64_t sequence, struct instant 
 
 void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now)
 {
-    go_back(x, x->committed, now, to.v == 0 || to.v == x->to.v ? RETRY_MS * MS_NS : 0);
+    go_back(x, x->committed, now, to.v == 0 || to.v == x->to.v ? RETRY_MS * NS_PER_MS : 0);
     x->is_stalled |= x->first != NULL;
     x->to = to;
 }
@@ -211,7 +211,7 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
         return;
     } else if (reply->status == BATCH_NOT_LEADER) {
         reshard_stream_redirect(x, reply->leader, now);
-        x->send_at.ns = now.ns + RETRY_MS * MS_NS;
+        x->send_at.ns = now.ns + RETRY_MS * NS_PER_MS;
     } else if (reply->sequence < x->committed) {
         /* A leader that lacks committed batches has been deposed. */
         reshard_stream_redirect(x, (struct server_id){0}, now);
@@ -219,7 +219,8 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
         const uint64_t bytes = bytes_upto(x, reply->sequence + 1) - bytes_upto(x, reply->sequence);
         /* If the stream has no later batch, the last one is resent to get a reply. */
         const bool has_all = reply->sequence == x->record.sequence && x->first != NULL;
-        go_back(x, reply->sequence - has_all, now, RETRY_MS * MS_NS + bytes * RETRY_NS_PER_BYTE);
+        go_back(x, reply->sequence - has_all, now,
+                RETRY_MS * NS_PER_MS + bytes * RETRY_NS_PER_BYTE);
     }
 }
 

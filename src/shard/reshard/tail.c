@@ -13,10 +13,10 @@ enum {
 /* Returns the reason why the effect on a user key makes the attempt restart. */
 static enum reshard_failure failure_of(struct shard *s, const struct effect *e)
 {
-    if (e->kind == EFFECT_WIPE) return RESHARD_FAILURE_FLUSH;
+    if (e->kind == EFFECT_FLUSH) return RESHARD_FAILURE_FLUSH;
     /* Only an earlier leader can have logged such a RENAME, which only a replay can handle. */
     if (e->kind == EFFECT_RENAME && s->reshard.source->step != STEP_REPLAYS &&
-        s->view.will_separate(s, e->key, e->value))
+        s->view.reshard_separates(s, e->key, e->value))
         return RESHARD_FAILURE_LEADER_CHANGE;
     return RESHARD_FAILURE_NONE;
 }
@@ -82,14 +82,14 @@ static enum source_pause put_effect(struct shard *s, const struct effect *e, int
 static enum source_pause put_entry(struct shard *s, struct bytes payload, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     const uint8_t *begin = in.at;
     struct effect e;
 
     if (s->config.reshard_bugs.skips_entry && src->log.next.v % BUG_SKIPS_EVERY == 0)
         return PAUSE_DONE;
     if (src->offset > 0) in.at += src->offset;
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         if (*budget_bytes <= 0) return PAUSE_BUDGET;
         check(effect_decode(&in, &e) == EFFECT_OK);
         const enum source_pause pause = put_effect(s, &e, budget_bytes);

@@ -8,8 +8,8 @@
  * retry that arrives during the first execution therefore succeeds or fails with that
  * execution.
  *
- *    key     u8 SYSTEM_REQUEST, id
- *            in MODE paxos: u8 SYSTEM_AGREED, u16 hash slot (big-endian), id
+ *    key     u8 SYSTEM_DEDUP, id
+ *            in MODE paxos: u8 SYSTEM_PAXOS_DEDUP, u16 hash slot (big-endian), id
  *    value   u8 format 1, u8 reply kept, u64 fingerprint of the commands, reply
  *
  * A request is remembered even if it changed nothing. A request that got an error is not
@@ -43,7 +43,7 @@ struct dedup_key {
 
 static uint8_t kind_of(const struct shard *s)
 {
-    return s->acceptor == NULL ? SYSTEM_REQUEST : SYSTEM_AGREED;
+    return s->acceptor == NULL ? SYSTEM_DEDUP : SYSTEM_PAXOS_DEDUP;
 }
 
 static struct dedup_key key_of(const struct shard *s, struct bytes id)
@@ -82,17 +82,18 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
     struct dedup_value first;
     struct item item;
 
-    if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item)) return false;
-    if (item.change.v > s->seen.v) s->seen = item.change;
+    if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
+    if (item.changed_at_index.v > s->seen.v) s->seen = item.changed_at_index;
     /* A resharding changes how a request is divided among shards. The fingerprint and the
      * reply of one division do not fit another. */
     const bool is_known = dedup_value_decode(item.value, &first);
     const bool is_same = is_known && first.fingerprint == fingerprint(q, reply->version);
-    const bool is_redivided = item.change.v <= s->reshard.ended.v && (q->claims || !is_same);
+    const bool is_redivided = item.changed_at_index.v <= s->reshard.ended.v &&
+                              (q->claims || !is_same);
     if (!is_known || is_redivided || (is_same && !first.has_reply))
-        reply_error(reply, error_row(ERROR_REQUEST_DONE)->text);
+        reply_error(reply, error_by_code(ERROR_REQUEST_DONE)->text);
     else if (!is_same)
-        reply_error(reply, error_row(ERROR_REQUEST_OTHER)->text);
+        reply_error(reply, error_by_code(ERROR_REQUEST_OTHER)->text);
     else
         buf_put(reply->out, first.reply.at, first.reply.len);
     return true;
@@ -104,7 +105,7 @@ bool shard_has_done(const struct shard *s, struct bytes dedup)
 
     if (dedup.len == 0) return false;
     const struct dedup_key key = key_of(s, dedup);
-    return store_find_system(s->store, (struct bytes){key.at, key.len}, &item);
+    return store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item);
 }
 
 uint64_t shard_remembered(const struct shard *s)
@@ -112,7 +113,7 @@ uint64_t shard_remembered(const struct shard *s)
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
     const uint64_t others = buckets + shard_locks(s) + s->locks.has_last + (s->eviction != NULL) +
                             s->reshard.n_streams;
-    const uint64_t all = store_count_system(s->store);
+    const uint64_t all = store_system_item_count(s->store);
 
     return all > others ? all - others : 0;
 }
@@ -171,20 +172,20 @@ void dedup_age(struct shard *s, struct instant now)
 
 void dedup_sweep(struct shard *s)
 {
-    const uint64_t end = system_kind_place(kind_of(s) + 1).v;
+    const uint64_t end = system_kind_start(kind_of(s) + 1).v;
     uint64_t steps = SWEEP_STEPS_MIN + shard_remembered(s) / SWEEP_CALLS;
     uint32_t forgotten = 0, skip = 0;
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
 
     if (s->ages.old.v == 0 || shard_remembered(s) == 0) return;
     if (s->dedup_at.v == 0) {
-        s->dedup_at = system_kind_place(kind_of(s));
+        s->dedup_at = system_kind_start(kind_of(s));
         s->reshard.sweeps_inherited = s->reshard.ended.v <= s->ages.old.v;
     }
     while (steps-- > 0 && forgotten < SWEEP_ENTRY_MAX) {
-        if (!store_walk(s->store, s->dedup_at, skip, &place, &key, &item) || place.v >= end) {
+        if (!store_next_key(s->store, s->dedup_at, skip, &place, &key, &item) || place.v >= end) {
             s->dedup_at.v = 0;
             if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;
@@ -192,14 +193,14 @@ void dedup_sweep(struct shard *s)
         if (place.v != s->dedup_at.v) skip = 0;
         s->dedup_at = place;
         skip++;
-        if (item.change.v > s->ages.old.v) continue;
+        if (item.changed_at_index.v > s->ages.old.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
         memcpy(copy, key.at, key.len);
         const struct effect e = {
-            .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
-        if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.change)) continue;
+            .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
+        if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.changed_at_index)) continue;
         shard_emit(s, &e);
         /* `skip` counts the items already visited at this position in the store's key
          * order. The deleted item no longer appears in the scan, so do not count it. */

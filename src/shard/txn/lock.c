@@ -8,7 +8,7 @@
  *
  *    key u8 SYSTEM_LOCK, name   value u8 format 1, u64 token, u32 TTL in ms, owner
  *                               or    u8 format 2, u64 token, u32 TTL, u32 ms used, owner
- *    key u8 SYSTEM_TOKEN        value u8 format 1, u64 token, u32 epoch of the token
+ *    key u8 SYSTEM_FENCING_TOKEN        value u8 format 1, u64 token, u32 epoch of the token
  *
  * Leases exist only in the leader's memory and use its monotonic clock, so wall clocks
  * cannot end them. A new leader restarts each lease with the item's remaining time: the
@@ -75,7 +75,7 @@ static struct bytes name_of(const struct lease *lease)
 
 static struct instant after(const struct shard *s, uint64_t ms)
 {
-    return (struct instant){s->now.ns + ms * MS_NS};
+    return (struct instant){s->now.ns + ms * NS_PER_MS};
 }
 
 /* ---- items ---- */
@@ -111,7 +111,7 @@ static bool find(struct shard *s, enum system_kind kind, struct bytes name, stru
 {
     struct item_key key;
     struct item item;
-    const bool found = store_find_system(s->store, key_of(&key, kind, name), &item);
+    const bool found = store_find_system_item(s->store, key_of(&key, kind, name), &item);
 
     evaluation_saw(s, found, &item);
     if (found) *out = read_lock(item.value);
@@ -153,7 +153,7 @@ static void clear(struct shard *s, struct bytes name)
 {
     struct item_key key;
     const struct effect e = {
-        .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = key_of(&key, SYSTEM_LOCK, name)};
+        .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key_of(&key, SYSTEM_LOCK, name)};
 
     shard_emit(s, &e);
 }
@@ -167,7 +167,7 @@ static struct lease *lease_find(const struct shard *s, struct bytes name)
 
 static struct lease *lease_new(struct shard *s, struct bytes name)
 {
-    struct lease *lease = mem_zero(s->config.mem, sizeof *lease + name.len);
+    struct lease *lease = mem_alloc_zeroed(s->config.mem, sizeof *lease + name.len);
 
     lease->len = (uint32_t)name.len;
     memcpy(lease->name, name.at, name.len);
@@ -227,15 +227,15 @@ void lock_free(struct shard *s)
     buf_free(&s->locks.freed);
 }
 
-static bool next_lock(const struct shard *s, struct key_place *from, uint32_t *skip,
+static bool next_lock(const struct shard *s, struct key_position *from, uint32_t *skip,
                       struct bytes *name, struct lock *lock)
 {
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
 
-    if (!store_walk(s->store, *from, *skip, &place, &key, &item) ||
-        place.v >= system_kind_place(SYSTEM_LOCK + 1).v)
+    if (!store_next_key(s->store, *from, *skip, &place, &key, &item) ||
+        place.v >= system_kind_start(SYSTEM_LOCK + 1).v)
         return false;
     *skip = place.v == from->v ? *skip + 1 : 1;
     *from = place;
@@ -246,7 +246,7 @@ static bool next_lock(const struct shard *s, struct key_place *from, uint32_t *s
 
 static void take_over(struct shard *s)
 {
-    struct key_place from = system_kind_place(SYSTEM_LOCK);
+    struct key_position from = system_kind_start(SYSTEM_LOCK);
     uint32_t skip = 0;
     struct bytes name;
     struct lock lock;
@@ -255,10 +255,10 @@ static void take_over(struct shard *s)
     s->locks.begun = s->now;
     while (next_lock(s, &from, &skip, &name, &lock))
         lease_set(s, lease_new(s, name), remaining_ms(&lock));
-    s->locks.has_last = find(s, SYSTEM_TOKEN, (struct bytes){NULL, 0}, &lock);
+    s->locks.has_last = find(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0}, &lock);
 }
 
-bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip, uint32_t most)
+bool lock_emit_remaining(struct shard *s, struct key_position *place, uint32_t *skip, uint32_t most)
 {
     struct bytes name;
     struct lock lock;
@@ -270,7 +270,7 @@ bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *ski
          * begun. */
         if (lease->granted.v > s->applied.v) continue;
         const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns : 1;
-        const uint64_t left_ms = (left_ns + MS_NS - 1) / MS_NS;
+        const uint64_t left_ms = (left_ns + NS_PER_MS - 1) / NS_PER_MS;
         if (left_ms >= remaining_ms(&lock)) continue;
         lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
         put(s, SYSTEM_LOCK, name, &lock, false);
@@ -280,7 +280,7 @@ bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *ski
 
 bool lock_is_sound(const struct shard *s)
 {
-    struct key_place from = system_kind_place(SYSTEM_LOCK);
+    struct key_position from = system_kind_start(SYSTEM_LOCK);
     uint32_t skip = 0;
     uint64_t n = 0;
     struct bytes name;
@@ -353,7 +353,7 @@ bool shard_freed(struct shard *s, uint64_t *what)
 
     if (freed->len == 0) return false;
     memcpy(what, freed->at, sizeof *what);
-    buf_cut_front(freed, sizeof *what);
+    buf_remove_prefix(freed, sizeof *what);
     return true;
 }
 
@@ -432,8 +432,8 @@ static bool is_early(struct shard *s)
     const struct bytes none = {NULL, 0};
     struct lock last;
 
-    if (s->now.ns >= s->locks.begun.ns + EARLY_MS * MS_NS) return false;
-    return !find(s, SYSTEM_TOKEN, none, &last) || last.ttl_ms != term_epoch(s->lead_term);
+    if (s->now.ns >= s->locks.begun.ns + EARLY_MS * NS_PER_MS) return false;
+    return !find(s, SYSTEM_FENCING_TOKEN, none, &last) || last.ttl_ms != term_epoch(s->lead_term);
 }
 
 /* Returns the state of a lock for an acquire request. Fills in `lock` if the lock's item
@@ -464,11 +464,12 @@ bool lock_parks(struct shard *s, const struct shard_request *q)
     case STANDING_OWN: return false;
     case STANDING_HELD:
         p->what = name_hash(ask.name);
-        p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) + (uint64_t)ask.wait_ms * MS_NS;
+        p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) +
+                      (uint64_t)ask.wait_ms * NS_PER_MS;
         break;
     case STANDING_EARLY:
         p->what = TOKENS;
-        p->until.ns = s->locks.early.ns = s->locks.begun.ns + EARLY_MS * MS_NS;
+        p->until.ns = s->locks.early.ns = s->locks.begun.ns + EARLY_MS * NS_PER_MS;
         break;
     }
     return p->until.ns > s->now.ns;
@@ -479,30 +480,30 @@ struct shard_parking shard_parking(const struct shard *s)
     return s->locks.parking;
 }
 
-static uint64_t next_token(struct shard *s, struct wall now)
+static uint64_t next_token(struct shard *s, struct wall_time now)
 {
     const struct bytes none = {NULL, 0};
     const uint64_t now_us = now.ms > 0 ? (uint64_t)now.ms * 1000 : 0;
     struct lock last = {.token = 0};
 
-    const bool found = find(s, SYSTEM_TOKEN, none, &last);
+    const bool found = find(s, SYSTEM_FENCING_TOKEN, none, &last);
     if (s->config.lock_bugs.forgets) last.token = 0;
     last.token++;
     if (now_us > last.token && now_us < (uint64_t)TOKEN_MAX) last.token = now_us;
     last.ttl_ms = term_epoch(s->lead_term);
     last.owner = none;
-    put(s, SYSTEM_TOKEN, none, &last, !found);
+    put(s, SYSTEM_FENCING_TOKEN, none, &last, !found);
     s->locks.has_last = true;
     return last.token;
 }
 
-static void grant(struct shard *s, const struct ask *ask, struct wall now, struct reply *reply)
+static void grant(struct shard *s, const struct ask *ask, struct wall_time now, struct reply *reply)
 {
     struct lease *lease = lease_find(s, ask->name);
     const bool is_new = lease == NULL;
 
     if (is_new ? shard_locks(s) >= LOCKS_MAX : !bytes_equal(name_of(lease), ask->name)) {
-        reply_error(reply, error_row(ERROR_LOCK_FULL)->text);
+        reply_error(reply, error_by_code(ERROR_LOCK_FULL)->text);
         return;
     }
     const struct lock lock = {next_token(s, now), (uint32_t)ask->ttl_ms, ask->owner, 0};
@@ -622,7 +623,7 @@ uint64_t lock_last_token(struct shard *s)
 {
     struct lock last;
 
-    return find(s, SYSTEM_TOKEN, BYTES_OF(""), &last) ? last.token : 0;
+    return find(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last) ? last.token : 0;
 }
 
 bool lock_must_wait(struct shard *s)
@@ -633,15 +634,15 @@ bool lock_must_wait(struct shard *s)
 void lock_inherit_token(struct shard *s, uint64_t token)
 {
     struct lock last = {.ttl_ms = term_epoch(s->lead_term)};
-    const bool found = find(s, SYSTEM_TOKEN, BYTES_OF(""), &last);
+    const bool found = find(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last);
 
     if (token > last.token) last.token = token;
-    put(s, SYSTEM_TOKEN, BYTES_OF(""), &last, !found);
+    put(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last, !found);
 }
 
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
 {
-    struct key_place from = system_kind_place(SYSTEM_LOCK);
+    struct key_position from = system_kind_start(SYSTEM_LOCK);
     struct bytes name, found;
     struct lock lock;
     uint64_t n = 0;
@@ -656,7 +657,8 @@ bool lock_was_granted(const struct shard *s)
     struct item_key key;
     struct item item;
 
-    return store_find_system(s->store, key_of(&key, SYSTEM_TOKEN, BYTES_OF("")), &item) &&
+    return store_find_system_item(s->store, key_of(&key, SYSTEM_FENCING_TOKEN, BYTES_OF("")),
+                                  &item) &&
            read_lock(item.value).token > 0;
 }
 
@@ -679,12 +681,13 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     reply_map(reply, 6);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, name);
-    reply_pair_uint(reply, "token", lock->token);
+    reply_map_field_uint(reply, "token", lock->token);
     reply_bulk_str(reply, "owner");
     reply_bulk(reply, lock->owner);
-    reply_pair_uint(reply, "ttl-ms", lock->ttl_ms);
-    reply_pair_uint(reply, "left-ms", end_ns > s->now.ns ? (end_ns - s->now.ns) / MS_NS : 0);
-    reply_pair_uint(reply, "waiting", line == NULL ? 0 : line->n);
+    reply_map_field_uint(reply, "ttl-ms", lock->ttl_ms);
+    reply_map_field_uint(reply, "left-ms",
+                         end_ns > s->now.ns ? (end_ns - s->now.ns) / NS_PER_MS : 0);
+    reply_map_field_uint(reply, "waiting", line == NULL ? 0 : line->n);
 }
 
 static enum error_code info(struct shard *s, const struct shard_request *q,
@@ -708,8 +711,8 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
 {
     struct buf rows = buf_new(s->config.mem);
     struct reply told = {&rows, call->reply->version};
-    const uint64_t first = system_kind_place(SYSTEM_LOCK).v;
-    struct key_place at, before;
+    const uint64_t first = system_kind_start(SYSTEM_LOCK).v;
+    struct key_position at, before;
     struct bytes name;
     struct lock lock;
     uint32_t n = 0, looked = 0, skip = 0;
@@ -720,7 +723,7 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
         if (looked++ >= LISTED && at.v != before.v) break;
-        if (!caller_may_see(call->caller, call->command, name, EXPOSES_VALUE)) continue;
+        if (!caller_may_see_key(call->caller, call->command, name, EXPOSES_VALUE)) continue;
         reply_lock_info(s, q, name, &lock, &told);
         n++;
     }

@@ -61,9 +61,9 @@ static bool start_pass(struct shard *s, uint64_t repeat_ms)
 
     if (c->active) return true;
     if (shard_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.restarts) return false;
-    if (c->ended.ns != 0 && s->now.ns < c->ended.ns + repeat_ms * MS_NS) return false;
+    if (c->ended.ns != 0 && s->now.ns < c->ended.ns + repeat_ms * NS_PER_MS) return false;
     *c = (struct lock_carry){
-        .active = true, .place = system_kind_place(SYSTEM_LOCK), .give_up = give_up_time(s)};
+        .active = true, .place = system_kind_start(SYSTEM_LOCK), .give_up = give_up_time(s)};
     return true;
 }
 

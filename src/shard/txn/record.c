@@ -39,12 +39,12 @@ bool txn_read_done(struct bytes record, struct bytes *groups)
         !(format == FORMAT_WIDE ? get_u32(&in, &wide) : get_u8(&in, &narrow)))
         return false;
     *groups = (struct bytes){in.at, ((size_t)wide + narrow) * sizeof(uint32_t)};
-    return groups->len <= cursor_left(&in);
+    return groups->len <= cursor_remaining(&in);
 }
 
 struct bytes txn_bug_prepared_effects(struct bytes payload)
 {
-    struct cursor all = entry_effects(payload, NULL);
+    struct cursor all = entry_effects_cursor(payload, NULL);
     struct bytes skipped;
     struct effect e;
     struct txn_id id;
@@ -59,7 +59,7 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
             get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) && get_u32(&in, &n) &&
             get_bytes(&in, n * sizeof(uint64_t), &skipped) && get_u32(&in, &n) &&
             get_bytes(&in, n, &skipped))
-            return (struct bytes){in.at, cursor_left(&in)};
+            return (struct bytes){in.at, cursor_remaining(&in)};
     }
     return payload;
 }
@@ -75,7 +75,7 @@ bool txn_record_find_item(struct shard *s, const struct txn_id *id, uint32_t par
                           struct item *item)
 {
     uint8_t room[KEY_BYTES];
-    const bool found = store_find_system(s->store, item_key(room, id, part), item);
+    const bool found = store_find_system_item(s->store, item_key(room, id, part), item);
 
     if (shard_is_halted(s)) s->ready = false;
     return found;
@@ -150,7 +150,7 @@ static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part, s
 {
     uint8_t room[KEY_BYTES];
     const struct effect e = {
-        .kind = value.len > 0 ? EFFECT_PUT : EFFECT_CLEAR,
+        .kind = value.len > 0 ? EFFECT_PUT : EFFECT_DELETE,
         .flags = EFFECT_SYSTEM | flags,
         .type = value.len > 0 ? ITEM_STRING : ITEM_NONE,
         .key = item_key(room, id, part),

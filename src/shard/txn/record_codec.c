@@ -23,7 +23,7 @@ bool lock_decode(struct bytes value, struct lock *out)
         return false;
     if (format != LOCK_FORMAT && (format != LOCK_FORMAT_USED || !get_u32(&in, &out->used_ms)))
         return false;
-    out->owner = (struct bytes){in.at, cursor_left(&in)};
+    out->owner = (struct bytes){in.at, cursor_remaining(&in)};
     return out->used_ms <= out->ttl_ms;
 }
 
@@ -44,6 +44,6 @@ bool dedup_value_decode(struct bytes value, struct dedup_value *out)
         !get_u64(&in, &out->fingerprint))
         return false;
     out->has_reply = has_reply != 0;
-    out->reply = (struct bytes){in.at, out->has_reply ? cursor_left(&in) : 0};
+    out->reply = (struct bytes){in.at, out->has_reply ? cursor_remaining(&in) : 0};
     return true;
 }

@@ -243,7 +243,7 @@ static void open_add(struct shard *s, const struct txn_id *id, struct log_index 
         return;
     }
     const struct txn_open sizes = {.txn.groups.len = h.groups_len, .claims.len = h.claims_len};
-    struct txn_open *o = mem_zero(s->config.mem, open_size(&sizes));
+    struct txn_open *o = mem_alloc_zeroed(s->config.mem, open_size(&sizes));
     uint8_t *claims = o->storage + h.groups_len;
 
     *o = (struct txn_open){.txn = {*id, {o->storage, h.groups_len}},
@@ -322,15 +322,15 @@ void txn_note(struct shard *s, struct log_index index, const struct effect *e, b
 
 void txn_rebuild(struct shard *s)
 {
-    const struct key_place end = system_kind_place(SYSTEM_TXN + 1);
-    struct key_place from = system_kind_place(SYSTEM_TXN), at;
+    const struct key_position end = system_kind_start(SYSTEM_TXN + 1);
+    struct key_position from = system_kind_start(SYSTEM_TXN), at;
     uint32_t skip = 0;
     struct bytes key;
     struct item item;
 
     txn_free(s);
-    while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
-        const struct log_index change = item.change;
+    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+        const struct log_index change = item.changed_at_index;
         struct txn_id id;
         uint32_t part;
         skip = at.v == from.v ? skip + 1 : 1;
@@ -349,7 +349,7 @@ static struct bytes reserves(const struct shard_request *q)
     return q->reservation != NULL ? q->reservation->claims : BYTES_OF("");
 }
 
-static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wall now)
+static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wall_time now)
 {
     const uintptr_t how = claimed(s->claims, txn_claim(key, writes));
 
@@ -427,7 +427,7 @@ static struct want *want_new(struct shard *s, const struct shard_request *q, str
 {
     claims_of(s, q, claims);
     const uint32_t n = (uint32_t)(claims->len / sizeof(uint64_t));
-    struct want *w = mem_zero(s->config.mem, sizeof *w + n * sizeof *w->of);
+    struct want *w = mem_alloc_zeroed(s->config.mem, sizeof *w + n * sizeof *w->of);
 
     w->ticket = q->ticket;
     w->claims = q->claims;
@@ -514,7 +514,7 @@ static size_t bytes_max(const struct shard *s)
 }
 
 static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
-                          struct bytes effects, struct wall now)
+                          struct bytes effects, struct wall_time now)
 {
     /* Store the keyspace events in the transaction's PREPARED record, so that any leader
      * that commits the transaction can send them. */
@@ -647,11 +647,11 @@ static void emit_effects(struct shard *s, const struct txn_record *r)
     in.at += r->at;
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
-    const struct bytes effects = {in.at, cursor_left(&in)};
+    const struct bytes effects = {in.at, cursor_remaining(&in)};
     entry_time_put(s, &s->entry,
                    &(struct entry_time){.prepared_ms = entry_time_of(effects).time_ms,
                                         .prepared_index = shard_open(s, r->id)->change});
-    in = entry_effects(effects, NULL);
+    in = entry_effects_cursor(effects, NULL);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         shard_emit(s, &e);
     check(got == EFFECT_END);

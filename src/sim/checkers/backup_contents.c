@@ -48,13 +48,13 @@ void backup_contents_take(struct backup_contents *c, struct bytes piece)
     buf_put(&c->rest, piece.at, piece.len);
     for (;;) {
         const struct bytes rest = {c->rest.at + at, c->rest.len - at};
-        const enum backup_result r = backup_read(&c->reader, rest, &record, &used);
-        if (r == BACKUP_MORE || (r == BACKUP_DONE && rest.len == 0)) break;
-        if (r != BACKUP_READ) world_fail(c->world, "a backup is corrupt (B1)");
+        const enum backup_result r = backup_read_record(&c->reader, rest, &record, &used);
+        if (r == BACKUP_INCOMPLETE || (r == BACKUP_DONE && rest.len == 0)) break;
+        if (r != BACKUP_OK) world_fail(c->world, "a backup is corrupt (B1)");
         take_record(c, &record);
         at += used;
     }
-    buf_cut_front(&c->rest, at);
+    buf_remove_prefix(&c->rest, at);
 }
 
 void backup_contents_end(struct backup_contents *c)
@@ -62,7 +62,7 @@ void backup_contents_end(struct backup_contents *c)
     /* After an ADOPT, the announced number includes the old copies that a backup omits. */
     const int64_t omitted = c->told - (c->n - c->before);
 
-    if (!c->reader.ended || omitted < 0 ||
+    if (!c->reader.has_trailer || omitted < 0 ||
         (omitted > 0 && c->world->report.marks[MARK_adoptions] == 0))
         world_fail(c->world,
                    "a backup announced %" PRId64 " keys but ended normally after %" PRIu32 " (B1)",

@@ -17,7 +17,7 @@ enum { VERIFY_EVERY = 16 };
 
 struct checks *checks_new(struct world *w)
 {
-    struct checks *c = mem_zero(&w->mem, sizeof *c);
+    struct checks *c = mem_alloc_zeroed(&w->mem, sizeof *c);
 
     c->leaderless_groups = hmap_new(&w->mem);
     return c;
@@ -182,7 +182,7 @@ static void check_totals(struct world *w, const struct machine *m, struct shard 
     const uint64_t damages = (uint64_t)w->report.marks[MARK_flips] +
                              w->report.marks[MARK_hidden_records];
 
-    if (damages == 0 && store_count_corrections(shard_store(s)) > 0)
+    if (damages == 0 && store_correction_count(shard_store(s)) > 0)
         world_fail(w, "group %" PRIu32 ": the totals of %s did not match its records (K17)",
                    shard_group(s).v, m->name);
 }

@@ -69,7 +69,7 @@ static void check_results(struct world *w, struct object *o)
     enum linear_result r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
     if (r == LINEAR_NO && w->plan->maxlag_ms > 0) {
         w->report.marks[MARK_lagged]++;
-        let_reads_lag(ops, n, w->plan->maxlag_ms * MS_NS);
+        let_reads_lag(ops, n, w->plan->maxlag_ms * NS_PER_MS);
         r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
     }
     switch (r) {

@@ -57,7 +57,7 @@ static void put_value(struct reply *r, uint32_t value)
     if (value == 0)
         reply_null(r);
     else
-        put_text(r, value, value % 23 == 0 ? TREE_APART_MIN + value % 500 : value % 90);
+        put_text(r, value, value % 23 == 0 ? TREE_EXTERNAL_BYTES_MIN + value % 500 : value % 90);
 }
 
 /* Describes the bytes that the command `step` writes to a long string at offset `from`.
@@ -98,7 +98,7 @@ struct run {
 
 static void refuse(const struct run *r, enum error_code o)
 {
-    reply_error(r->reply, error_row(o)->text);
+    reply_error(r->reply, error_by_code(o)->text);
 }
 
 static void add_names(const struct run *r)
@@ -600,7 +600,7 @@ static uint32_t draw_verb(struct prng *p, enum model_kind kind, bool writes)
 static uint32_t draw_key(struct prng *p, const struct verb *verb)
 {
     if (verb->run == NULL) return MODEL_FLEETING;
-    if (!item_has_fields(verb->type)) return (uint32_t)prng_below(p, MODEL_KEYS);
+    if (!item_is_tree_type(verb->type)) return (uint32_t)prng_below(p, MODEL_KEYS);
     return prng_chance(p, 700) ? verb->type - ITEM_HASH : (uint32_t)prng_below(p, MODEL_KEYS + 1);
 }
 
@@ -619,8 +619,8 @@ static void draw_range(struct prng *p, struct model_step *step)
 {
     const bool is_long = verbs[step->verb].run == set_long || prng_chance(p, 50);
 
-    step->from = draw_bytes(p, 3 * EDIT_WHOLE_MAX) - 1;
-    step->n = draw_bytes(p, is_long               ? 2 * EDIT_WHOLE_MAX
+    step->from = draw_bytes(p, 3 * EDIT_UNCHUNKED_MAX) - 1;
+    step->n = draw_bytes(p, is_long               ? 2 * EDIT_UNCHUNKED_MAX
                             : prng_chance(p, 500) ? 20
                                                   : 3 * CHUNK_BYTES);
 }

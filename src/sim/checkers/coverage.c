@@ -59,7 +59,7 @@ void coverage_note_replica(struct world *w, uint32_t machine, const struct group
      * a replica leaves the idle state and starts an election before a full election
      * timeout has passed. */
     if (r->woke_ns != 0 && info->role == RAFT_PRECANDIDATE) {
-        marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * MS_NS;
+        marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * NS_PER_MS;
         r->woke_ns = 0;
     }
     r->quiet = info->quiet;
@@ -82,7 +82,7 @@ void coverage_report_checkpoint(struct world *w, uint32_t machine, struct replic
                                 struct shard *s)
 {
     struct term term;
-    const struct log_index at = store_mixed(shard_store(s), &term);
+    const struct log_index at = store_partial_checkpoint_index(shard_store(s), &term);
 
     if (at.v != 0 && !r->seen) w->report.marks[MARK_halves]++;
     if (at.v != 0 && at.v != r->halved.v) faults_moment(w, MOMENT_HALVED, machine);

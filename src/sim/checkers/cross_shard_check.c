@@ -194,7 +194,7 @@ void cross_shard_record_backup(struct world *w, const struct backup_contents *co
                                   sizeof *x->backups);
     struct backup *b = &x->backups[x->n_backups++];
     *b = (struct backup){.begun = begun_ns, .n = x->n_keys};
-    b->hashes = mem_zero(&w->mem, (b->n + 1) * sizeof *b->hashes);
+    b->hashes = mem_alloc_zeroed(&w->mem, (b->n + 1) * sizeof *b->hashes);
     for (uint32_t i = 0; i < b->n; i++) {
         snprintf(name, sizeof name, "own:k%" PRIu32, i);
         if (backup_contents_value(copy, bytes_of_str(name), &value)) b->hashes[i] = hash64(value);

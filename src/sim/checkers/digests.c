@@ -8,25 +8,25 @@
 
 /* Returns a hash of `digest` and of all items in the store from position `from`
  * onwards. Stores the number of those items in `keys`. */
-static uint64_t digest_from(struct world *w, struct store *store, struct key_place from,
+static uint64_t digest_from(struct world *w, struct store *store, struct key_position from,
                             uint64_t digest, uint64_t *keys)
 {
-    struct key_place place;
+    struct key_position place;
     uint32_t skip = 0;
     struct bytes key;
     struct item item;
     struct buf whole = buf_new(&w->mem);
 
     *keys = 0;
-    while (store_walk(store, from, skip, &place, &key, &item)) {
+    while (store_next_key(store, from, skip, &place, &key, &item)) {
         whole.len = 0;
         if (item.value.at == NULL && item.value.len > 0) {
-            store_read(store, key, 0, item.value.len, &whole);
+            store_read_value(store, key, 0, item.value.len, &whole);
             item.value = buf_bytes(&whole);
         }
         const uint64_t of_value = hash64_seed(item.value, (uint64_t)item.type);
-        const uint64_t parts[5] = {digest, hash64(key), of_value, (uint64_t)item.deadline_ms,
-                                   item.change.v};
+        const uint64_t parts[5] = {digest, hash64(key), of_value, (uint64_t)item.expires_at_ms,
+                                   item.changed_at_index.v};
         digest = hash64((struct bytes){(const uint8_t *)parts, sizeof parts});
         skip = *keys > 0 && place.v == from.v ? skip + 1 : 1;
         from = place;
@@ -40,9 +40,9 @@ uint64_t checks_digest_of(struct world *w, struct store *store, uint64_t *keys)
 {
     uint64_t items;
     store_verify(store);
-    const uint64_t digest = digest_from(w, store, system_kind_place(0), 1, &items);
+    const uint64_t digest = digest_from(w, store, system_kind_start(0), 1, &items);
 
-    return digest_from(w, store, (struct key_place){0}, digest, keys);
+    return digest_from(w, store, (struct key_position){0}, digest, keys);
 }
 
 void checks_digests(struct world *w)

@@ -62,7 +62,7 @@ struct eviction_check {
 
 struct eviction_check *eviction_check_new(struct world *w, struct eviction_listener listener)
 {
-    struct eviction_check *c = mem_zero(&w->mem, sizeof *c);
+    struct eviction_check *c = mem_alloc_zeroed(&w->mem, sizeof *c);
 
     c->world = w;
     c->listener = listener;
@@ -77,7 +77,7 @@ static struct model *model_of(struct eviction_check *c, struct group_id group)
     for (uint32_t i = 0; i < c->n_models; i++)
         if (c->models[i].group.v == group.v) return &c->models[i];
     check(c->n_models < SHARDS_MAX);
-    const struct store_config config = {.kv = kv_memory_kv(kv_memory_new(mem)), .mem = mem};
+    const struct store_config config = {.kv = kv_memory_as_kv(kv_memory_new(mem)), .mem = mem};
     /* A new shard starts with an empty checkpoint at index 1. */
     c->models[c->n_models] = (struct model){
         .group = group, .store = store_open(&config, &found), .applied = {1}, .log = buf_new(mem)};
@@ -102,7 +102,7 @@ static _Noreturn void fail(struct world *w, const struct model *model, const cha
 /* ---- the model's items ---- */
 
 struct walk {
-    struct key_place at;
+    struct key_position at;
     uint32_t skip;
     struct bytes key;
     struct item item;
@@ -110,9 +110,9 @@ struct walk {
 
 static bool walk_next(struct store *store, struct walk *x)
 {
-    const struct key_place from = x->at;
+    const struct key_position from = x->at;
 
-    if (!store_walk(store, from, x->skip, &x->at, &x->key, &x->item)) return false;
+    if (!store_next_key(store, from, x->skip, &x->at, &x->key, &x->item)) return false;
     x->skip = x->at.v == from.v ? x->skip + 1 : 1;
     return true;
 }
@@ -124,7 +124,7 @@ static void recount(struct world *w, const struct model *model)
     if (!model->size.is_complete) return;
     for (struct walk x = {.at = {0}}; walk_next(model->store, &x);)
         bytes += BYTES_PER_KEY + x.key.len + x.item.value.len;
-    for (struct walk x = {.at = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS}};
+    for (struct walk x = {.at = {(uint64_t)POSITION_PAGE << KEY_POSITION_BITS}};
          walk_next(model->store, &x);)
         bytes += x.item.value.len;
     w->report.marks[MARK_size_recounts]++;
@@ -157,7 +157,7 @@ static bool record_locks(struct bytes record, struct bytes key)
 
 static bool is_locked(const struct model *model, struct bytes key)
 {
-    struct walk x = {.at = system_kind_place(SYSTEM_TXN)};
+    struct walk x = {.at = system_kind_start(SYSTEM_TXN)};
 
     while (walk_next(model->store, &x) && x.key.at[0] == SYSTEM_TXN)
         if (record_locks(x.item.value, key)) return true;
@@ -180,11 +180,11 @@ static void check_eviction(struct eviction_check *c, struct model *model,
     if (is_locked(model, key))
         fail(w, model, "EV3", "is evicted, but a transaction has locked it", key);
     if (options != NULL && (options->policy == EVICT_NONE ||
-                            (evict_is_volatile(options->policy) && item.deadline_ms == 0)))
+                            (evict_is_volatile(options->policy) && item.expires_at_ms == 0)))
         fail(w, model, "EV3", "is evicted, but the policy does not allow that", key);
     if (options != NULL && (options->limit == 0 || model->size.bytes <= options->limit))
         fail(w, model, "EV4", "is evicted, but the size is within the limit", key);
-    if (store_dead(model->store, &dead))
+    if (store_find_deleted_tree(model->store, &dead))
         fail(w, model, "EV4", "is evicted before all deleted pages are swept", key);
     model->size.bytes -= BYTES_PER_KEY + key.len + item.value.len;
     w->report.marks[MARK_evictions]++;
@@ -193,13 +193,13 @@ static void check_eviction(struct eviction_check *c, struct model *model,
 
 static bool is_system(const struct effect *e, uint8_t kind)
 {
-    return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_SWEEP && e->key.at[0] == kind;
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_FREE_PAGES && e->key.at[0] == kind;
 }
 
 static void check_admission(struct world *w, const struct model *model, uint64_t limit,
                             struct bytes payload)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct bytes created = {0};
     struct effect e;
 
@@ -232,13 +232,13 @@ static void apply_command(struct eviction_check *c, struct model *model,
     const struct options *options = logged->term.v == entry->term.v && !is_imported
                                         ? &logged->options
                                         : NULL;
-    struct cursor in = entry_effects(entry->payload, NULL);
+    struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e;
 
     if (options != NULL) check_admission(c->world, model, options->limit, entry->payload);
     model->bytes_before = model->size.bytes;
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        if (e.kind == EFFECT_CLEAR && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)
+        if (e.kind == EFFECT_DELETE && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)
             check_eviction(c, model, options, e.key);
         stage(model, entry->index, &e);
     }
@@ -254,16 +254,16 @@ static void skip_setup(struct model *model, struct shard *s)
     struct store *store = shard_store(s);
     struct item item;
 
-    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_count(store) > 0) return;
+    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_key_count(store) > 0) return;
     model->applied = shard_applied(s);
-    if (!store_find_system(store, key, &item)) return;
-    stage(model, item.change,
+    if (!store_find_system_item(store, key, &item)) return;
+    stage(model, item.changed_at_index,
           &(struct effect){.kind = EFFECT_PUT,
                            .flags = EFFECT_SYSTEM | EFFECT_CREATED,
                            .type = item.type,
                            .key = key,
                            .value = item.value});
-    store_commit(model->store, item.change);
+    store_commit(model->store, item.changed_at_index);
 }
 
 static void follow_log(struct eviction_check *c, struct model *model, const struct shard *s,
@@ -277,7 +277,7 @@ static void follow_log(struct eviction_check *c, struct model *model, const stru
             world_fail(c->world, "the eviction checker has missed entry %" PRIu64,
                        model->applied.v);
         if (entry.kind == RAFT_COMMAND) apply_command(c, model, &entry);
-        logged_at(model, model->applied)->keys = store_count(model->store);
+        logged_at(model, model->applied)->keys = store_key_count(model->store);
         if (model->applied.v % RECOUNT_EVERY == 0) recount(c->world, model);
     }
 }
@@ -310,16 +310,17 @@ static void compare(struct world *w, struct model *model, const struct machine *
     uint64_t keys;
 
     /* These states hold changes after the applied index. */
-    if (store_has_staged(store) || shard_is_applying(s) || store_mixed(store, &term).v > applied.v)
+    if (store_has_staged(store) || shard_is_applying(s) ||
+        store_partial_checkpoint_index(store, &term).v > applied.v)
         return;
     const bool is_due = applied.v == model->applied.v &&
                         ++model->replicas[m->index].inspections % COMPARE_EVERY == 0;
-    if (store_count(store) != logged_at(model, applied)->keys ||
+    if (store_key_count(store) != logged_at(model, applied)->keys ||
         (is_due && checks_digest_of(w, store, &keys) != checks_digest_of(w, model->store, &keys)))
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64 ": the data of %s differs from the "
                    "log, with %" PRIu64 " and %" PRIu64 " keys (EV1)",
-                   model->group.v, applied.v, m->name, store_count(store),
+                   model->group.v, applied.v, m->name, store_key_count(store),
                    logged_at(model, applied)->keys);
 }
 

@@ -51,7 +51,7 @@ static void classify_effect(struct feed_log_entry *entry, const struct effect *e
 
 static void classify(struct feed_log_entry *entry)
 {
-    struct cursor in = entry_effects(buf_bytes(&entry->payload), NULL);
+    struct cursor in = entry_effects_cursor(buf_bytes(&entry->payload), NULL);
     struct effect e, element;
 
     if (reshard_entry_is_batch(buf_bytes(&entry->payload))) return;
@@ -61,7 +61,7 @@ static void classify(struct feed_log_entry *entry)
         } else if (e.field.len == 0 || e.field.at[0] != PART_BATCH) {
             classify_effect(entry, &e);
         } else {
-            for (struct cursor all = cursor_of(e.value); batch_next(&e, &all, &element);)
+            for (struct cursor all = cursor_of(e.value); batch_next_put(&e, &all, &element);)
                 classify_effect(entry, &element);
         }
     }
@@ -71,7 +71,7 @@ static void classify(struct feed_log_entry *entry)
  * source's keys, but a reader keeps them for the destinations. */
 static bool is_final(struct bytes payload)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct effect e;
 
     return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
@@ -80,7 +80,7 @@ static bool is_final(struct bytes payload)
 
 static void add_entry(struct feed_log *log, const struct raft *raft, struct log_index index)
 {
-    struct feed_log_entry *e = mem_zero(log->entries.mem, sizeof *e);
+    struct feed_log_entry *e = mem_alloc_zeroed(log->entries.mem, sizeof *e);
     struct raft_entry logged;
 
     e->log = log;
@@ -104,7 +104,7 @@ void feed_log_record(struct world *w, struct feed_log **log, const struct raft *
     struct log_index at = info->last;
 
     if (*log == NULL) {
-        *log = mem_zero(&w->mem, sizeof **log);
+        *log = mem_alloc_zeroed(&w->mem, sizeof **log);
         (*log)->entries = hmap_new(&w->mem);
         (*log)->map = feed_map_new(&w->mem);
     }
@@ -164,14 +164,14 @@ static void start_over(struct feed_log *log)
 
     if (log->store != NULL) store_free(log->store);
     if (log->kv == NULL) log->kv = kv_memory_new(mem);
-    log->store = store_open(&(struct store_config){.kv = kv_memory_kv(log->kv), .mem = mem},
+    log->store = store_open(&(struct store_config){.kv = kv_memory_as_kv(log->kv), .mem = mem},
                             &found);
     log->applied = NULL;
 }
 
 static void apply_entry(struct feed_log *log, const struct feed_log_entry *entry)
 {
-    struct cursor in = entry_effects(buf_bytes(&entry->payload), NULL);
+    struct cursor in = entry_effects_cursor(buf_bytes(&entry->payload), NULL);
     struct effect e;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
@@ -189,12 +189,12 @@ static void reload_once(struct feed_log *log, struct hmap *loaded, struct bytes 
 static void reload_keys(struct feed_log *log, struct hmap *loaded,
                         const struct feed_log_entry *entry)
 {
-    struct cursor in = entry_effects(buf_bytes(&entry->payload), NULL);
+    struct cursor in = entry_effects_cursor(buf_bytes(&entry->payload), NULL);
     struct effect e;
 
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        const bool is_page = e.type == ITEM_PAGE || e.type == ITEM_APART;
-        if (e.kind == EFFECT_WIPE)
+        const bool is_page = e.type == ITEM_PAGE || e.type == ITEM_EXTERNAL_VALUE;
+        if (e.kind == EFFECT_FLUSH)
             feed_map_load(&log->map, log->store);
         else if ((e.flags & EFFECT_SYSTEM) == 0 && !is_page)
             reload_once(log, loaded, e.key);

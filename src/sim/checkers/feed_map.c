@@ -35,7 +35,7 @@ static uint64_t element_hash(const struct feed_element *e)
 {
     uint8_t score[SCORE_BYTES];
 
-    score_store(score, e->score + 0.0); /* The addition turns -0 into 0. */
+    score_encode(score, e->score + 0.0); /* The addition turns -0 into 0. */
     return hash64_pair(buf_bytes(&e->field), buf_bytes(&e->value),
                        hash64_seed((struct bytes){score, sizeof score}, (uint64_t)e->expire_at_ms));
 }
@@ -50,7 +50,7 @@ static uint64_t key_hash(const struct feed_key *k)
 
 static struct feed_element *element_new(struct mem *mem)
 {
-    struct feed_element *e = mem_zero(mem, sizeof *e);
+    struct feed_element *e = mem_alloc_zeroed(mem, sizeof *e);
 
     e->field = e->value = buf_new(mem);
     return e;
@@ -81,7 +81,7 @@ static void element_put(struct feed_key *k, struct feed_element *e)
 
 static struct feed_key *key_new(struct mem *mem, struct bytes name, enum item_type type)
 {
-    struct feed_key *k = mem_zero(mem, sizeof *k);
+    struct feed_key *k = mem_alloc_zeroed(mem, sizeof *k);
 
     k->name = k->value = buf_new(mem);
     k->type = type;
@@ -370,7 +370,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct stored *s = ctx;
 
-    return store_page(s->store, s->collection.id, number);
+    return store_get_page(s->store, s->collection.id, number);
 }
 
 static void load_stream_entry(const struct collection *c, struct stream_id id,
@@ -391,13 +391,13 @@ static void load_stream_entry(const struct collection *c, struct stream_id id,
 }
 
 /* Returns a new element that has only the value of an element of the tree. */
-static struct feed_element *load_value(const struct stored *s, const struct element *from,
+static struct feed_element *load_value(const struct stored *s, const struct tree_element *from,
                                        struct mem *mem)
 {
     struct feed_element *e = element_new(mem);
 
-    if (from->apart != 0)
-        store_read_page(s->store, s->collection.id, from->apart, &e->value);
+    if (from->external_page != 0)
+        store_read_page(s->store, s->collection.id, from->external_page, &e->value);
     else
         buf_put(&e->value, from->value.at, from->value.len);
     return e;
@@ -408,9 +408,9 @@ static void load_stream(struct feed_key *k, const struct stored *s)
     struct stream_walk walk;
 
     stream_seek(&walk, &s->collection.tree, &(struct stream_key){.part = PART_ENTRIES});
-    while (stream_next(&walk)) {
+    while (stream_walk_next(&walk)) {
         struct feed_element *e = load_value(s, &walk.element, k->name.mem);
-        load_stream_entry(&s->collection, walk.at.id, e);
+        load_stream_entry(&s->collection, walk.key.id, e);
         element_put(k, e);
     }
     stream_walk_end(&walk);
@@ -418,26 +418,26 @@ static void load_stream(struct feed_key *k, const struct stored *s)
 
 static void load_elements(struct feed_key *k, const struct stored *s)
 {
-    const enum part part = k->type == ITEM_ZSET   ? PART_SCORES
-                           : k->type == ITEM_LIST ? PART_LIST
-                                                  : PART_FIELDS;
-    struct tree_walk walk;
-    struct element at;
+    const enum tree_part part = k->type == ITEM_ZSET   ? PART_SCORES
+                                : k->type == ITEM_LIST ? PART_LIST
+                                                       : PART_FIELDS;
+    struct tree_iter walk;
+    struct tree_element at;
 
     tree_seek_rank(&walk, &s->collection.tree, 0);
     while (tree_next(&walk, &at) && at.key.at[0] == part) {
         struct feed_element *e = load_value(s, &at, k->name.mem);
         if (part == PART_LIST) {
-            hex_put(&e->field, (struct bytes){at.key.at + 1, at.key.len - 1});
+            hex_encode(&e->field, (struct bytes){at.key.at + 1, at.key.len - 1});
         } else {
-            const struct bytes member = part_member(at.key);
+            const struct bytes member = tree_key_member(at.key);
             buf_put(&e->field, member.at, member.len);
         }
-        if (part == PART_SCORES) e->score = part_score(at.key);
-        if (k->type == ITEM_HASH) e->expire_at_ms = field_ttl_deadline_ms(&s->collection, at.key);
+        if (part == PART_SCORES) e->score = tree_key_score(at.key);
+        if (k->type == ITEM_HASH) e->expire_at_ms = field_ttl_expiry_ms(&s->collection, at.key);
         element_put(k, e);
     }
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
 }
 
 static void load_tree(struct feed_key *k, struct store *store, const struct item *item)
@@ -446,8 +446,8 @@ static void load_tree(struct feed_key *k, struct store *store, const struct item
     const struct tree_pages pages = {.find = find_page, .ctx = &s};
 
     collection_open(&s.collection, item->value, &pages, k->name.mem);
-    if (item->type == ITEM_CHUNKS)
-        chunks_read(&s.collection.tree, 0, chunks_len(&s.collection.tree), &k->value);
+    if (item->type == ITEM_CHUNKED_STRING)
+        chunks_read(&s.collection.tree, 0, chunks_string_len(&s.collection.tree), &k->value);
     else
         (item->type == ITEM_STREAM ? load_stream : load_elements)(k, &s);
     collection_close(&s.collection);
@@ -459,11 +459,11 @@ void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes 
     struct feed_key *k = key_new(map->keys.mem, name,
                                  item_is_string(item->type) ? ITEM_STRING : item->type);
 
-    k->expire_at_ms = item->deadline_ms;
-    if (item_has_fields(item->type))
+    k->expire_at_ms = item->expires_at_ms;
+    if (item_is_tree_type(item->type))
         load_tree(k, store, item);
     else if (item->value.at == NULL && item->value.len > 0)
-        store_read(store, name, 0, item->value.len, &k->value);
+        store_read_value(store, name, 0, item->value.len, &k->value);
     else
         buf_put(&k->value, item->value.at, item->value.len);
     key_put(map, k);
@@ -473,7 +473,7 @@ void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes n
 {
     struct item item;
 
-    if (store_find(store, name, &item) && item.type != ITEM_MARK)
+    if (store_find(store, name, &item) && item.type != ITEM_TOMBSTONE)
         feed_map_load_item(map, store, name, &item);
     else
         key_free(key_take(map, name));
@@ -481,12 +481,12 @@ void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes n
 
 void feed_map_load(struct feed_map *map, struct store *store)
 {
-    struct key_place from = {0}, place;
+    struct key_position from = {0}, place;
     struct bytes name;
     struct item item;
 
     feed_map_clear(map);
-    for (uint32_t skip = 0; store_walk(store, from, skip, &place, &name, &item);) {
+    for (uint32_t skip = 0; store_next_key(store, from, skip, &place, &name, &item);) {
         feed_map_load_item(map, store, name, &item);
         skip = place.v == from.v ? skip + 1 : 1;
         from = place;

@@ -19,7 +19,7 @@ struct feed_element {
 
 struct feed_key {
     struct buf name;
-    enum item_type type; /* Never ITEM_CHUNKS. */
+    enum item_type type; /* Never ITEM_CHUNKED_STRING. */
     int64_t expire_at_ms;
     struct buf value;     /* The value of a string. */
     struct hmap elements; /* Maps hash64() of a field to its struct feed_element. */

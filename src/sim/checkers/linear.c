@@ -192,7 +192,7 @@ static void seen_grow(struct seen *seen)
 
     seen->cap = old.cap > 0 ? old.cap * 2 : 1024;
     seen->count = 0;
-    seen->cells = mem_zero(seen->mem, seen->cap * sizeof *seen->cells);
+    seen->cells = mem_alloc_zeroed(seen->mem, seen->cap * sizeof *seen->cells);
     for (uint64_t i = 0; i < old.cap; i++)
         if ((old.cells[i].lo | old.cells[i].hi) != 0) (void)seen_add(seen, old.cells[i]);
     mem_free(seen->mem, old.cells, old.cap * sizeof *old.cells);
@@ -361,7 +361,7 @@ static void search_open(struct search *s, struct linear_values *values, const st
     s->previous = mem_alloc(mem, (2 * n + 1) * sizeof *s->previous);
     s->answer = mem_alloc(mem, (n + 1) * sizeof *s->answer);
     s->unknown = mem_alloc(mem, (n + 1) * sizeof *s->unknown);
-    s->placed = mem_zero(mem, (n + 1) * sizeof *s->placed);
+    s->placed = mem_alloc_zeroed(mem, (n + 1) * sizeof *s->placed);
     s->asked_before = mem_alloc(mem, (n + 1) * sizeof *s->asked_before);
     s->steps = mem_alloc(mem, (n + 1) * sizeof *s->steps);
     s->names = mem_alloc(mem, (n + 1) * sizeof *s->names);

@@ -16,12 +16,12 @@ enum { STATES = 64 };
 /* The keys that a site showed at the time `at`. */
 struct site_state {
     uint64_t id_hash;
-    struct wall at;
+    struct wall_time at;
     struct feed_map map;
 };
 
 struct multi_feed_check {
-    struct wall latest;
+    struct wall_time latest;
     struct site_state states[STATES]; /* A ring of the last `current` entries. */
     uint64_t n_states;
 };
@@ -81,7 +81,7 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
 static struct multi_feed_check *check_of(struct world *w)
 {
     if (w->multi_feed_check == NULL) {
-        w->multi_feed_check = mem_zero(&w->mem, sizeof *w->multi_feed_check);
+        w->multi_feed_check = mem_alloc_zeroed(&w->mem, sizeof *w->multi_feed_check);
         for (uint32_t i = 0; i < STATES; i++)
             w->multi_feed_check->states[i].map = feed_map_new(&w->mem);
     }
@@ -91,14 +91,14 @@ static struct multi_feed_check *check_of(struct world *w)
 /* Reads the keys as commands would see them at the time state->at. */
 static void load_state(struct site_state *state, struct shard *s)
 {
-    struct key_place from = {0}, place;
+    struct key_position from = {0}, place;
     struct bytes key;
     struct item item;
 
     feed_map_clear(&state->map);
     evaluation_close(s);
     site_begin(s, state->at);
-    for (uint32_t skip = 0; store_walk(s->store, from, skip, &place, &key, &item);) {
+    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &place, &key, &item);) {
         site_show(s, key, &item);
         feed_map_load_item(&state->map, s->store, key, &item);
         skip = place.v == from.v ? skip + 1 : 1;
@@ -117,7 +117,7 @@ static bool may_have_corrupt_records(const struct world *w)
 }
 
 void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
-                             struct wall now)
+                             struct wall_time now)
 {
     struct world *w = world;
     struct multi_feed_check *c = check_of(w);
@@ -134,7 +134,7 @@ void multi_feed_check_record(void *world, struct shard *site, const struct site_
 /* ---- comparing ---- */
 
 static const struct feed_key *find_visible(const struct feed_map *map, uint64_t hash,
-                                           struct wall at)
+                                           struct wall_time at)
 {
     const struct feed_key *k = hmap_find(&map->keys, hash);
 
@@ -261,11 +261,12 @@ static struct shard *site_on(const struct machine *m, const struct meta_shard *s
     return world_replica(m, shard->group);
 }
 
-static bool has_vector(const struct shard *s, const struct vector *v)
+static bool has_vector(const struct shard *s, const struct version_vector *v)
 {
-    const struct vector *own = causal_vector(s->site->causal);
+    const struct version_vector *own = causal_vector(s->site->causal);
 
-    return !site_is_applying(s) && !s->open && vector_covers(own, v) && vector_covers(v, own);
+    return !site_is_applying(s) && !s->open && version_vector_covers(own, v) &&
+           version_vector_covers(v, own);
 }
 
 bool multi_feed_check_final(struct world *w, struct group_id group,

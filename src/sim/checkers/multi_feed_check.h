@@ -31,7 +31,7 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
 /* Records the state of the site that has just built `entry`. This implements
  * server_config.on_multi_feed. */
 void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
-                             struct wall now);
+                             struct wall_time now);
 /* Checks FM1 for the entry with this id. */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
 /* Checks FM2 for an error reply. Returns whether the reader must start again from 0. */

@@ -41,7 +41,7 @@ struct oracle {
 
 struct oracle *oracle_new(struct mem *mem, bool lww)
 {
-    struct oracle *o = mem_zero(mem, sizeof *o);
+    struct oracle *o = mem_alloc_zeroed(mem, sizeof *o);
 
     o->mem = mem;
     o->lww = lww;
@@ -69,8 +69,8 @@ uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write)
     struct sight *past = mem_alloc(o->mem, sizeof *past);
 
     *past = *write->past;
-    o->entries = rows_open(o->mem, o->entries, &o->n_entries, &o->entries_cap, o->n_entries,
-                           sizeof *o->entries);
+    o->entries = array_insert_gap(o->mem, o->entries, &o->n_entries, &o->entries_cap, o->n_entries,
+                                  sizeof *o->entries);
     struct entry *e = &o->entries[o->n_entries - 1];
     *e = (struct entry){.write = *write};
     e->write.past = past;
@@ -139,8 +139,8 @@ static bool is_meant(const struct look *l, const struct deed *by, const struct d
 {
     const struct oracle_write *w = &l->o->entries[d->entry].write;
 
-    if (write_rule(by->write).len > 0 && d->deed.kind == DEED_PUT)
-        return write_names(by->write, dot_of(l, d));
+    if (write_merge_rule(by->write).len > 0 && d->deed.kind == DEED_PUT)
+        return write_has_seen(by->write, dot_of(l, d));
     if (by->context == NULL) return true;
     for (uint32_t i = 0; i < by->n_context && d->deed.kind == DEED_PUT; i++)
         if (by->context[i].writer == l->o->writers[w->writer] && by->context[i].n == w->n)
@@ -217,7 +217,7 @@ static bool is_old_row(const struct look *l, const struct done *d)
         const struct done *other = deed_at(l, i);
         if (other->deed.kind == DEED_ADD && other->part > d->part && other->part == l->key->at[i] &&
             is_seen(l, other) && l->o->entries[other->entry].write.writer == writer &&
-            !write_names(other->deed.write, dot_of(l, &l->o->deeds[d->part])))
+            !write_has_seen(other->deed.write, dot_of(l, &l->o->deeds[d->part])))
             return true;
     }
     return false;
@@ -260,10 +260,10 @@ static uint32_t part_of(const struct look *l, const struct done *d)
 static int64_t until(const struct look *l, uint32_t part)
 {
     const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
-    struct dot kept[CELL_KEPT_MAX], follows = {0, 0};
+    struct dot kept[CELL_RETAINED_MAX], follows = {0, 0};
     int64_t last = own_until(l, part);
 
-    if (d->deed.kind == DEED_ADD) (void)write_kept_rows(d->deed.write, kept, &follows);
+    if (d->deed.kind == DEED_ADD) (void)write_retained_rows(d->deed.write, kept, &follows);
     const uint32_t n = follows.n != 0 ? what_counts(l, all) : 0;
     for (uint32_t i = 0; i < n; i++) {
         const uint32_t other = part_of(l, all[i]);
@@ -319,7 +319,8 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
 {
     const uint32_t number = o->n_deeds;
 
-    o->deeds = rows_open(o->mem, o->deeds, &o->n_deeds, &o->deeds_cap, number, sizeof *o->deeds);
+    o->deeds = array_insert_gap(o->mem, o->deeds, &o->n_deeds, &o->deeds_cap, number,
+                                sizeof *o->deeds);
     o->deeds[number] = (struct done){
         .deed = *deed, .entry = o->n_entries - 1, .part = part == NOWHERE ? number : part};
     struct key_deeds *key = &o->keys[deed->key];
@@ -350,12 +351,12 @@ bool oracle_dropped_row(const struct oracle *o, int64_t from_ms)
     const struct oracle_write *w = &o->entries[add->entry].write;
     const struct look before = look_at(o, add->deed.key, w->past, 0);
     struct sight seen = *w->past;
-    struct dot kept[CELL_KEPT_MAX], follows;
+    struct dot kept[CELL_RETAINED_MAX], follows;
 
     seen.n[w->writer] = (uint16_t)w->n;
     const struct look after = look_at(o, add->deed.key, &seen, 0);
     if (add->part != o->n_deeds - 1) return false;
-    if (write_kept_rows(add->deed.write, kept, &follows) == CELL_KEPT_MAX) return false;
+    if (write_retained_rows(add->deed.write, kept, &follows) == CELL_RETAINED_MAX) return false;
     const uint32_t n = what_counts(&before, all);
     for (uint32_t i = 0; i < n; i++)
         if (all[i]->deed.kind == DEED_ADD && is_old_row(&after, all[i]) &&
@@ -392,7 +393,8 @@ bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms)
     struct sight seen = *w->past;
 
     while (o->n_keys <= deed->key) {
-        o->keys = rows_open(o->mem, o->keys, &o->n_keys, &o->keys_cap, o->n_keys, sizeof *o->keys);
+        o->keys = array_insert_gap(o->mem, o->keys, &o->n_keys, &o->keys_cap, o->n_keys,
+                                   sizeof *o->keys);
         o->keys[o->n_keys - 1].n = 0;
     }
     /* The change also depends on the earlier changes in the same log entry, so add that

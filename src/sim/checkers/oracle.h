@@ -64,7 +64,7 @@ struct deed {
      * version) 4. The first is which expired values and counter rows (runs of increments
      * by one writer) the write keeps. The second is the value or row from which a new row
      * inherits its TTL. */
-    const struct write *write;
+    const struct cell_write *write;
 };
 
 /* A key as clients see it. */

@@ -49,12 +49,12 @@ static const struct paxos *member(const struct world *w, struct server_id id)
 
 static void watch_new_slots(struct members_check *c, struct shard *s)
 {
-    struct key_place at = {0};
+    struct key_position at = {0};
     struct bytes key;
     struct item item;
 
     while (c->n_slots < SLOTS_MAX && acceptor_bucket_at(at) < PAXOS_BUCKETS &&
-           store_walk(shard_store(s), at, 0, &at, &key, &item)) {
+           store_next_key(shard_store(s), at, 0, &at, &key, &item)) {
         const uint32_t number = acceptor_bucket_at(at);
         uint32_t i = 0;
         while (i < c->n_slots && c->slots[i].number != number)
@@ -101,7 +101,7 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
 
     (void)unused;
     (void)unused_too;
-    timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, c, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + LOOK_MS * NS_PER_MS, on_look, c, 0, 0);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct shard *s = acceptor_of(&w->machines[i]);
         if (s != NULL && (newest == NULL ||
@@ -124,7 +124,7 @@ void paxos_members_check_begin(struct world *w)
     const char *policy = w->plan->policies[0];
 
     if (policy == NULL || strcmp(policy, "MODE paxos") != 0) return;
-    struct members_check *c = mem_zero(&w->mem, sizeof *c);
+    struct members_check *c = mem_alloc_zeroed(&w->mem, sizeof *c);
     c->world = w;
     on_look(c, 0, 0);
 }

@@ -14,20 +14,20 @@
 enum { AT_LENGTH = 32, AT_KIND = 56, INCARNATION_MASK = 0xffffff };
 
 static bool head_read(struct machine *m, const struct wal_segment *segment, uint64_t lsn,
-                      uint8_t head[WAL_RECORD_HEAD])
+                      uint8_t head[WAL_RECORD_HEADER_BYTES])
 {
-    const uint64_t offset = wal_offset_of(segment, lsn);
+    const uint64_t offset = wal_file_offset(segment, lsn);
     uint64_t got = 0;
 
-    return offset + WAL_RECORD_HEAD + WAL_NOTE <= segment->length &&
-           disk_read(&m->disk, segment->file, offset, head, WAL_RECORD_HEAD, &got) == 0 &&
-           got == WAL_RECORD_HEAD;
+    return offset + WAL_RECORD_HEADER_BYTES + WAL_NOTE_BYTES <= segment->length &&
+           disk_read(&m->disk, segment->file, offset, head, WAL_RECORD_HEADER_BYTES, &got) == 0 &&
+           got == WAL_RECORD_HEADER_BYTES;
 }
 
 static void check_segment(struct world *w, struct machine *m, const struct wal_segment *segment,
                           uint64_t upto)
 {
-    uint8_t head[WAL_RECORD_HEAD];
+    uint8_t head[WAL_RECORD_HEADER_BYTES];
     uint64_t lsn = segment->base;
 
     while (lsn < upto && head_read(m, segment, lsn, head)) {
@@ -36,7 +36,7 @@ static void check_segment(struct world *w, struct machine *m, const struct wal_s
             world_fail(w,
                        "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64 ": it is from "
                        "segment %" PRIu32 ", but the file now holds segment %" PRIu64 " (K16)",
-                       m->name, segment->file, wal_offset_of(segment, lsn), seq, segment->seq);
+                       m->name, segment->file, wal_file_offset(segment, lsn), seq, segment->seq);
         lsn += wal_record_size(load_u32le(head + AT_LENGTH));
     }
 }
@@ -46,13 +46,13 @@ static void check_segment(struct world *w, struct machine *m, const struct wal_s
  * a new record. */
 static bool has_leftover(struct machine *m, const struct wal_segment *segment, uint64_t end)
 {
-    uint8_t head[WAL_RECORD_HEAD];
-    struct wal_stand stand;
+    uint8_t head[WAL_RECORD_HEADER_BYTES];
+    struct wal_record_position stand;
     uint64_t size;
 
     return head_read(m, segment, end, head) &&
-           wal_record_probe((struct bytes){head, sizeof head}, segment->length, segment->seq,
-                            &stand, &size) &&
+           wal_probe_record_header((struct bytes){head, sizeof head}, segment->length, segment->seq,
+                                   &stand, &size) &&
            stand.seq < segment->seq;
 }
 
@@ -66,7 +66,7 @@ void recycled_wal_check(struct world *w, uint32_t machine)
     const struct wal *wal = l->server->wal;
     for (size_t i = 0; i < wal->n_segments; i++) {
         const struct wal_segment *segment = &wal->segments[i];
-        if (!segment->bound || segment->base >= wal->written) break;
+        if (!segment->has_file || segment->base >= wal->written) break;
         const bool ends = segment->end >= wal->written;
         const uint64_t upto = ends ? wal->written : segment->end;
         check_segment(w, m, segment, upto);

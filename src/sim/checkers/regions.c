@@ -127,7 +127,7 @@ static const struct fault *stable_outage(const struct world *w)
     }
     if (only == NULL || only->kind != FAULT_REGION || w->faults_began_ns == 0) return NULL;
     const uint64_t began_ns = w->faults_began_ns + only->at_ns;
-    return w->time.now_ns >= began_ns + STABLE_MS * MS_NS &&
+    return w->time.now_ns >= began_ns + STABLE_MS * NS_PER_MS &&
                    w->time.now_ns < began_ns + only->lasts_ns
                ? only
                : NULL;
@@ -237,11 +237,11 @@ static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
         if (all->ends_ns == 0) all->ends_ns = w->time.now_ns;
         run->done = region == NULL;
         if (run->done) return;
-        if (w->time.now_ns > all->ends_ns + PLACED_MS * MS_NS)
+        if (w->time.now_ns > all->ends_ns + PLACED_MS * NS_PER_MS)
             world_fail(w, "the replicas or the leader in region %s do not follow REGIONS (RG6)",
                        region);
     }
-    timeline_at(&w->time, w->time.now_ns + CHECK_MS * MS_NS, on_check, run, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + CHECK_MS * NS_PER_MS, on_check, run, 0, 0);
 }
 
 static void begin(struct workload_run *run)

@@ -52,7 +52,8 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
         return;
     }
     if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
-    if (w->time.now_ns > r->orphan_ns + ORPHAN_MS * MS_NS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
+    if (w->time.now_ns >
+        r->orphan_ns + ORPHAN_MS * NS_PER_MS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w,
                    "group %" PRIu32 ": s%u is idle, but server %" PRIu32 " no longer leads term "
                    "%" PRIu64 " (K7)",
@@ -87,7 +88,7 @@ static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
 void replica_check_lag(struct world *w, uint32_t machine, const struct group_check *g,
                        const struct shard *s)
 {
-    const uint64_t lag_ns = w->plan->maxlag_ms * MS_NS;
+    const uint64_t lag_ns = w->plan->maxlag_ms * NS_PER_MS;
     const struct machine *m = &w->machines[machine];
 
     if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
@@ -192,7 +193,7 @@ void replica_check_shown(struct world *w, uint32_t machine, struct replica_check
  * that change writes a value to a client's key. */
 static bool is_shown(struct shard *s, const struct raft_entry *entry)
 {
-    struct cursor in = entry_effects(entry->payload, NULL);
+    struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e, last = {0};
     struct item item;
 
@@ -200,7 +201,8 @@ static bool is_shown(struct shard *s, const struct raft_entry *entry)
     while (effect_decode(&in, &e) == EFFECT_OK)
         last = e;
     if (last.kind != EFFECT_PUT || (last.flags & EFFECT_SYSTEM) != 0) return true;
-    return store_find(shard_store(s), last.key, &item) && item.change.v == entry->index.v &&
+    return store_find(shard_store(s), last.key, &item) &&
+           item.changed_at_index.v == entry->index.v &&
            (last.field.len > 0 || bytes_equal(item.value, last.value));
 }
 

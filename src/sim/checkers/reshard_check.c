@@ -92,7 +92,7 @@ struct reshard_check *reshard_check_new(struct world *w)
 {
     if (!plan_reshards(w->plan)) return NULL;
 
-    struct reshard_check *c = mem_zero(&w->mem, sizeof *c);
+    struct reshard_check *c = mem_alloc_zeroed(&w->mem, sizeof *c);
     c->world = w;
     c->shards = hmap_new(&w->mem);
     return c;
@@ -173,7 +173,7 @@ static void list_shards(struct reshard_check *c, const struct meta *meta, uint32
     for (list->n = 0; (record = meta_shard_of(meta, keyspace, list->n)) != NULL;) {
         struct shard_check *shard = hmap_find(&c->shards, record->group.v);
         if (shard == NULL) {
-            shard = mem_zero(mem, sizeof *shard);
+            shard = mem_alloc_zeroed(mem, sizeof *shard);
             shard->seen.content = reshard_content_new(mem, record);
             shard->departures = buf_new(mem);
             (void)hmap_put(&c->shards, record->group.v, shard);
@@ -240,7 +240,7 @@ static bool accepts(const struct machine *m, struct shard *s, const char *name,
     snprintf(key, sizeof key, "%.*s:probe", (int)prefix->len, prefix->at);
     const struct bytes words[] = {bytes_of_str(name), bytes_of_str(key), BYTES_OF("x")};
     const struct bytes *args = words;
-    const struct command *command = command_named(words[0]);
+    const struct command *command = command_by_name(words[0]);
     const bool writes = (command->flags & CF_WRITE) != 0;
     const uint32_t n_args = writes ? 3 : 2;
     const struct shard_request q = {.commands = &command,
@@ -303,11 +303,11 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
     if (epoch > seen->epoch) *seen = (struct observation){.content = seen->content, .epoch = epoch};
     if (term_epoch(info.last_term) < seen->epoch) return;
     /* With DURABILITY memory, info.durable also advances without a sync. */
-    if (wal_durable(m->process->server->wal).v != c->wal_synced[m->index].v &&
+    if (wal_durable_lsn(m->process->server->wal).v != c->wal_synced[m->index].v &&
         info.durable.v > seen->synced[m->index].v)
         seen->synced[m->index] = info.durable;
     if (epoch < seen->epoch || info.applied.v <= seen->applied.v || shard_is_applying(s) ||
-        store_mixed(shard_store(s), &term).v > info.applied.v)
+        store_partial_checkpoint_index(shard_store(s), &term).v > info.applied.v)
         return;
     seen->applied = info.applied;
     seen->term = info.term;
@@ -374,14 +374,14 @@ void reshard_check_iteration(struct world *w, const struct machine *m)
     }
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
         check_replica(c, m, s);
-    c->wal_synced[m->index] = wal_durable(m->process->server->wal);
+    c->wal_synced[m->index] = wal_durable_lsn(m->process->server->wal);
     reshard_faults_inspect(m, &c->record);
 }
 
 /* Returns whether the entry is a new leader's first batch for an unfinished copy. */
 static bool resumes_a_copy(struct bytes payload)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct stream_record record;
     struct effect e;
 
@@ -401,14 +401,14 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
     w->report.marks[MARK_copies_resumed] += resumes_a_copy(e->payload);
     for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
-        struct cursor in = entry_effects(e->payload, NULL);
+        struct cursor in = entry_effects_cursor(e->payload, NULL);
         bool is_final = false;
         /* A partitioned leader keeps committing after a forced failover has replaced it.
          * Those writes are lost with or without a cutover, and must reach rollback/. */
         if (term_epoch(e->term) < term_epoch(d->term)) continue;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
-            const bool is_cleanup = d->prefix.len > 0 ? effect.kind == EFFECT_CLEAR
-                                                      : is_final && effect.kind == EFFECT_WIPE;
+            const bool is_cleanup = d->prefix.len > 0 ? effect.kind == EFFECT_DELETE
+                                                      : is_final && effect.kind == EFFECT_FLUSH;
             is_final = (effect.flags & EFFECT_SYSTEM) != 0 && effect.key.at[0] == SYSTEM_RESHARD;
             if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
                 reshard_key_moves(effect.key, text_bytes(&d->prefix)))

@@ -18,7 +18,7 @@ struct summary {
 };
 
 struct walk {
-    struct key_place at;
+    struct key_position at;
     uint32_t skip;
     struct bytes key;
     struct item item;
@@ -26,9 +26,9 @@ struct walk {
 
 static bool walk_next(struct shard *s, struct walk *x)
 {
-    const struct key_place from = x->at;
+    const struct key_position from = x->at;
 
-    if (!store_walk(shard_store(s), from, x->skip, &x->at, &x->key, &x->item)) return false;
+    if (!store_next_key(shard_store(s), from, x->skip, &x->at, &x->key, &x->item)) return false;
     x->skip = x->at.v == from.v ? x->skip + 1 : 1;
     return true;
 }
@@ -45,7 +45,7 @@ bool reshard_find_old_key(struct shard *s, struct bytes prefix, struct log_index
 {
     for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
         *key = x.key;
-        if (x.item.change.v <= index.v && reshard_key_moves(x.key, prefix)) return true;
+        if (x.item.changed_at_index.v <= index.v && reshard_key_moves(x.key, prefix)) return true;
     }
     return false;
 }
@@ -61,11 +61,11 @@ bool reshard_find_stray_key(struct shard *s, const struct meta *meta, struct byt
 
 struct log_index reshard_last_marker(struct shard *s)
 {
-    struct walk x = {.at = system_kind_place(SYSTEM_RESHARD)};
+    struct walk x = {.at = system_kind_start(SYSTEM_RESHARD)};
     struct log_index last = {0};
 
     while (walk_next(s, &x) && x.key.at[0] == SYSTEM_RESHARD)
-        if (x.item.change.v > last.v) last = x.item.change;
+        if (x.item.changed_at_index.v > last.v) last = x.item.changed_at_index;
     return last;
 }
 
@@ -83,7 +83,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct reader *r = ctx;
 
-    return store_page(shard_store(r->shard), r->id, number);
+    return store_get_page(shard_store(r->shard), r->id, number);
 }
 
 /* Returns a hash of a collection's elements, which does not depend on its tree id. */
@@ -91,8 +91,8 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
 {
     const struct tree_pages pages = {.find = find_page, .ctx = r};
     struct collection c;
-    struct tree_walk walk;
-    struct element e;
+    struct tree_iter walk;
+    struct tree_element e;
 
     collection_open(&c, item->value, &pages, r->value.mem);
     r->id = c.id;
@@ -100,23 +100,24 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
     if (hmap_put(&r->ids, c.id.entry << 32 | c.id.nth, r) != NULL ||
         (c.id.nth <= INT32_MAX && c.id.entry > shard_status(r->shard).last.v + 1))
         r->content->has_foreign_tree = true;
-    uint64_t hash = hash64_seed(c.head, c.timed.count + (uint64_t)c.timed.first_ms);
+    uint64_t hash = hash64_seed(c.head, c.ttls.count + (uint64_t)c.ttls.first_expiry_ms);
     for (tree_seek_rank(&walk, &c.tree, 0); tree_next(&walk, &e);) {
         r->value.len = 0;
-        if (e.apart != 0) store_read_page(shard_store(r->shard), c.id, e.apart, &r->value);
-        hash = hash64_pair(e.key, e.apart != 0 ? buf_bytes(&r->value) : e.value, hash);
+        if (e.external_page != 0)
+            store_read_page(shard_store(r->shard), c.id, e.external_page, &r->value);
+        hash = hash64_pair(e.key, e.external_page != 0 ? buf_bytes(&r->value) : e.value, hash);
     }
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
     collection_close(&c);
     return hash;
 }
 
 static uint64_t hash_value(struct reader *r, struct bytes key, const struct item *item)
 {
-    if (item_has_fields(item->type)) return hash_collection(r, item) + item->type;
+    if (item_is_tree_type(item->type)) return hash_collection(r, item) + item->type;
     if (item->value.at != NULL || item->value.len == 0) return hash64(item->value);
     r->value.len = 0;
-    store_read(shard_store(r->shard), key, 0, item->value.len, &r->value);
+    store_read_value(shard_store(r->shard), key, 0, item->value.len, &r->value);
     return hash64(buf_bytes(&r->value));
 }
 
@@ -136,10 +137,10 @@ static void read_system_item(struct reshard_content *c, const struct walk *x, st
                              struct log_index sealed)
 {
     const struct bytes name = {x->key.at + 1, x->key.len - 1};
-    const bool moves = prefix.len == 0 || x->item.change.v < sealed.v;
+    const bool moves = prefix.len == 0 || x->item.changed_at_index.v < sealed.v;
 
-    if (x->key.at[0] == SYSTEM_REQUEST && moves) (void)add_summary(&c->requests, name);
-    if (x->key.at[0] == SYSTEM_TOKEN && moves) c->token = load_u64le(x->item.value.at + 1);
+    if (x->key.at[0] == SYSTEM_DEDUP && moves) (void)add_summary(&c->requests, name);
+    if (x->key.at[0] == SYSTEM_FENCING_TOKEN && moves) c->token = load_u64le(x->item.value.at + 1);
     if (x->key.at[0] == SYSTEM_LOCK && reshard_key_moves(name, prefix))
         add_summary(&c->locks, name)->value_hash = load_u64le(x->item.value.at + 1);
 }
@@ -166,10 +167,10 @@ void reshard_content_read(struct reshard_content *c, struct shard *s, struct byt
     for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
         if (!reshard_key_moves(x.key, prefix)) continue;
         struct summary *key = add_summary(&c->keys, x.key);
-        key->expiry_ms = x.item.deadline_ms;
+        key->expiry_ms = x.item.expires_at_ms;
         key->value_hash = hash_value(&r, x.key, &x.item);
     }
-    for (struct walk x = {.at = system_kind_place(0)}; walk_next(s, &x);)
+    for (struct walk x = {.at = system_kind_start(0)}; walk_next(s, &x);)
         read_system_item(c, &x, prefix, seal.index);
     hmap_free(&r.ids);
     buf_free(&r.value);

@@ -128,7 +128,7 @@ static void place(struct graph *g, struct mem *mem)
 {
     uint32_t *ready = mem_alloc(mem, (g->n + 1) * sizeof *ready);
     /* For each node, the index in g->edges of the node's first outgoing edge. */
-    uint32_t *first = mem_zero(mem, (g->n + 1) * sizeof *first);
+    uint32_t *first = mem_alloc_zeroed(mem, (g->n + 1) * sizeof *first);
     uint32_t n = 0;
 
     if (g->n_edges > 0) qsort(g->edges, g->n_edges, sizeof *g->edges, by_from);
@@ -185,7 +185,7 @@ uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n
     struct graph g = {.n = 2 * n};
 
     g.edges = mem_alloc(mem, room);
-    g.before = mem_zero(mem, (g.n + 1) * sizeof *g.before);
+    g.before = mem_alloc_zeroed(mem, (g.n + 1) * sizeof *g.before);
     add_accesses(&g, accesses, n_accesses);
     add_instants(&g, mem, txns, n);
     place(&g, mem);

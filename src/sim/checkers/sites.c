@@ -20,7 +20,7 @@ struct sites *sites_new(struct world *w)
     const char *policy = clients_policy(w);
 
     if ((w->plan->traits & PLAN_SITES) == 0) return NULL;
-    struct sites *s = mem_zero(&w->mem, sizeof *s);
+    struct sites *s = mem_alloc_zeroed(&w->mem, sizeof *s);
     s->world = w;
     s->lww = strstr(policy, "lww") != NULL;
     s->merges = strstr(policy, "merge") != NULL;
@@ -37,8 +37,8 @@ uint32_t sites_key(struct sites *s, struct bytes name)
     for (uint32_t i = s->n_keys; i-- > 0;)
         if (bytes_equal(name, bytes_of_str(s->keys[i].name))) return i;
     check(name.len < KEY_TEXT_MAX);
-    s->keys = rows_open(&s->world->mem, s->keys, &s->n_keys, &s->keys_cap, s->n_keys,
-                        sizeof *s->keys);
+    s->keys = array_insert_gap(&s->world->mem, s->keys, &s->n_keys, &s->keys_cap, s->n_keys,
+                               sizeof *s->keys);
     struct site_key *k = &s->keys[s->n_keys - 1];
     *k = (struct site_key){0};
     snprintf(k->name, sizeof k->name, "%.*s", (int)name.len, (const char *)name.at);
@@ -83,7 +83,7 @@ static bool read_entry(struct sites *s, const struct raft_entry *e, struct came 
     struct effect effect;
     struct bytes meta;
 
-    out->effects = entry_effects(e->payload, &meta);
+    out->effects = entry_effects_cursor(e->payload, &meta);
     if (e->kind != RAFT_COMMAND || meta.len == 0) return false;
     struct cursor in = cursor_of(meta);
     const bool ok = get_u16(&in, &out->changes) && get_u64(&in, &writer) && get_varint(&in, &n) &&
@@ -98,7 +98,7 @@ static bool read_entry(struct sites *s, const struct raft_entry *e, struct came 
                                   hash64(effect.key),
                                   hash64(effect.value),
                                   hash64(effect.meta),
-                                  (uint64_t)effect.deadline_ms,
+                                  (uint64_t)effect.expires_at_ms,
                                   (uint64_t)effect.delta};
         hash = hash64((struct bytes){(const uint8_t *)parts, sizeof parts});
     }
@@ -114,12 +114,12 @@ static uint64_t name_of(uint32_t writer, uint32_t n)
     return (uint64_t)(writer + 1) << 32 | n;
 }
 
-const struct write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e)
+const struct cell_write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e)
 {
     const struct oracle_write *of = oracle_write(s->oracle, entry);
     const struct stamp stamp = {.dot = {oracle_writer_id(s->oracle, of->writer), of->n},
                                 .time = of->time_us};
-    struct write *w = mem_alloc(&s->world->mem, sizeof *w + e->meta.len);
+    struct cell_write *w = mem_alloc(&s->world->mem, sizeof *w + e->meta.len);
     struct effect copy = *e;
 
     if (e->meta.len > 0) copy.meta.at = memcpy(w + 1, e->meta.at, e->meta.len);
@@ -133,17 +133,17 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry, const struct
  * 4 while some server supports only an older level (rule Y15 in sites.h). */
 static void check_level(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e)
 {
-    struct dot kept[CELL_KEPT_MAX], follows;
+    struct dot kept[CELL_RETAINED_MAX], follows;
     bool too_early = false;
 
     for (uint32_t i = 0; i < s->world->plan->machines; i++)
         too_early = too_early || s->world->machines[i].feature < META_FEATURE_MERGE;
     if (!too_early) return;
-    const struct write *w = sites_write_of(s, entry, e);
-    if (site_is_mass(e) || write_rule(w).len > 0 ||
-        (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
+    const struct cell_write *w = sites_write_of(s, entry, e);
+    if (site_is_mass(e) || write_merge_rule(w).len > 0 ||
+        (w->kind == WRITE_EXPIRY && e->field.len > 0) ||
         (w->kind == WRITE_ADD &&
-         (e->value.len > 0 || write_kept_rows(w, kept, &follows) > 0 || follows.n > 0)))
+         (e->value.len > 0 || write_retained_rows(w, kept, &follows) > 0 || follows.n > 0)))
         world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)", machine + 1);
 }
 
@@ -152,8 +152,8 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry, const
 {
     static const enum deed_kind kinds[] = {[EFFECT_PUT] = DEED_PUT,
                                            [EFFECT_ADD] = DEED_ADD,
-                                           [EFFECT_CLEAR] = DEED_REMOVE,
-                                           [EFFECT_DEADLINE] = DEED_DEADLINE};
+                                           [EFFECT_DELETE] = DEED_REMOVE,
+                                           [EFFECT_EXPIRY] = DEED_DEADLINE};
     const struct oracle_write *w = oracle_write(s->oracle, entry);
     const uint32_t key = sites_key(s, e->key);
     struct sight seen = s->logs[machine].seen;
@@ -172,7 +172,7 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry, const
     }
     sites_say(s, machine, e);
     (void)sites_shown(s, key, &seen, now_ms, &item, &s->text);
-    const struct write *write = sites_write_of(s, entry, e);
+    const struct cell_write *write = sites_write_of(s, entry, e);
     const struct ask *a = sites_is_rewrite(s, write, e)
                               ? NULL
                               : sites_claim(s, machine, entry, e, buf_bytes(&s->text));
@@ -184,7 +184,7 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry, const
         .key = key,
         .value = {value, e->value.len},
         .amount = e->delta,
-        .deadline_ms = e->deadline_ms,
+        .deadline_ms = e->expires_at_ms,
         .context = by_context ? a->context : NULL,
         .n_context = by_context ? a->n_context : 0,
         .write = write,
@@ -225,8 +225,8 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c, i
                    "stamped %" PRId64 " us (Y6)",
                    machine + 1, c->time_us, log->time_us);
     const uint32_t entry = oracle_tell(s->oracle, &write);
-    s->entries = rows_open(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap, entry,
-                           sizeof *s->entries);
+    s->entries = array_insert_gap(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap, entry,
+                                  sizeof *s->entries);
     s->entries[entry] = (struct site_entry){
         .hash = c->hash, .machine = machine, .index = log->n + 1};
     (void)hmap_put(&s->names, name_of(c->writer, c->n), (void *)(uintptr_t)(entry + 1));
@@ -291,7 +291,8 @@ static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
 
 static void push(struct sites *s, struct site_log *log, uint32_t entry_or_0)
 {
-    log->at = rows_open(&s->world->mem, log->at, &log->n, &log->cap, log->n, sizeof *log->at);
+    log->at = array_insert_gap(&s->world->mem, log->at, &log->n, &log->cap, log->n,
+                               sizeof *log->at);
     log->at[log->n - 1] = entry_or_0;
     if (entry_or_0 == 0) return;
     const struct oracle_write *w = oracle_write(s->oracle, entry_or_0 - 1);
@@ -478,7 +479,7 @@ static void find_again(struct sites *s, const struct sight *seen)
  * after a full state transfer from another replica. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
 {
-    const struct vector *v = causal_vector(shard->site->causal);
+    const struct version_vector *v = causal_vector(shard->site->causal);
     struct site_log *log = &s->logs[machine];
     struct sight says = {{0}};
 
@@ -528,7 +529,7 @@ static void note_lately(struct sites *s, struct site_log *log)
 {
     const uint64_t now_ns = s->world->time.now_ns;
 
-    if (now_ns < log->lately_ns + SEC_NS) return;
+    if (now_ns < log->lately_ns + NS_PER_SEC) return;
     log->lately_ns = now_ns;
     log->lately[1] = log->lately[0];
     log->lately[0] = log->seen;
@@ -578,7 +579,7 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
                      const struct raft_info *info)
 {
     struct site_log *log = &s->logs[machine];
-    const struct wall asked = shard->site->now, stepped = shard->wall;
+    const struct wall_time asked = shard->site->now, stepped = shard->wall;
     struct raft_entry e;
 
     s->n_touched = 0;
@@ -619,7 +620,7 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
 {
     struct site_log *log = &s->logs[machine];
     struct term term;
-    const struct log_index at = store_mixed(shard_store(shard), &term);
+    const struct log_index at = store_partial_checkpoint_index(shard_store(shard), &term);
 
     if (at.v != 0 && log->core == NULL) s->world->report.marks[MARK_halves]++;
     if (at.v != 0 && at.v != log->halved.v) faults_moment(s->world, MOMENT_HALVED, machine);
@@ -784,10 +785,10 @@ static void tell_due(struct shard *shard, struct buf *out)
 {
     uint32_t steps = 100;
     struct bytes key;
-    struct wall due;
+    struct wall_time due;
 
-    if (!store_next_deadline(shard_store(shard), &due)) return;
-    if (!store_due(shard_store(shard), due, &steps, &key)) return;
+    if (!store_next_expiry_time(shard_store(shard), &due)) return;
+    if (!store_next_expired_key(shard_store(shard), due, &steps, &key)) return;
     buf_putf(out, "; %.*s was due at %" PRId64, (int)key.len, (const char *)key.at, due.ms);
 }
 

@@ -33,7 +33,7 @@ struct element_write {
     /* For an increment, the amount. For a write of the collection's header record, the
      * collection's expiry time. */
     int64_t number;
-    const struct write *write;
+    const struct cell_write *write;
     /* An index in the element's array of writes. For an increment, this is the first
      * increment of the same row, which is a run of increments by one writer. For other
      * writes, this is the write's own index. */
@@ -41,7 +41,7 @@ struct element_write {
     /* If the write changes only the collection's TTL, this is the creation time of the
      * collection, which the write carries. Otherwise -1. */
     int64_t begun_us;
-    const struct mass_write *mass; /* NULL unless this is a mass write. */
+    const struct bulk_write *mass; /* NULL unless this is a mass write. */
     /* For a mass write, the elements of the array that its replica had seen. */
     bool *saw;
 };
@@ -71,8 +71,8 @@ static struct site_element *element_of(struct mem *mem, struct site_key *k, enum
         if (order == 0 && k->elements[i].type == type) return &k->elements[i];
         if (order > 0) break;
     }
-    k->elements = rows_open(mem, k->elements, &k->n_elements, &k->elements_cap, i,
-                            sizeof *k->elements);
+    k->elements = array_insert_gap(mem, k->elements, &k->n_elements, &k->elements_cap, i,
+                                   sizeof *k->elements);
     k->elements[i] = (struct site_element){.type = type, .field = buf_new(mem)};
     buf_put(&k->elements[i].field, field.at, field.len);
     return &k->elements[i];
@@ -80,7 +80,7 @@ static struct site_element *element_of(struct mem *mem, struct site_key *k, enum
 
 static struct site_element *element_written(struct sites *s, const struct effect *e)
 {
-    const enum item_type type = site_cell_name(e, &(struct write){0}).type;
+    const enum item_type type = site_cell_name(e, &(struct cell_write){0}).type;
     const uint32_t key = sites_key(s, e->key);
 
     return element_of(&s->world->mem, &s->keys[key], type, e->field);
@@ -91,22 +91,23 @@ static bool names(const struct site_element *x, uint32_t write, uint32_t named)
     const struct element_write *w = &x->at[write];
     const uint32_t part = x->at[named].part;
 
-    if (w->mass == NULL) return write_names(w->write, x->at[part].write->dot);
-    return part < write && w->saw[part] && !vector_sees(&w->mass->after, x->at[part].write->dot);
+    if (w->mass == NULL) return write_has_seen(w->write, x->at[part].write->dot);
+    return part < write && w->saw[part] &&
+           !version_vector_includes(&w->mass->after, x->at[part].write->dot);
 }
 
 /* Returns the sequence number up to which the write `w` resets the row of x->at[i]. */
-static uint64_t reset_upto(const struct site_element *x, const struct write *w, uint32_t i)
+static uint64_t reset_upto(const struct site_element *x, const struct cell_write *w, uint32_t i)
 {
     if (w->kind != WRITE_PUT && w->kind != WRITE_REMOVE) return 0;
-    return write_reset_upto(w, x->at[x->at[i].part].write->dot);
+    return write_last_reset_seq(w, x->at[x->at[i].part].write->dot);
 }
 
 /* Returns whether the removal `w` in the entry `entry` only repeats an earlier reset of
  * the row of x->at[i]. Such a write omits increments that its replica had seen. The model
  * ignores the write, so it must not reset more than the earlier removal did. */
 static bool repeats_reset(const struct oracle *o, const struct site_element *x, uint32_t entry,
-                          const struct write *w, uint32_t i)
+                          const struct cell_write *w, uint32_t i)
 {
     const uint64_t upto = x->at[i].kind == EFFECT_ADD ? reset_upto(x, w, i) : 0;
 
@@ -120,23 +121,23 @@ static bool repeats_reset(const struct oracle *o, const struct site_element *x, 
 static void tell_mass(struct sites *s, uint32_t entry, const struct effect *e)
 {
     struct mem *mem = &s->world->mem;
-    struct mass_write *mass = mem_alloc(mem, sizeof *mass);
-    struct write *write = mem_alloc(mem, sizeof *write);
+    struct bulk_write *mass = mem_alloc(mem, sizeof *mass);
+    struct cell_write *write = mem_alloc(mem, sizeof *write);
     const enum item_type type = site_cell_name(e, write).type;
     const uint32_t key = sites_key(s, e->key);
 
-    *mass = mass_new(mem);
+    *mass = bulk_write_new(mem);
     check(site_mass_decode(e, mass));
-    *write = (struct write){.dot = mass->dot, .time = mass->time};
-    write->deadline_ms = mass->until_ms;
-    s->world->report.marks[mass->until_ms != 0 ? MARK_mass_hides : MARK_mass_removals]++;
+    *write = (struct cell_write){.dot = mass->dot, .time = mass->time};
+    write->expires_at_ms = mass->expires_at_ms;
+    s->world->report.marks[mass->expires_at_ms != 0 ? MARK_mass_hides : MARK_mass_removals]++;
     for (uint32_t k = 0; k < s->keys[key].n_elements; k++) {
         struct site_element *x = &s->keys[key].elements[k];
 
         if (x->type != type || x->field.len == 0) continue;
         const struct element_write w = {.entry = entry,
-                                        .kind = mass->until_ms != 0 ? EFFECT_DEADLINE
-                                                                    : EFFECT_REMOVE,
+                                        .kind = mass->expires_at_ms != 0 ? EFFECT_EXPIRY
+                                                                         : EFFECT_REMOVE,
                                         .only_seen = true,
                                         .write = write,
                                         .part = x->n,
@@ -145,17 +146,17 @@ static void tell_mass(struct sites *s, uint32_t entry, const struct effect *e)
         for (uint32_t i = 0; i < x->n; i++)
             w.saw[i] = x->at[i].entry == entry ||
                        oracle_sees(s->oracle, oracle_write(s->oracle, entry)->past, x->at[i].entry);
-        x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
+        x->at = array_insert_gap(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
         x->at[x->n - 1] = w;
     }
 }
 
-static uint32_t part_of(const struct site_element *x, const struct write *w)
+static uint32_t part_of(const struct site_element *x, const struct cell_write *w)
 {
-    if (w->kind != WRITE_ADD || write_names(w, w->dot)) return x->n;
+    if (w->kind != WRITE_ADD || write_has_seen(w, w->dot)) return x->n;
     for (uint32_t i = x->n; i-- > 0;)
         if (x->at[i].kind == EFFECT_ADD && x->at[i].part == i &&
-            write_names(w, x->at[i].write->dot))
+            write_has_seen(w, x->at[i].write->dot))
             return i;
     return x->n;
 }
@@ -164,29 +165,29 @@ static void tell_write(struct sites *s, uint32_t entry, const struct effect *e)
 {
     struct mem *mem = &s->world->mem;
     struct site_element *x = element_written(s, e);
-    const struct write *write = sites_write_of(s, entry, e);
+    const struct cell_write *write = sites_write_of(s, entry, e);
     struct element_write w = {.entry = entry,
-                              .kind = write->kind == WRITE_DEADLINE ? EFFECT_DEADLINE : e->kind,
-                              .only_seen = write->only_seen,
+                              .kind = write->kind == WRITE_EXPIRY ? EFFECT_EXPIRY : e->kind,
+                              .only_seen = write->removes_only_seen,
                               .text = buf_new(mem),
                               .number = e->delta,
                               .write = write,
                               .part = part_of(x, write),
                               .begun_us = -1};
 
-    if (w.kind == EFFECT_DEADLINE && write->deadline_ms == 0)
+    if (w.kind == EFFECT_EXPIRY && write->expires_at_ms == 0)
         s->world->report.marks[MARK_restored]++;
-    if (e->type == ITEM_MARK && e->value.len > sizeof w.number)
+    if (e->type == ITEM_TOMBSTONE && e->value.len > sizeof w.number)
         w.begun_us = (int64_t)load_u64le(e->value.at + sizeof w.number);
-    if (e->type == ITEM_MARK)
+    if (e->type == ITEM_TOMBSTONE)
         w.number = (int64_t)load_u64le(e->value.at);
     else if (e->type == ITEM_ZSET && e->kind == EFFECT_ADD)
         w.number = SITES_SCORE_STEP;
     else if (e->type == ITEM_ZSET)
-        buf_putf(&w.text, "%.0f", score_load(e->value.at));
+        buf_putf(&w.text, "%.0f", score_decode(e->value.at));
     else
         buf_put(&w.text, e->value.at, e->value.len);
-    x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
+    x->at = array_insert_gap(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
     x->at[x->n - 1] = w;
 }
 
@@ -234,7 +235,7 @@ static bool counts(const struct look *l, const struct site_element *x, uint32_t 
     for (uint32_t k = by_time ? 0 : i + 1; k < x->n; k++) {
         const uint32_t other = x->at[k].entry;
 
-        if (x->at[k].kind == EFFECT_DEADLINE || !oracle_sees(o, seen, other)) continue;
+        if (x->at[k].kind == EFFECT_EXPIRY || !oracle_sees(o, seen, other)) continue;
         if (x->at[k].kind == EFFECT_ADD) {
             if (replaces_row(x, k, i)) return false;
             continue;
@@ -252,7 +253,7 @@ static bool counts(const struct look *l, const struct site_element *x, uint32_t 
 
 static bool sets_expiry(const struct look *l, const struct site_element *x, uint32_t k, uint32_t i)
 {
-    return x->at[k].kind == EFFECT_DEADLINE && names(x, k, i) &&
+    return x->at[k].kind == EFFECT_EXPIRY && names(x, k, i) &&
            oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
 }
 
@@ -260,10 +261,11 @@ static bool sets_expiry(const struct look *l, const struct site_element *x, uint
  * expired. Returns NULL if the replica has seen no such write, or if the expiry was
  * undone because of a TTL extension. Of concurrent expiry times, the latest time wins.
  * Under last-writer-wins, the most recently written one wins instead. */
-static const struct write *hidden_by(const struct look *l, const struct site_element *x, uint32_t i)
+static const struct cell_write *hidden_by(const struct look *l, const struct site_element *x,
+                                          uint32_t i)
 {
     const struct oracle *o = l->s->oracle;
-    const struct write *longest = NULL;
+    const struct cell_write *longest = NULL;
 
     for (uint32_t k = 0; k < x->n; k++) {
         const uint32_t entry = x->at[k].entry;
@@ -278,8 +280,8 @@ static const struct write *hidden_by(const struct look *l, const struct site_ele
                                      : oracle_sees(o, oracle_write(o, other)->past, entry));
         }
         if (!holds) continue;
-        if (x->at[k].write->deadline_ms == 0) return NULL;
-        if (longest == NULL || x->at[k].write->deadline_ms > longest->deadline_ms)
+        if (x->at[k].write->expires_at_ms == 0) return NULL;
+        if (longest == NULL || x->at[k].write->expires_at_ms > longest->expires_at_ms)
             longest = x->at[k].write;
     }
     return longest;
@@ -347,13 +349,13 @@ static int64_t begun_us(const struct element_write *head)
  * which an expired element should become visible again. `hides` is the write that marked
  * the element as expired. The extension counts only if the extended TTL had not ended at
  * the time of that write. */
-static bool is_extended(const struct look *l, enum item_type type, const struct write *hides)
+static bool is_extended(const struct look *l, enum item_type type, const struct cell_write *hides)
 {
     for (uint32_t e = 0; e < l->key->n_elements; e++) {
         const struct site_element *x = &l->key->elements[e];
 
         for (uint32_t i = 0; x->type == type && is_head(x) && i < x->n; i++)
-            if (begun_us(&x->at[i]) / 1000 <= hides->deadline_ms &&
+            if (begun_us(&x->at[i]) / 1000 <= hides->expires_at_ms &&
                 (x->at[i].number == 0 || x->at[i].number >= hides->time / 1000) && counts(l, x, i))
                 return true;
     }
@@ -362,17 +364,17 @@ static bool is_extended(const struct look *l, enum item_type type, const struct 
 
 void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e)
 {
-    const struct write *w = sites_write_of(s, entry, e);
+    const struct cell_write *w = sites_write_of(s, entry, e);
     const struct site_element *x = element_written(s, e);
     const struct look l = {s, &s->keys[sites_key(s, e->key)], machine, NULL};
 
     for (uint32_t i = 0; w->kind == WRITE_REMOVE && i < x->n; i++) {
-        const struct write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
+        const struct cell_write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
 
         /* The replica's background cleanup must not remove an expired element whose TTL
          * was extended. Skip that check under last-writer-wins, where the cleanup also
          * removes elements that are older than a DEL of the key, whatever their TTL. */
-        if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
+        if (hides != NULL && write_has_seen(w, x->at[x->at[i].part].write->dot) && !s->lww &&
             !repeats_reset(s->oracle, x, entry, w, i) && is_extended(&l, x->type, hides))
             world_fail(s->world,
                        "s%" PRIu32 " removes an element of %s whose TTL was extended (Y13)",
@@ -447,7 +449,7 @@ void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
     const struct site_element *marks = NULL, *end = l.key->elements + l.key->n_elements;
 
     for (const struct site_element *x = l.key->elements; x < end; x++)
-        if (x->type == ITEM_MARK) marks = x;
+        if (x->type == ITEM_TOMBSTONE) marks = x;
     for (uint32_t m = 0; marks != NULL && m < marks->n; m++) {
         const uint32_t del = marks->at[m].entry;
 
@@ -487,7 +489,7 @@ static uint64_t hash_tree(struct tree_id id)
 {
     uint8_t key[PAGE_KEY_BYTES];
 
-    page_key(key, id, 0);
+    page_key_encode(key, id, 0);
     return hash_page(key);
 }
 
@@ -495,30 +497,31 @@ static void list_trees(struct store *store, const struct item *item, struct hmap
 {
     struct store_crdt_collection sb;
 
-    store_crdt_collection_read(&sb, store, item);
+    store_crdt_collection_open_item(&sb, store, item);
     (void)hmap_put(live, hash_tree(sb.crdt.cells.c.id), live);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         (void)hmap_put(live, hash_tree(sb.crdt.types[i].c.id), live);
-    if (sb.crdt.mass.scan != NULL)
-        (void)hmap_put(live, hash_tree(sb.crdt.mass.scan->survivors.c.id), live);
+    if (sb.crdt.bulk.scan != NULL)
+        (void)hmap_put(live, hash_tree(sb.crdt.bulk.scan->survivors.c.id), live);
     crdt_collection_close(&sb.crdt);
 }
 
 void sites_check_pages(struct sites *s, uint32_t machine, struct store *store)
 {
-    static const enum place_kind kinds[] = {PLACE_KEY, PLACE_PAGE};
+    static const enum position_kind kinds[] = {POSITION_KEY, POSITION_PAGE};
     struct hmap live = hmap_new(&s->world->mem);
     struct bytes key;
     struct item item;
 
     for (uint32_t i = 0; i < 2; i++) {
-        struct key_place from = {(uint64_t)kinds[i] << KEY_PLACE_BITS}, at;
+        struct key_position from = {(uint64_t)kinds[i] << KEY_POSITION_BITS}, at;
 
-        for (uint32_t skip = 0; store_walk_all(store, from, skip, &at, &key, &item); from = at) {
+        for (uint32_t skip = 0; store_next_key_or_tombstone(store, from, skip, &at, &key, &item);
+             from = at) {
             skip = at.v == from.v ? skip + 1 : 1;
-            if (kinds[i] == PLACE_KEY && meta_is_crdt_collection(item.meta))
+            if (kinds[i] == POSITION_KEY && meta_is_crdt_collection(item.meta))
                 list_trees(store, &item, &live);
-            if (kinds[i] == PLACE_PAGE && hmap_find(&live, hash_page(key.at)) == NULL)
+            if (kinds[i] == POSITION_PAGE && hmap_find(&live, hash_page(key.at)) == NULL)
                 world_fail(s->world, "s%" PRIu32 " has a page of a deleted tree (Y17)",
                            machine + 1);
         }
@@ -535,8 +538,8 @@ static bool is_scanning(struct store *store, const char *key)
 
     if (!store_find(store, bytes_of_str(key), &item) || !meta_is_crdt_collection(item.meta))
         return false;
-    store_crdt_collection_read(&sb, store, &item);
-    const bool scans = sb.crdt.mass.scan != NULL;
+    store_crdt_collection_open_item(&sb, store, &item);
+    const bool scans = sb.crdt.bulk.scan != NULL;
     crdt_collection_close(&sb.crdt);
     return scans;
 }
@@ -547,7 +550,7 @@ static void expect_text(const struct look *l, enum command_id id, struct bytes a
 
     if (sites_ask_site(l->s, l->shard, id, l->key->name, arg, &got) &&
         !bytes_equal(got.parts[0].b, buf_bytes(&l->s->text)))
-        sites_fail_look(l->s, l->machine, l->key->name, command_row(id)->name, &got);
+        sites_fail_look(l->s, l->machine, l->key->name, command_by_id(id)->name, &got);
 }
 
 static void expect_number(const struct look *l, enum command_id id, struct bytes arg, int64_t n)
@@ -581,7 +584,7 @@ bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *sha
         if (t.type == ITEM_LIST)
             arg = (struct bytes){(const uint8_t *)rank, format_i64(rank, n++)};
         else if (t.type != ITEM_STRING)
-            arg = part_member(buf_bytes(&x->field));
+            arg = tree_key_member(buf_bytes(&x->field));
         if (unsent_reset(&l, x) != NULL) {
             s->world->report.marks[MARK_mass_resets]++;
             continue;

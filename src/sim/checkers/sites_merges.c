@@ -69,7 +69,7 @@ static bool expect(struct sites *s, const struct site_key *k, const struct sight
         if (!oracle_sees(s->oracle, seen, k->merges[i].entry)) continue;
         if (value->len > len) len = value->len;
         if (letter_of(k) == 's') check(hll_merge(&sketch, buf_bytes(value)));
-        if (letter_of(k) == 'z' && score_load(value->at) > score) score = score_load(value->at);
+        if (letter_of(k) == 'z' && score_decode(value->at) > score) score = score_decode(value->at);
     }
     if (len == 0) return false;
     if (letter_of(k) == 's') {
@@ -91,11 +91,11 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry, const struc
     struct mem *mem = &s->world->mem;
     struct merge_write w = {entry, buf_new(mem), buf_new(mem)};
 
-    if (e->kind != EFFECT_PUT || e->type == ITEM_MARK)
+    if (e->kind != EFFECT_PUT || e->type == ITEM_TOMBSTONE)
         /* Ignore removals, and writes to the record that holds a sorted set's type and
          * TTL. */
         return;
-    const bool has_rule = write_rule(sites_write_of(s, entry, e)).len > 0;
+    const bool has_rule = write_merge_rule(sites_write_of(s, entry, e)).len > 0;
     if (!has_rule && s->world->plan->first_feature == 0)
         sites_fail_effect(s, s->entries[entry].machine, e, "without a merge rule (Y3)");
     k->may_lose = k->may_lose || !has_rule;
@@ -104,7 +104,8 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry, const struc
     (void)expect(s, k, seen);
     for (size_t i = 0; i < w.changed.len && i < s->text.len; i++)
         w.changed.at[i] ^= s->text.at[i];
-    k->merges = rows_open(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges, sizeof w);
+    k->merges = array_insert_gap(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges,
+                                 sizeof w);
     k->merges[k->n_merges - 1] = w;
     s->world->report.marks[MARK_merged] += has_rule;
 }

@@ -27,7 +27,7 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen, 
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id, const char *key,
                     struct bytes arg, struct parsed_reply *out)
 {
-    const struct command *command = command_row(id);
+    const struct command *command = command_by_id(id);
     const struct bytes args[] = {bytes_of_str(command->name), bytes_of_str(key), arg};
     const struct bytes *const all = args;
     const uint32_t n_args = arg.len > 0 ? 3 : 2;
@@ -139,14 +139,14 @@ bool sites_converged(struct world *w, struct buf *why)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct shard *shard = sites_replica(w, i);
         const struct sight *seen = &s->logs[i].seen;
-        struct wall due;
+        struct wall_time due;
         if (shard == NULL) continue;
         if (!shard_leads(shard)) return tell(why, i, "does not serve");
         if (store_has_staged(shard_store(shard))) return tell(why, i, "is writing");
         if (first == NULL) first = seen;
         if (memcmp(first, seen, sizeof *seen) != 0)
             return tell(why, i, "lacks writes that another replica has");
-        if (store_next_deadline(shard_store(shard), &due))
+        if (store_next_expiry_time(shard_store(shard), &due))
             return tell(why, i, "still has tombstones or TTLs");
     }
     return first != NULL || tell(why, 0, "does not exist");
@@ -210,9 +210,9 @@ void sites_check(struct world *w)
                          ? sites_look_at_elements(s, i, shard, k)
                          : oracle_item(s->oracle, k, &s->logs[i].seen, shard->wall.ms, &item);
         }
-        if (store_count(shard_store(shard)) != there)
+        if (store_key_count(shard_store(shard)) != there)
             world_fail(w, "s%" PRIu32 " counts %" PRIu64 " keys and has %" PRIu64 " (Y10)", i + 1,
-                       store_count(shard_store(shard)), there);
+                       store_key_count(shard_store(shard)), there);
         sites_check_pages(s, i, shard_store(shard));
         check_answers(w, i);
     }

@@ -40,15 +40,15 @@ static bool may_remove(const struct ask *a)
 static int64_t unnumbered(const struct sites *s, const char *key, uint32_t machine,
                           const struct effect *e)
 {
-    const bool persists = e->deadline_ms == 0;
+    const bool persists = e->expires_at_ms == 0;
 
     for (uint32_t i = s->n_asks; i-- > 0;) {
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || strcmp(a->key, key) != 0) continue;
         if (a->machine != machine && a->machine != ASK_ANY) continue;
-        if (e->kind == EFFECT_CLEAR ? may_remove(a)
-                                    : a->deadline_ms == e->deadline_ms &&
-                                          a->kind == (persists ? ASK_PERSIST : ASK_DEADLINE))
+        if (e->kind == EFFECT_DELETE ? may_remove(a)
+                                     : a->deadline_ms == e->expires_at_ms &&
+                                           a->kind == (persists ? ASK_PERSIST : ASK_DEADLINE))
             return i + 1;
     }
     return 0;
@@ -88,7 +88,7 @@ static bool is_as_asked(const struct ask *a, int64_t number, const struct effect
      * request `a` by comparing the change's amount, kind or expiry time, and such a
      * change has no other content. */
     if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true;
-    if (a->kind == ASK_SET && e->deadline_ms != a->deadline_ms) return false;
+    if (a->kind == ASK_SET && e->expires_at_ms != a->deadline_ms) return false;
     const bool counts = strncmp(a->key, "own:n", 5) == 0;
     const int len = counts
                         ? snprintf(piece, sizeof piece, "%" PRId64, number * ASK_SETS)
@@ -102,15 +102,15 @@ static void put_effect(struct buf *out, const struct effect *e)
 {
     static const char *const names[] = {[EFFECT_PUT] = "PUT",
                                         [EFFECT_ADD] = "ADD",
-                                        [EFFECT_DEADLINE] = "DEADLINE",
-                                        [EFFECT_CLEAR] = "CLEAR"};
+                                        [EFFECT_EXPIRY] = "DEADLINE",
+                                        [EFFECT_DELETE] = "CLEAR"};
     const size_t most = 100;
     const size_t from = e->value.len > most ? e->value.len - most : 0;
 
     buf_putf(out, "%s %.*s %.*s", names[e->kind], (int)e->key.len, (const char *)e->key.at,
              (int)(e->value.len - from), (const char *)e->value.at + from);
     if (e->delta != 0) buf_putf(out, "%" PRId64, e->delta);
-    if (e->deadline_ms != 0) buf_putf(out, " until %" PRId64, e->deadline_ms);
+    if (e->expires_at_ms != 0) buf_putf(out, " until %" PRId64, e->expires_at_ms);
 }
 
 void sites_say(struct sites *s, uint32_t machine, const struct effect *e)
@@ -133,9 +133,9 @@ _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine, const struct
                (const char *)text.at, why);
 }
 
-bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e)
+bool sites_is_rewrite(const struct sites *s, const struct cell_write *w, const struct effect *e)
 {
-    const int64_t number = write_rule(w).len > 0 ? last_number(e->value) : 0;
+    const int64_t number = write_merge_rule(w).len > 0 ? last_number(e->value) : 0;
 
     return number > 0 && number <= s->n_asks && s->asks[number - 1].kind == ASK_FAR &&
            s->asks[number - 1].entry != 0;
@@ -170,7 +170,8 @@ uint32_t sites_ask(struct world *w, const struct ask *ask)
 {
     struct sites *s = w->sites;
 
-    s->asks = rows_open(&w->mem, s->asks, &s->n_asks, &s->asks_cap, s->n_asks, sizeof *s->asks);
+    s->asks = array_insert_gap(&w->mem, s->asks, &s->n_asks, &s->asks_cap, s->n_asks,
+                               sizeof *s->asks);
     s->asks[s->n_asks - 1] = *ask;
     return s->n_asks;
 }
@@ -225,17 +226,17 @@ void sites_context(struct world *w, struct bytes text, struct ask *out)
     out->by_context = true;
     out->context = mem_alloc(&w->mem, cap * sizeof *out->context);
     out->n_context = 0;
-    const bool ok = hex_get(text, &bytes);
+    const bool ok = hex_decode(text, &bytes);
     check(ok && bytes.len > sizeof(uint64_t));
     struct cursor in = {bytes.at, bytes.at + bytes.len - sizeof(uint64_t)};
     const bool begins = get_u8(&in, &format);
     check(begins);
-    while (cursor_left(&in) > 0) {
+    while (cursor_remaining(&in) > 0) {
         struct dot d;
         const bool read = get_u64(&in, &d.writer) && get_varint(&in, &d.n);
         check(read);
-        out->context = rows_open(&w->mem, out->context, &out->n_context, &cap, out->n_context,
-                                 sizeof d);
+        out->context = array_insert_gap(&w->mem, out->context, &out->n_context, &cap,
+                                        out->n_context, sizeof d);
         out->context[out->n_context - 1] = d;
     }
     buf_free(&bytes);

@@ -120,10 +120,10 @@ struct sites {
 /* Returns the index in s->keys of the key with this name. An unknown key is added to the
  * table. */
 uint32_t sites_key(struct sites *s, struct bytes name);
-/* Converts the logged change `e` into the struct write that the CRDT code (src/crdt)
+/* Converts the logged change `e` into the struct cell_write that the CRDT code (src/crdt)
  * uses. `entry` is the number that the change's log entry has in the reference model
  * (oracle.h). The result is allocated and is never freed. */
-const struct write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e);
+const struct cell_write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e);
 /* Appends a version vector as text. */
 void sites_tell_sight(const struct sites *s, const struct sight *seen, struct buf *out);
 
@@ -153,7 +153,7 @@ const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
  * request. This happens if a SETRANGE was concurrent with an extension of the key's TTL.
  * The replica then writes the SETRANGE's value again, so that the extension applies to
  * that value (site_extend.c). */
-bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e);
+bool sites_is_rewrite(const struct sites *s, const struct cell_write *w, const struct effect *e);
 /* Prints the logged change `e` if --verbose is set. */
 void sites_say(struct sites *s, uint32_t machine, const struct effect *e);
 /* Fails the run with a message that shows the logged change `e`, followed by `why`. */

@@ -54,7 +54,7 @@ static uint64_t noticed_ns(const struct machine *m)
         const struct fault *f = &w->schedule.faults[i];
         const uint64_t began_ns = w->faults_began_ns + f->at_ns;
         if (f->kind == FAULT_PAUSE && !w->schedule.left_out[i] &&
-            began_ns <= since_ns + 2 * BUSY_NOTICE_MS * MS_NS + distance_rtt_ns(w) &&
+            began_ns <= since_ns + 2 * BUSY_NOTICE_MS * NS_PER_MS + distance_rtt_ns(w) &&
             began_ns + f->lasts_ns > since_ns)
             since_ns = began_ns + f->lasts_ns;
     }
@@ -71,7 +71,7 @@ static bool is_hung(const struct machine *m)
 static bool is_idle(const struct machine *m)
 {
     return m->process != NULL && m->process->ready && m->paused == 0 &&
-           m->process->busy_until_ns - m->process->busy_since_ns < BUSY_NOTICE_MS * MS_NS;
+           m->process->busy_until_ns - m->process->busy_since_ns < BUSY_NOTICE_MS * NS_PER_MS;
 }
 
 /* Returns the only machine that is hung while all others are idle, or NULL. */
@@ -91,7 +91,7 @@ static const struct machine *hung_alone(const struct world *w)
 static void check_checkpoint(struct machine *m, struct shard *s)
 {
     struct log_index *unfrozen = &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
-    const bool is_frozen = store_is_frozen(shard_store(s));
+    const bool is_frozen = store_has_frozen_memtable(shard_store(s));
     const uint64_t within = shard_is_applying(s) ? shard_applied(s).v + 1 : 0;
 
     if (within != 0 && is_frozen && unfrozen->v == within)
@@ -107,7 +107,7 @@ void stalls_after_iteration(struct machine *m)
     const struct machine *hung = hung_alone(w);
     if (hung == NULL || hung != w->hung) w->hung_since_ns = w->time.now_ns;
     w->hung = hung;
-    const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * MS_NS;
+    const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * NS_PER_MS;
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
     for (struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {

@@ -42,7 +42,7 @@ static _Noreturn void fail(const struct checker *j, uint64_t id, const struct er
 {
     world_fail(j->world,
                "entry " ID_FORMAT " %s\n  seen by request %d, of g%u, asked at %" PRIu64 " ms",
-               ID_PARTS(id), what, (int)(e - j->errands), e->group, e->asked_ns / MS_NS);
+               ID_PARTS(id), what, (int)(e - j->errands), e->group, e->asked_ns / NS_PER_MS);
 }
 
 static void lower(uint64_t *bound_ns, uint64_t ns)
@@ -99,8 +99,8 @@ static struct course *course_of(const struct checker *j, const struct errand *e,
 static void find_entries(struct checker *j)
 {
     const struct errand *range = j->end - 1;
-    struct mention *all = mem_zero(&j->world->mem,
-                                   (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
+    struct mention *all = mem_alloc_zeroed(
+        &j->world->mem, (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
     uint32_t n = range->n;
 
     memcpy(all, j->mentions + range->first, n * sizeof *all);
@@ -317,7 +317,7 @@ void streams_check(struct world *w, const struct history *h)
                         .mentions = (const void *)h->mentions.at};
 
     find_entries(&j);
-    j.courses = mem_zero(&w->mem, (j.n_entries + 1) * sizeof *j.courses);
+    j.courses = mem_alloc_zeroed(&w->mem, (j.n_entries + 1) * sizeof *j.courses);
     check_deleted(&j);
     check_stream(&j);
     for (; j.group < GROUPS; j.group++) {

@@ -39,20 +39,20 @@ static struct bytes find_page(void *ctx, uint64_t number)
     struct audit *a = ctx;
     uint8_t key[PAGE_KEY_BYTES];
 
-    page_key(key, a->id, number);
+    page_key_encode(key, a->id, number);
     hmap_put(&a->reached, hash64((struct bytes){key, sizeof key}), a);
-    return store_page(shard_store(a->shard), a->id, number);
+    return store_get_page(shard_store(a->shard), a->id, number);
 }
 
 /* Returns whether the store's expiry index has an entry that is due no later than the
  * earliest field TTL of a hash. A TTL enters the index only when the write commits, so
  * this returns true for any store with uncommitted changes. */
-static bool is_indexed(struct store *store, const struct timed *timed)
+static bool is_indexed(struct store *store, const struct field_ttl_summary *timed)
 {
-    struct wall next;
+    struct wall_time next;
 
     if (timed->count == 0 || store_has_staged(store)) return true;
-    return store_next_deadline(store, &next) && next.ms <= timed->first_ms;
+    return store_next_expiry_time(store, &next) && next.ms <= timed->first_expiry_ms;
 }
 
 static void compare(const struct audit *a, uint64_t state, uint64_t digest, const char *what)
@@ -70,14 +70,14 @@ static void compare(const struct audit *a, uint64_t state, uint64_t digest, cons
 static void compare_version(struct audit *a, struct bytes key, const struct item *item,
                             const struct collection *c)
 {
-    uint64_t n = collection_count(c, item->type) + c->timed.count;
-    uint64_t digest = hash64_seed(c->head, (uint64_t)item->deadline_ms + item->type);
-    struct tree_walk walk;
-    struct element e;
+    uint64_t n = collection_count(c, item->type) + c->ttls.count;
+    uint64_t digest = hash64_seed(c->head, (uint64_t)item->expires_at_ms + item->type);
+    struct tree_iter walk;
+    struct tree_element e;
 
     for (tree_seek_rank(&walk, &c->tree, 0); n > 0 && tree_next(&walk, &e); n--)
         digest = hash64_pair(e.key, e.value, digest);
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
     compare(a, hash64_pair(key, item->meta, shard_group(a->shard).v), digest,
             "a collection had different elements under the same ballot (E8)");
 }
@@ -86,16 +86,16 @@ static void compare_version(struct audit *a, struct bytes key, const struct item
 static bool has_equal_indexes(const struct collection *c)
 {
     uint64_t difference = 0;
-    struct tree_walk walk;
-    struct element e;
+    struct tree_iter walk;
+    struct tree_element e;
 
     for (tree_seek_rank(&walk, &c->tree, 0); tree_next(&walk, &e);) {
         if (e.key.at[0] == PART_SCORES)
-            difference += hash64_seed(part_member(e.key), load_u64be(e.key.at + 1));
+            difference += hash64_seed(tree_key_member(e.key), load_u64be(e.key.at + 1));
         else
-            difference -= hash64_seed(part_member(e.key), load_u64be(e.value.at));
+            difference -= hash64_seed(tree_key_member(e.key), load_u64be(e.value.at));
     }
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
     return difference == 0;
 }
 
@@ -104,28 +104,30 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
     const struct tree_pages pages = {.find = find_page, .ctx = a};
     struct buf last = buf_new(&a->world->mem);
     struct collection c;
-    struct tree_walk walk;
-    struct element e;
+    struct tree_iter walk;
+    struct tree_element e;
     uint64_t n = 0;
 
-    if (!item_has_fields(item->type)) return;
-    a->digest = hash64_pair(key, item->value, a->digest + (uint64_t)item->deadline_ms);
+    if (!item_is_tree_type(item->type)) return;
+    a->digest = hash64_pair(key, item->value, a->digest + (uint64_t)item->expires_at_ms);
     collection_open(&c, item->value, &pages, last.mem);
     a->id = c.id;
-    a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKS;
+    a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKED_STRING;
     for (tree_seek(&walk, &c.tree, buf_bytes(&last)); tree_next(&walk, &e); n++) {
         if (bytes_compare(buf_bytes(&last), e.key) >= 0) fail(a, "elements out of order (E4)");
         last.len = 0;
         buf_put(&last, e.key.at, e.key.len);
-        a->digest = hash64_pair(e.key, e.apart != 0 ? find_page(a, e.apart) : e.value, a->digest);
+        a->digest = hash64_pair(
+            e.key, e.external_page != 0 ? find_page(a, e.external_page) : e.value, a->digest);
     }
     if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
-    if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
+    if (item->type == ITEM_HASH && !hash_order_is_valid(item->value))
         fail(a, "the order of a hash does not match its fields (E4)");
-    if (c.both && !has_equal_indexes(&c)) fail(a, "the two indexes of a sorted set differ (E4)");
-    if (!is_indexed(shard_store(a->shard), &c.timed))
+    if (c.has_name_index && !has_equal_indexes(&c))
+        fail(a, "the two indexes of a sorted set differ (E4)");
+    if (!is_indexed(shard_store(a->shard), &c.ttls))
         fail(a, "the TTL of a field is missing from the expiry index (E7)");
-    tree_walk_end(&walk);
+    tree_iter_close(&walk);
     if (shard_is_acceptor(a->shard)) compare_version(a, key, item, &c);
     collection_close(&c);
     buf_free(&last);
@@ -134,7 +136,7 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
 static void visit_system(struct audit *a, struct bytes key, const struct item *item)
 {
     (void)item;
-    if (key.at[0] == SYSTEM_DEAD)
+    if (key.at[0] == SYSTEM_DELETED_TREE)
         hmap_put(&a->dead, hash64((struct bytes){key.at + 1, ID_BYTES}), a);
 }
 
@@ -146,17 +148,17 @@ static void visit_page(struct audit *a, struct bytes key, const struct item *ite
     if (!reached && !dead) fail(a, "a page is leaked (E5)");
     if (reached && dead) fail(a, "the tree of a live key is listed for sweeping (E5)");
     a->world->report.marks[MARK_pages_dead] += dead;
-    a->world->report.marks[MARK_values_apart] += item->type == ITEM_APART;
+    a->world->report.marks[MARK_values_apart] += item->type == ITEM_EXTERNAL_VALUE;
 }
 
-static void visit_all(struct audit *a, enum place_kind kind,
+static void visit_all(struct audit *a, enum position_kind kind,
                       void (*visit)(struct audit *a, struct bytes key, const struct item *item))
 {
-    struct key_place from = {(uint64_t)kind << KEY_PLACE_BITS}, at;
+    struct key_position from = {(uint64_t)kind << KEY_POSITION_BITS}, at;
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0; store_walk(shard_store(a->shard), from, skip, &at, &key, &item);
+    for (uint32_t skip = 0; store_next_key(shard_store(a->shard), from, skip, &at, &key, &item);
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
         visit(a, key, &item);
@@ -176,9 +178,9 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
                       .reached = hmap_new(states->mem),
                       .dead = hmap_new(states->mem)};
 
-    visit_all(&a, PLACE_KEY, visit_key);
-    visit_all(&a, PLACE_SYSTEM, visit_system);
-    visit_all(&a, PLACE_PAGE, visit_page);
+    visit_all(&a, POSITION_KEY, visit_key);
+    visit_all(&a, POSITION_SYSTEM, visit_system);
+    visit_all(&a, POSITION_PAGE, visit_page);
     if (!store_has_staged(shard_store(s)) && !shard_is_acceptor(s))
         compare(&a, (uint64_t)shard_group(s).v << 32 | shard_applied(s).v, a.digest,
                 "another replica had different collections at this index (E6)");
@@ -200,12 +202,12 @@ void trees_audit_replica(const struct machine *m, struct shard *s)
 static int64_t first_expiry_ms(struct mem *mem, const struct item *item)
 {
     const struct tree_pages no_pages = {0};
-    int64_t ms = item->deadline_ms;
+    int64_t ms = item->expires_at_ms;
     struct collection c;
 
     if (item->type != ITEM_HASH) return ms;
     collection_open(&c, item->value, &no_pages, mem);
-    if (c.timed.count > 0 && (ms == 0 || c.timed.first_ms < ms)) ms = c.timed.first_ms;
+    if (c.ttls.count > 0 && (ms == 0 || c.ttls.first_expiry_ms < ms)) ms = c.ttls.first_expiry_ms;
     collection_close(&c);
     return ms;
 }

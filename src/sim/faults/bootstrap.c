@@ -60,14 +60,14 @@ static void on_init(void *ctx, uint64_t unused, uint64_t unused_too)
         bootstrap_request_init(m->process->server);
         world_wake(m);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&run->prng, MS_NS, 2 * SEC_NS), on_init, w, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&run->prng, NS_PER_MS, 2 * NS_PER_SEC),
+                on_init, w, 0, 0);
 }
 
 void bootstrap_run_begin(struct world *w)
 {
     if (w->plan->start == START_WITH_FOUNDER) return;
-    struct bootstrap_run *run = w->bootstrap = mem_zero(&w->mem, sizeof *run);
+    struct bootstrap_run *run = w->bootstrap = mem_alloc_zeroed(&w->mem, sizeof *run);
     run->prng = prng_for(w->seed, PRNG_CLIENTS + 900);
     run->n_listed = w->plan->machines - ((w->plan->traits & PLAN_FOUND) != 0);
     for (uint32_t i = 0; i < run->n_listed; i++) {
@@ -75,7 +75,7 @@ void bootstrap_run_begin(struct world *w)
         if (i > 0) *end++ = ',';
         host_name(i, end);
     }
-    timeline_at(&w->time, prng_below(&run->prng, 5 * SEC_NS), on_init, w, 0, 0);
+    timeline_at(&w->time, prng_below(&run->prng, 5 * NS_PER_SEC), on_init, w, 0, 0);
 }
 
 void bootstrap_configure(const struct world *w, struct server_config *config)
@@ -146,7 +146,7 @@ static bool wipe_before_forming(struct world *w, struct machine *m)
 
     if (run->formed || w->time.now_ns <= run->next_wipe_ns) return false;
     const struct server_id id = run->machines[m->index].id;
-    if (id.v != 0) run->next_wipe_ns = w->time.now_ns + START_OVER_MS * MS_NS;
+    if (id.v != 0) run->next_wipe_ns = w->time.now_ns + START_OVER_MS * NS_PER_MS;
     if (id.v == 1) timeline_at(&w->time, run->next_wipe_ns, on_start_over, w, 0, 0);
     w->report.marks[MARK_forming_wipes] += id.v != 0;
     if (id.v != 0) m->lost_id = id;
@@ -178,8 +178,8 @@ static void take_disk(struct world *w, struct machine *m)
     m->kv = kv_memory_new(&w->mem);
     world_wipe(w, m->index);
     m->away++;
-    timeline_at(&w->time, w->time.now_ns + MAJORITY_OFF_MS * MS_NS, on_power_returns, w, m->index,
-                0);
+    timeline_at(&w->time, w->time.now_ns + MAJORITY_OFF_MS * NS_PER_MS, on_power_returns, w,
+                m->index, 0);
 }
 
 static void return_disk(struct world *w, struct machine *m)

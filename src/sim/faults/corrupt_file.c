@@ -10,7 +10,7 @@
 enum { STEP_BYTES = 2000, RANGE_RECORDS_MAX = 20 };
 
 /* Returns the number of data records, and sets *key to the one with the number `wanted`. */
-static uint64_t find_record(struct kv kv, uint64_t wanted, struct ekey *key)
+static uint64_t find_record(struct kv kv, uint64_t wanted, struct engine_key *key)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes at, value;
@@ -18,15 +18,15 @@ static uint64_t find_record(struct kv kv, uint64_t wanted, struct ekey *key)
 
     for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &at, &value); more;
          more = kv.ops->next(reader, &at, &value))
-        if (!kv_is_control_key(at) && n++ <= wanted) ekey_set(key, at);
+        if (!kv_is_control_key(at) && n++ <= wanted) engine_key_set(key, at);
     kv.ops->reader_close(kv.engine, reader);
     return n;
 }
 
 void corrupt_file_inject(struct world *w, struct machine *m)
 {
-    const struct kv kv = kv_memory_kv(m->kv);
-    struct ekey from, to;
+    const struct kv kv = kv_memory_as_kv(m->kv);
+    struct engine_key from, to;
 
     if (kv_memory_has_corrupt_range(m->kv)) return;
     const uint64_t n = find_record(kv, 0, &from);
@@ -34,7 +34,7 @@ void corrupt_file_inject(struct world *w, struct machine *m)
     const uint64_t first = prng_below(&w->faults, n);
     (void)find_record(kv, first, &from);
     (void)find_record(kv, first + prng_below(&w->faults, RANGE_RECORDS_MAX), &to);
-    kv_memory_corrupt_range(m->kv, ekey_bytes(&from), ekey_bytes(&to));
+    kv_memory_corrupt_range(m->kv, engine_key_bytes(&from), engine_key_bytes(&to));
     world_log(w, "%s: the records from %c%u to %c%u become unreadable", m->name, from.at[0],
               load_u32be(from.at + 1), to.at[0], load_u32be(to.at + 1));
     flipped_byte_await_repair(m);
@@ -42,13 +42,13 @@ void corrupt_file_inject(struct world *w, struct machine *m)
 
 static int run_job(void *engine, struct kv_job *job)
 {
-    return kv_memory_run(engine, job, 0);
+    return kv_memory_run_job(engine, job, 0);
 }
 
 static struct engine_copy copy_to_new_engine(struct world *w, const struct machine *m)
 {
-    return (struct engine_copy){.from = kv_memory_kv(m->kv),
-                                .to = kv_memory_kv(kv_memory_new(&w->mem)),
+    return (struct engine_copy){.from = kv_memory_as_kv(m->kv),
+                                .to = kv_memory_as_kv(kv_memory_new(&w->mem)),
                                 .run = run_job,
                                 .mem = &w->mem,
                                 .step_bytes = STEP_BYTES};
@@ -56,7 +56,7 @@ static struct engine_copy copy_to_new_engine(struct world *w, const struct machi
 
 void corrupt_file_salvage(struct world *w, struct machine *m)
 {
-    if (!kv_memory_kv(m->kv).ops->status(m->kv).has_corrupt_file) return;
+    if (!kv_memory_as_kv(m->kv).ops->status(m->kv).has_corrupt_file) return;
     struct engine_copy copy = copy_to_new_engine(w, m);
 
     check(engine_copy_run(&copy) == 0);
@@ -75,7 +75,7 @@ void corrupt_file_lose_store(struct world *w, struct machine *m)
     struct kv_reader *reader = copy.from.ops->reader_open(m->kv);
     check(copy.from.ops->seek_in(reader, BYTES_OF("I"), 1, &key, &identity));
     const bool has_checksums = copy.from.ops->last_check(reader) != KV_UNCHECKED;
-    check(engine_copy_identity(&copy, identity, has_checksums) == 0);
+    check(engine_init_replacement(&copy, identity, has_checksums) == 0);
     copy.from.ops->reader_close(m->kv, reader);
     kv_memory_free(m->kv);
     m->kv = copy.to.engine;

@@ -28,7 +28,7 @@ static void on_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
     (void)unused;
     /* Writes that are acknowledged until `lost_ns` may be lost in the recovery. Add a
      * second, because replies from the destroyed servers may still be in transit. */
-    w->lost_ns = w->time.now_ns + SEC_NS;
+    w->lost_ns = w->time.now_ns + NS_PER_SEC;
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
         if (i == w->survivor) continue;
@@ -51,21 +51,21 @@ void disaster_begins(struct world *w, uint64_t number)
 {
     enum { BEFORE_RELAY_MS = 400 };
     const bool cuts = prng_below(&w->faults, 2) != 0;
-    const uint64_t delay_ns = prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
+    const uint64_t delay_ns = prng_range(&w->faults, 100 * NS_PER_MS, 4500 * NS_PER_MS);
     const int leader = world_leader(w, (struct group_id){META_GROUP});
     uint64_t wait_ns = cuts ? delay_ns : 0;
 
     /* Writes that are acknowledged from `cut_ns` on may be lost in the recovery. Include
      * the last 6 s, because an earlier fault may already have partitioned the server that
      * will survive. */
-    w->cut_ns = w->time.now_ns > 6 * SEC_NS ? w->time.now_ns - 6 * SEC_NS : 0;
+    w->cut_ns = w->time.now_ns > 6 * NS_PER_SEC ? w->time.now_ns - 6 * NS_PER_SEC : 0;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
     uint64_t cut_mask = cuts ? (1u << DISASTER_MEMBERS) - 1 : 0;
     const bool changes_metadata = plan_reshards(w->plan) || (w->plan->traits & PLAN_KEYSPACES) != 0;
     if (changes_metadata && w->seed % 3 == 2 && leader >= 0) {
         cut_mask = UINT64_C(1) << leader;
-        wait_ns = BEFORE_RELAY_MS * MS_NS;
+        wait_ns = BEFORE_RELAY_MS * NS_PER_MS;
     }
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         if (i == w->survivor || (cut_mask >> i & 1) == 0) continue;
@@ -86,15 +86,15 @@ static bool may_be_told(const struct shard *s)
 static void note_shard(struct world *w, struct shard *s)
 {
     struct store *store = shard_store(s);
-    struct key_place from = {0}, place;
+    struct key_position from = {0}, place;
     struct raft_entry e;
     struct bytes key;
     struct item item;
     uint64_t keys = 0;
 
-    for (uint32_t skip = 0; store_walk(store, from, skip, &place, &key, &item); keys++) {
+    for (uint32_t skip = 0; store_next_key(store, from, skip, &place, &key, &item); keys++) {
         if (item.value.at != NULL) buf_put(&w->survived, item.value.at, item.value.len);
-        if (item.value.at == NULL) store_read(store, key, 0, item.value.len, &w->survived);
+        if (item.value.at == NULL) store_read_value(store, key, 0, item.value.len, &w->survived);
         buf_put_u8(&w->survived, 0);
         skip = keys > 0 && place.v == from.v ? skip + 1 : 1;
         from = place;
@@ -117,10 +117,10 @@ static bool has_final_entry(struct shard *s)
         if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &entry) ||
             entry.kind != RAFT_COMMAND)
             continue;
-        struct cursor in = entry_effects(entry.payload, NULL);
+        struct cursor in = entry_effects_cursor(entry.payload, NULL);
         if (effect_decode(&in, &first) == EFFECT_OK && (first.flags & EFFECT_SYSTEM) != 0 &&
             first.key.at[0] == SYSTEM_RESHARD && effect_decode(&in, &second) == EFFECT_OK &&
-            second.kind == EFFECT_WIPE)
+            second.kind == EFFECT_FLUSH)
             return true;
     }
     return shard_reshard_final(s).v != 0;
@@ -230,7 +230,7 @@ static void on_interrupted(void *ctx, uint64_t machine, uint64_t power)
     if (!m->recovering || m->process == NULL) return;
     w->report.marks[MARK_interrupted]++;
     world_kill(w, m->index, power != 0);
-    timeline_at(&w->time, w->time.now_ns + SEC_NS, on_again, w, machine, 0);
+    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_again, w, machine, 0);
 }
 
 static void on_recovery(void *ctx, uint64_t unused, uint64_t unused_too)
@@ -245,7 +245,7 @@ void disaster_recovers(struct world *w)
     struct machine *m = &w->machines[w->survivor];
 
     if (m->process == NULL || !m->process->ready || !note_survived(w, m)) {
-        timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_recovery, w, 0, 0);
+        timeline_at(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_recovery, w, 0, 0);
         return;
     }
     checks_recovery_begins(w, m->index);
@@ -253,8 +253,8 @@ void disaster_recovers(struct world *w)
     m->recovering = true;
     world_start(w, m->index);
     if (prng_chance(&w->faults, 600))
-        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 60 * MS_NS), on_interrupted,
-                    w, m->index, prng_below(&w->faults, 2));
+        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 60 * NS_PER_MS),
+                    on_interrupted, w, m->index, prng_below(&w->faults, 2));
 }
 
 /* ---- after the recovery ---- */
@@ -285,7 +285,7 @@ static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
 
     (void)unused;
     if (there == NULL || !there->ready) {
-        timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_old_machine, w, machine, 0);
+        timeline_at(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_old_machine, w, machine, 0);
         return;
     }
     m->away = 0;
@@ -299,11 +299,11 @@ static void goes_on(struct world *w, struct machine *m)
     w->recovered_ns = w->time.now_ns;
     w->report.marks[MARK_recovered]++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const uint64_t soon = w->time.now_ns + prng_below(&w->faults, 3 * SEC_NS);
+        const uint64_t soon = w->time.now_ns + prng_below(&w->faults, 3 * NS_PER_SEC);
         const bool old = i < DISASTER_MEMBERS && w->old_returning > 0;
         if (i == w->survivor) continue;
-        timeline_at(&w->time, old ? soon + 3 * SEC_NS : soon, old ? on_old_machine : on_new_machine,
-                    w, i, 0);
+        timeline_at(&w->time, old ? soon + 3 * NS_PER_SEC : soon,
+                    old ? on_old_machine : on_new_machine, w, i, 0);
         if (old) w->old_returning--;
     }
 }
@@ -327,7 +327,7 @@ static void check_closed_prefixes(struct machine *m)
     struct shard *s;
 
     for (uint32_t i = 0; (s = server_shard(server, &i)) != NULL;) {
-        struct key_place place = {0};
+        struct key_position place = {0};
         struct shard_closed closed;
         struct bytes name;
         for (uint32_t skip = 0; shard_closed_next(s, &place, &skip, &name, &closed);)
@@ -358,7 +358,7 @@ static void recovery_ended(struct machine *m, int code, const char *why)
         disk_sync_folder(&m->disk);
         goes_on(w, m);
     }
-    timeline_at(&w->time, w->time.now_ns + SEC_NS, on_again, w, m->index, 0);
+    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_again, w, m->index, 0);
 }
 
 bool disaster_exit(struct machine *m, int code, const char *why)

@@ -56,7 +56,7 @@ void errnos_end(struct machine *m, const struct fault *f)
 
 enum errno_place errnos_place(const struct wal_op *op)
 {
-    return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->beside);
+    return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->is_background);
 }
 
 /* Two failures never end the server. A WAL file that cannot be removed is found again at the
@@ -73,7 +73,7 @@ int errnos_at(struct machine *m, enum errno_place place)
     struct process *l = m->process;
     const int error = m->errnos[place];
 
-    if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * MS_NS)
+    if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * NS_PER_MS)
         world_fail(w, "%s keeps running after a permanent disk error", m->name);
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
     w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked : MARK_writes_broken]++;

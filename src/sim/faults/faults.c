@@ -160,7 +160,7 @@ static void change_version(struct world *w, struct machine *m, uint32_t feature)
     if (feature == m->feature) return;
     w->report.marks[back ? MARK_put_back : MARK_upgrades]++;
     m->feature = feature;
-    m->put_back_until_ns = back ? w->time.now_ns + KNOWN_MS * MS_NS : 0;
+    m->put_back_until_ns = back ? w->time.now_ns + KNOWN_MS * NS_PER_MS : 0;
     if (m->process == NULL) return;
     world_kill(w, m->index, false);
     world_start(w, m->index);
@@ -189,7 +189,7 @@ static void power_all(struct world *w, uint64_t number)
         if (!w->machines[i].power) continue;
         w->report.marks[MARK_power_cuts]++;
         world_kill(w, i, true);
-        timeline_at(&w->time, w->time.now_ns + f->lasts_ns + i * 37 * MS_NS, on_fault_ends, w,
+        timeline_at(&w->time, w->time.now_ns + f->lasts_ns + i * 37 * NS_PER_MS, on_fault_ends, w,
                     number, i);
     }
 }
@@ -201,7 +201,7 @@ static void kill_for_a_while(struct world *w, uint64_t number, struct machine *m
 
     if (f->kind == FAULT_KILL && f->n == 1) {
         if (w->time.now_ns < w->well_ns) return;
-        w->well_ns = w->time.now_ns + f->lasts_ns + WELL_MS * MS_NS;
+        w->well_ns = w->time.now_ns + f->lasts_ns + WELL_MS * NS_PER_MS;
     }
     w->report.marks[power ? MARK_power_cuts : MARK_kills]++;
     world_kill(w, m->index, power);
@@ -303,7 +303,7 @@ static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
     if (is_cut_off(f)) cut(w, f, true, false);
     if (f->n == TROUBLE_RETURNS) w->waiting[MOMENT_EPOCH] = number + 1;
     if (f->n == TROUBLE_LATE) w->waiting[MOMENT_FENCE] = number + 1;
-    timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2500 * MS_NS), on_force, w,
+    timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2500 * NS_PER_MS), on_force, w,
                 number, 0);
 }
 
@@ -426,10 +426,10 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
          * varied intermediate states. For example, a new leader's first entry may be on
          * the leader's disk but on no other server. */
         const bool unheard = moment == MOMENT_PREPARED || moment == MOMENT_AGAIN;
-        const uint64_t most = moment == MOMENT_ASKED   ? 30 * MS_NS
-                              : unheard                ? MS_NS / 10
-                              : moment == MOMENT_LEADS ? 6 * MS_NS
-                                                       : MS_NS;
+        const uint64_t most = moment == MOMENT_ASKED   ? 30 * NS_PER_MS
+                              : unheard                ? NS_PER_MS / 10
+                              : moment == MOMENT_LEADS ? 6 * NS_PER_MS
+                                                       : NS_PER_MS;
         timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, most), on_moment, w, number,
                     leader);
         return;
@@ -619,7 +619,7 @@ static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t trie
     const struct machine *m =
         &w->machines[f->kind == FAULT_POWER_ALL ? number % w->plan->machines : machine_of(w, f)];
     if (m->process == NULL || m->disk.n_writes > 0) return false;
-    const uint64_t later = prng_range(&w->faults, 100000, 4 * MS_NS);
+    const uint64_t later = prng_range(&w->faults, 100000, 4 * NS_PER_MS);
     timeline_at(&w->time, w->time.now_ns + later, on_fault, w, number, tries + 1);
     return true;
 }
@@ -653,7 +653,7 @@ static void on_supervisor(void *ctx, uint64_t a, uint64_t b)
         if (!m->wanted || m->process != NULL || !m->power || m->recovering) continue;
         world_start(w, i);
     }
-    const uint64_t again = prng_range(&w->faults, 5 * SEC_NS, 8 * SEC_NS);
+    const uint64_t again = prng_range(&w->faults, 5 * NS_PER_SEC, 8 * NS_PER_SEC);
     timeline_at(&w->time, w->time.now_ns + again, on_supervisor, w, 0, 0);
 }
 
@@ -664,7 +664,7 @@ void faults_plan(struct world *w)
         if (!w->schedule.left_out[i])
             timeline_at(&w->time, w->faults_began_ns + w->schedule.faults[i].at_ns, on_fault, w, i,
                         0);
-    timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
+    timeline_at(&w->time, w->faults_began_ns + 5 * NS_PER_SEC, on_supervisor, w, 0, 0);
 }
 
 /* Returns a time at which all faults have ended, and that is not in the past. */
@@ -674,7 +674,7 @@ static uint64_t faults_end_ns(const struct world *w)
 
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const struct fault *f = &w->schedule.faults[i];
-        const uint64_t end = w->faults_began_ns + f->at_ns + f->lasts_ns + SEC_NS;
+        const uint64_t end = w->faults_began_ns + f->at_ns + f->lasts_ns + NS_PER_SEC;
         if (!w->schedule.left_out[i] && end > last) last = end;
     }
     return last;

@@ -15,7 +15,7 @@ enum { LOOK_MS = 100 };
 
 struct census {
     uint32_t valid, changed;
-    struct ekey chosen; /* The key of the valid record with the requested number. */
+    struct engine_key chosen; /* The key of the valid record with the requested number. */
 };
 
 bool flipped_byte_is_planned(const struct plan *plan)
@@ -36,19 +36,19 @@ bool flipped_byte_explains(const struct world *w, struct bytes text)
 /* Counts the records that hold the data of the machine's shards. */
 static struct census count_records(const struct machine *m, uint64_t wanted)
 {
-    const struct kv kv = kv_memory_kv(m->kv);
+    const struct kv kv = kv_memory_as_kv(m->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct census c = {0};
     struct bytes key, value;
 
     for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &key, &value); more;
          more = kv.ops->next(reader, &key, &value)) {
-        const enum kv_check result = kv.ops->last_check(reader);
+        const enum kv_check_result result = kv.ops->last_check(reader);
         if (key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T') continue;
         if (result != KV_VALID)
             c.changed += result != KV_UNCHECKED;
         else if (c.valid++ == wanted)
-            ekey_set(&c.chosen, key);
+            engine_key_set(&c.chosen, key);
     }
     kv.ops->reader_close(kv.engine, reader);
     return c;
@@ -73,7 +73,8 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     m->has_flipped_byte = !is_repaired(m);
-    if (m->has_flipped_byte) timeline_at(time, time->now_ns + LOOK_MS * MS_NS, on_look, m, 0, 0);
+    if (m->has_flipped_byte)
+        timeline_at(time, time->now_ns + LOOK_MS * NS_PER_MS, on_look, m, 0, 0);
 }
 
 void flipped_byte_await_repair(struct machine *m)
@@ -87,7 +88,7 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
     for (uint32_t valid = count_records(m, 0).valid; n > 0 && valid > 0; n--, valid--) {
         const struct census c = count_records(m, prng_below(&w->faults, valid));
         size_t len;
-        uint8_t *stored = kv_memory_stored(m->kv, ekey_bytes(&c.chosen), &len);
+        uint8_t *stored = kv_memory_raw_record(m->kv, engine_key_bytes(&c.chosen), &len);
 
         check(stored != NULL);
         const size_t at = prng_below(&w->faults, len);
@@ -102,11 +103,12 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
 /* Returns whether the replica `s` has writes that each other replica lacks. */
 static bool has_sole_copy(struct world *w, const struct shard *s)
 {
-    const struct vector *own = causal_durable_vector(s->site->causal);
+    const struct version_vector *own = causal_durable_vector(s->site->causal);
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *other = world_replica(&w->machines[i], shard_group(s));
-        if (other != NULL && other != s && vector_covers(causal_vector(other->site->causal), own))
+        if (other != NULL && other != s &&
+            version_vector_covers(causal_vector(other->site->causal), own))
             return false;
     }
     return true;

@@ -12,7 +12,7 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused);
 
 static void look_later(struct world *w, uint64_t number)
 {
-    timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + LOOK_MS * NS_PER_MS, on_look, w, number, 0);
 }
 
 /* ---- deciding whether a disk may be lost now ---- */
@@ -177,8 +177,8 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
         w->report.marks[MARK_renewed]++;
         w->disks_lost--;
         if (finder(w) != NULL && finder(w)->lost_number == number + 1)
-            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * SEC_NS), on_found, w,
-                        finder(w)->index, number + 1);
+            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * NS_PER_SEC), on_found,
+                        w, finder(w)->index, number + 1);
         return;
     } else if (w->bootstrap == NULL && prng_chance(&w->faults, 150)) {
         clients_server(w, META_COMMAND_RENEW, f->a, 0);
@@ -213,7 +213,7 @@ static void on_replace(void *ctx, uint64_t machine, uint64_t unused)
         return;
     }
     clients_server(w, META_COMMAND_RENEW, (uint32_t)machine, 0);
-    timeline_at(&w->time, w->time.now_ns + SEC_NS, on_replace, w, machine, 0);
+    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_replace, w, machine, 0);
 }
 
 void lost_disk_replace(struct world *w, struct machine *m)

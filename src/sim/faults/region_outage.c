@@ -64,7 +64,7 @@ void region_outage_begin(struct world *w, uint64_t number, const struct machine 
         world_kill(w, i, true);
     }
     if (f->n == REGION_LOST_FORCE || f->n == REGION_CUT_FORCE)
-        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, REACTION_MS * MS_NS),
+        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, REACTION_MS * NS_PER_MS),
                     on_force, w, number, 0);
 }
 

@@ -35,7 +35,7 @@ static const struct {
 struct reshard_faults *reshard_faults_new(struct world *w)
 {
     if (!plan_reshards(w->plan)) return NULL;
-    return mem_zero(&w->mem, sizeof(struct reshard_faults));
+    return mem_alloc_zeroed(&w->mem, sizeof(struct reshard_faults));
 }
 
 void reshard_fault_arm(struct world *w, uint64_t number)

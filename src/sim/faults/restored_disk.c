@@ -77,10 +77,10 @@ void restored_disk_save(struct machine *m)
     struct disk_copy *c = m->copy = mem_alloc(&w->mem, sizeof *c);
     copy_files(w, &m->disk, &c->disk);
     c->kv = kv_memory_new(&w->mem);
-    const struct kv to = kv_memory_kv(c->kv);
+    const struct kv to = kv_memory_as_kv(c->kv);
     struct engine_copy copy = {{.run = copy_keys, .writes = true, .ops = to.ops},
-                               kv_memory_kv(m->kv)};
-    const int error = kv_memory_run(c->kv, &copy.job, 0);
+                               kv_memory_as_kv(m->kv)};
+    const int error = kv_memory_run_job(c->kv, &copy.job, 0);
     check(error == 0);
     world_start(w, m->index);
 }

@@ -51,8 +51,8 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
 {
     struct fault f = {.kind = row->kind};
 
-    f.at_ns = prng_below(p, plan->faults_ms) * MS_NS + prng_below(p, MS_NS);
-    f.lasts_ns = prng_range(p, row->short_ms, row->long_ms) * MS_NS;
+    f.at_ns = prng_below(p, plan->faults_ms) * NS_PER_MS + prng_below(p, NS_PER_MS);
+    f.lasts_ns = prng_range(p, row->short_ms, row->long_ms) * NS_PER_MS;
     f.n = row->low + (int64_t)prng_below(p, (uint64_t)(row->high - row->low) + 1);
     f.a = some_machine(plan, p);
     switch (row->kind) {
@@ -143,7 +143,7 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
  * executing requests. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
-    const uint64_t faults_ns = plan->faults_ms * MS_NS;
+    const uint64_t faults_ns = plan->faults_ms * NS_PER_MS;
 
     if (f->kind == FAULT_DISASTER) f->at_ns = faults_ns / 4 + f->at_ns / 8;
     if (f->kind == FAULT_CUT_BOTH || f->kind == FAULT_PAUSE) f->at_ns = f->at_ns * 3 / 8;

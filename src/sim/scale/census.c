@@ -80,7 +80,7 @@ static struct census census_new(struct world *w)
     }
     check(c.meta != NULL && c.meta->n_shards < GROUPS_MAX);
     c.n_shards = c.meta->n_shards;
-    c.shards = mem_zero(&w->mem, (c.n_shards + 1) * sizeof *c.shards);
+    c.shards = mem_alloc_zeroed(&w->mem, (c.n_shards + 1) * sizeof *c.shards);
     visit_replicas(&c, note_leader);
     return c;
 }

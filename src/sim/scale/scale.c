@@ -25,7 +25,7 @@ enum {
 
 static uint64_t now_ms(const struct world *w)
 {
-    return w->time.now_ns / MS_NS;
+    return w->time.now_ns / NS_PER_MS;
 }
 
 /* Runs the world for one interval. Fails if the phase has taken too long. */
@@ -33,7 +33,7 @@ static void advance(struct world *w, uint64_t began_ms, const char *waits_for)
 {
     if (now_ms(w) > began_ms + PHASE_MS_MAX)
         world_fail(w, "after %d s, %s", PHASE_MS_MAX / 1000, waits_for);
-    (void)world_run(w, w->time.now_ns + LOOK_MS * MS_NS, NULL);
+    (void)world_run(w, w->time.now_ns + LOOK_MS * NS_PER_MS, NULL);
 }
 
 static void wait_whole(struct world *w)
@@ -113,12 +113,12 @@ static void form(struct world *w, struct figures *f)
     for (uint32_t i = 0; i < n; i++) {
         struct machine *m = &w->machines[i];
         snprintf(m->zone, sizeof m->zone, "z%u", zone_of(w, i) + 1);
-        m->limits.replace_after_ns = SCALE_REPLACE_AFTER_MS * MS_NS;
+        m->limits.replace_after_ns = SCALE_REPLACE_AFTER_MS * NS_PER_MS;
         m->limits.wal_segment_bytes = SEGMENT_BYTES;
         m->limits.wal_keep_bytes = m->limits.log_cache_bytes = LOG_BYTES;
         m->limits.log_bytes_checkpoint = LOG_BYTES;
         world_start(w, i);
-        (void)world_run(w, w->time.now_ns + STARTING_MS * MS_NS / n, NULL);
+        (void)world_run(w, w->time.now_ns + STARTING_MS * NS_PER_MS / n, NULL);
     }
     wait_whole(w);
     figure_record(f, FIGURE_forming_ms, now_ms(w));
@@ -154,7 +154,7 @@ static void measure_idle(struct world *w, struct figures *f)
     const uint64_t entries = meta_entries(w), n = w->plan->machines;
     const uint64_t seconds = IDLE_MS / 1000;
 
-    (void)world_run(w, w->time.now_ns + IDLE_MS * MS_NS, NULL);
+    (void)world_run(w, w->time.now_ns + IDLE_MS * NS_PER_MS, NULL);
     const struct load all_now = load_of_all(w), own_now = load_of(leader);
     figure_record(f, FIGURE_idle_sends, (all_now.sends - all.sends) / n / seconds);
     figure_record(f, FIGURE_idle_bytes, (all_now.bytes - all.bytes) / n / seconds);
@@ -211,7 +211,7 @@ static void recover(struct world *w, struct figures *f, enum figure writable, en
     while (census_unwritable(w) > 0)
         advance(w, began_ms, "a shard is not writable");
     figure_record(f, writable, now_ms(w) - began_ms);
-    (void)world_run(w, (began_ms + SCALE_REPLACE_AFTER_MS) * MS_NS, NULL);
+    (void)world_run(w, (began_ms + SCALE_REPLACE_AFTER_MS) * NS_PER_MS, NULL);
     const struct machine *leader = census_meta_leader(w);
     const struct load before = load_of(leader);
     wait_whole(w);

@@ -51,7 +51,7 @@ static struct archiver_stream *add_stream(struct archiver *a, struct bytes name,
     s->caller.replied = replied;
     s->caller.gone = gone;
     s->caller.ctx = s;
-    horizon_add(&a->horizon, s->shard, has_snapshot, 0);
+    horizon_add_stream(&a->horizon, s->shard, has_snapshot, 0);
     return s;
 }
 
@@ -95,11 +95,11 @@ static void take_entry(struct archiver_stream *s, const struct feed_reply_entry 
     r.kind = term == 0 || e->snapshot.len > 0 ? ARCHIVED_SNAPSHOT : ARCHIVED_ENTRY;
     buf_put(&a->effects, e->effects.at, e->effects.len);
     if (e->effects.len > 0 || e->txn.len > 0) put_record(a, r);
-    if (term != 0) horizon_note_entry(&a->horizon, s->shard, r.entry.index, r.entry.time_ms);
+    if (term != 0) horizon_on_entry(&a->horizon, s->shard, r.entry.index, r.entry.time_ms);
     if (e->next.len == 0) return;
     for (struct cursor in = json_children(e->next); json_next(&in, NULL, &successor);)
         add_successor(a, s->shard, successor);
-    horizon_finish(&a->horizon, s->shard);
+    horizon_finish_stream(&a->horizon, s->shard);
     s->is_finished = true;
 }
 
@@ -111,10 +111,10 @@ static void take_info(struct archiver_stream *s, struct bytes reply)
     uint64_t term, first_index = 0;
     int64_t n;
 
-    check(reply_read_head(&in, '*', &n));
-    while (reply_read_bulk(&in, &name) && reply_read_whole(&in, &value)) {
+    check(reply_read_header(&in, '*', &n));
+    while (reply_read_bulk(&in, &name) && reply_read_any(&in, &value)) {
         struct cursor text = cursor_of(value);
-        if (bytes_equal(name, BYTES_OF("time"))) info.time_ms = workload_counter_value(value);
+        if (bytes_equal(name, BYTES_OF("time"))) info.watermark_ms = workload_counter_value(value);
         if (bytes_equal(name, BYTES_OF("prepared-index")))
             info.prepared_index = (uint64_t)workload_counter_value(value);
         if (bytes_equal(name, BYTES_OF("last-generated-id")) && reply_read_bulk(&text, &value))
@@ -123,7 +123,7 @@ static void take_info(struct archiver_stream *s, struct bytes reply)
             feed_reply_split_id(value, &term, &first_index);
     }
     info.is_empty = first_index == info.last_index;
-    horizon_note_info(&s->archiver->horizon, s->shard, &info);
+    horizon_on_stream_info(&s->archiver->horizon, s->shard, &info);
 }
 
 static void replied(void *ctx, struct bytes reply)
@@ -134,14 +134,14 @@ static void replied(void *ctx, struct bytes reply)
     const uint32_t pause_ms = prng_chance(&a->prng, STALL_PER_MILLE) ? STALL_MS : PAUSE_MS;
 
     s->waits = false;
-    s->next_ns = a->world->time.now_ns + prng_below(&a->prng, pause_ms * MS_NS);
+    s->next_ns = a->world->time.now_ns + prng_below(&a->prng, pause_ms * NS_PER_MS);
     a->has_stopped |= reply_begins(reply, "-GONE") || reply_begins(reply, "-LOST");
     if (a->has_stopped || reply_begins(reply, "-")) return;
     if (s->asked_info) {
         take_info(s, reply);
         return;
     }
-    if (feed_reply_open(reply).left == 0) horizon_note_idle(&a->horizon, s->shard);
+    if (feed_reply_open(reply).left == 0) horizon_on_empty_read(&a->horizon, s->shard);
     for (struct feed_reply r = feed_reply_open(reply); feed_reply_next(&r, &entry);)
         take_entry(s, &entry);
 }
@@ -151,7 +151,7 @@ static void ask(struct archiver_stream *s)
     struct archiver *a = s->archiver;
     char text[3 * ARCHIVER_TEXT_MAX];
 
-    s->asked_info = !s->asked_info && horizon_wants_info(&a->horizon, s->shard);
+    s->asked_info = !s->asked_info && horizon_needs_stream_info(&a->horizon, s->shard);
     if (s->asked_info)
         snprintf(text, sizeof text, "XINFO STREAM %s\r\n", s->name);
     else
@@ -188,7 +188,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
             !s->waits && w->time.now_ns >= s->next_ns)
             ask(s);
     }
-    timeline_at(&w->time, w->time.now_ns + TICK_MS * MS_NS, on_tick, a, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + TICK_MS * NS_PER_MS, on_tick, a, 0, 0);
 }
 
 void archiver_begin(struct archiver *a, struct world *w, struct bytes reply)
@@ -203,7 +203,7 @@ void archiver_begin(struct archiver *a, struct world *w, struct bytes reply)
     a->horizon.bug_skips_prepared = w->mutant == MUTANT_horizon_skips_prepared;
     a->records = buf_new(&w->mem);
     a->effects = buf_new(&w->mem);
-    check(reply_read_head(&in, '*', &n));
+    check(reply_read_header(&in, '*', &n));
     while (reply_read_bulk(&in, &name))
         (void)add_stream(a, name, false);
     on_tick(a, 0, 0);

@@ -25,7 +25,7 @@ struct archiver_record {
 
 struct archiver_stream {
     struct archiver *archiver;
-    struct caller caller;
+    struct caller_permissions caller;
     uint32_t shard;
     char name[ARCHIVER_TEXT_MAX], id[ARCHIVER_TEXT_MAX];
     uint32_t n_sources; /* The sources that have not finished. */

@@ -68,7 +68,7 @@ static uint64_t last_change_ns(const struct world *w)
 
 static bool was_stable_at(const struct world *w, uint64_t then_ns)
 {
-    return then_ns >= last_change_ns(w) + STABLE_MS * MS_NS;
+    return then_ns >= last_change_ns(w) + STABLE_MS * NS_PER_MS;
 }
 
 static bool has_link(const struct world *w, uint32_t a, uint32_t b)
@@ -128,7 +128,7 @@ static void check_leaders(struct world *w, struct links_state *all)
 static void check_waiting(const struct workload_client *m)
 {
     struct world *w = m->run->world;
-    const uint64_t limit_ns = (m->sleeps ? RELEASED_MS : PROMPT_MS) * MS_NS;
+    const uint64_t limit_ns = (m->sleeps ? RELEASED_MS : PROMPT_MS) * NS_PER_MS;
     const uint64_t since_ns = w->time.now_ns - limit_ns;
 
     if (!m->waits || m->caller.asked_ns + limit_ns > w->time.now_ns) return;
@@ -152,16 +152,16 @@ static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
     if (run->done) return;
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
         check_waiting(&run->clients[i]);
-    if (all->owed_ns != 0 && now_ns > all->owed_ns + PROMPT_MS * MS_NS) {
+    if (all->owed_ns != 0 && now_ns > all->owed_ns + PROMPT_MS * NS_PER_MS) {
         if (is_connected_since(w, all->owed_ns))
             world_fail(w, "the subscriber misses a published message (B2)");
         all->owed_ns = 0;
     }
-    if (is_connected_since(w, now_ns) && now_ns >= last_change_ns(w) + BALANCED_MS * MS_NS)
+    if (is_connected_since(w, now_ns) && now_ns >= last_change_ns(w) + BALANCED_MS * NS_PER_MS)
         check_leaders(w, all);
     else
         all->terms = 0;
-    timeline_at(&w->time, now_ns + CHECK_MS * MS_NS, on_check, run, 0, 0);
+    timeline_at(&w->time, now_ns + CHECK_MS * NS_PER_MS, on_check, run, 0, 0);
 }
 
 /* ---- clients ---- */

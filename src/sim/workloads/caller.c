@@ -4,7 +4,7 @@
 
 enum { PATIENCE_MS = 15000, DIAL_MS = 3000 };
 
-void caller_ask(struct caller *c, const char *text)
+void caller_ask(struct caller_permissions *c, const char *text)
 {
     const size_t sent = net_send(&c->world->net, c->stream, 0, bytes_of_str(text));
 
@@ -14,7 +14,7 @@ void caller_ask(struct caller *c, const char *text)
     c->asked_ns = c->world->time.now_ns;
 }
 
-void caller_give_up(struct caller *c)
+void caller_give_up(struct caller_permissions *c)
 {
     c->gone(c->ctx);
     c->in.len = 0;
@@ -23,24 +23,24 @@ void caller_give_up(struct caller *c)
     c->up = c->stalls = false;
 }
 
-void caller_next(struct caller *c)
+void caller_next(struct caller_permissions *c)
 {
     c->target = (c->target + 1) % c->world->plan->machines;
 }
 
-static void take_replies(struct caller *c)
+static void take_replies(struct caller_permissions *c)
 {
     while (c->in.len > 0) {
         struct cursor in = cursor_of(buf_bytes(&c->in));
         struct bytes reply;
 
-        if (!reply_read_whole(&in, &reply)) return;
+        if (!reply_read_any(&in, &reply)) return;
         c->replied(c->ctx, reply);
-        if (c->stream != NULL) buf_cut_front(&c->in, reply.len);
+        if (c->stream != NULL) buf_remove_prefix(&c->in, reply.len);
     }
 }
 
-static void take_bytes(struct caller *c)
+static void take_bytes(struct caller_permissions *c)
 {
     struct parsed_reply a;
     struct buf *arrived = net_readable(c->stream, 0);
@@ -53,17 +53,17 @@ static void take_bytes(struct caller *c)
     }
     while (c->stream != NULL && parse_reply(buf_bytes(&c->in), &a) == PARSED_WHOLE) {
         c->answered(c->ctx, &a);
-        if (c->stream != NULL) buf_cut_front(&c->in, a.used);
+        if (c->stream != NULL) buf_remove_prefix(&c->in, a.used);
     }
 }
 
-void caller_resume(struct caller *c)
+void caller_resume(struct caller_permissions *c)
 {
     c->stalls = false;
     take_bytes(c);
 }
 
-void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
+void caller_stream(struct caller_permissions *c, struct net_stream *s, enum input_kind kind)
 {
     /* The event is for an old connection, which the client abandoned while connecting. */
     if (c->stream != s) {
@@ -91,18 +91,18 @@ void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
     }
 }
 
-void caller_attach(struct caller *c, struct world *w)
+void caller_attach(struct caller_permissions *c, struct world *w)
 {
-    *c = (struct caller){.world = w,
-                         .node = ATTACHED_NODE,
-                         .target = w->n_attached_callers++ % w->plan->machines,
-                         .in = buf_new(&w->mem)};
+    *c = (struct caller_permissions){.world = w,
+                                     .node = ATTACHED_NODE,
+                                     .target = w->n_attached_callers++ % w->plan->machines,
+                                     .in = buf_new(&w->mem)};
 }
 
-bool caller_tick(struct caller *c, bool waits)
+bool caller_tick(struct caller_permissions *c, bool waits)
 {
     struct world *w = c->world;
-    const uint64_t most_ns = (c->up ? PATIENCE_MS : DIAL_MS) * MS_NS;
+    const uint64_t most_ns = (c->up ? PATIENCE_MS : DIAL_MS) * NS_PER_MS;
 
     if (c->stream != NULL && (!c->up || waits) && w->time.now_ns > c->asked_ns + most_ns) {
         caller_next(c);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The connection of a simulated client. The connection sends commands to one server and
  * passes the replies to callbacks. If the server does not reply in time, the connection
- * moves to the next server. A struct caller must never move or be freed, because its
+ * moves to the next server. A struct caller_permissions must never move or be freed, because its
  * streams point to it. */
 #ifndef SENNIT_SIM_CALLER_H
 #define SENNIT_SIM_CALLER_H
@@ -9,7 +9,7 @@
 #include "sim/workloads/reply.h"
 #include "sim/world/world.h"
 
-struct caller {
+struct caller_permissions {
     struct world *world;
     uint32_t node;
     struct net_stream *stream; /* NULL if not connected. */
@@ -31,20 +31,20 @@ struct caller {
 
 /* Initializes `c` as a connection to the next server in turn. A run may have any number of
  * them. The client must then set the callbacks. */
-void caller_attach(struct caller *c, struct world *w);
+void caller_attach(struct caller_permissions *c, struct world *w);
 /* Handles a network event on the stream `s`. */
-void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind);
+void caller_stream(struct caller_permissions *c, struct net_stream *s, enum input_kind kind);
 /* Reconnects if the connection is closed or has timed out. The workload must call this
  * function regularly, with `waits` set if the client is waiting for a reply. Returns
  * whether the connection is open. */
-bool caller_tick(struct caller *c, bool waits);
+bool caller_tick(struct caller_permissions *c, bool waits);
 /* Sends `text`, which holds one or more complete commands. */
-void caller_ask(struct caller *c, const char *text);
+void caller_ask(struct caller_permissions *c, const char *text);
 /* Ends a stall, and reads what has arrived meanwhile. */
-void caller_resume(struct caller *c);
+void caller_resume(struct caller_permissions *c);
 /* Closes the connection and calls the `gone` callback. */
-void caller_give_up(struct caller *c);
+void caller_give_up(struct caller_permissions *c);
 /* Makes the next connection go to the next server. */
-void caller_next(struct caller *c);
+void caller_next(struct caller_permissions *c);
 
 #endif

@@ -84,9 +84,9 @@ static bool all_have_checkpoints(struct world *w, uint64_t keys)
         struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
         if (shard == NULL) continue;
         const struct store *store = shard_store(shard);
-        const bool is_current = store_base(store).index.v == shard_applied(shard).v;
-        all = all && is_current && store_count(store) >= keys;
-        if (is_current || store_is_frozen(store)) continue;
+        const bool is_current = store_checkpoint_base(store).index.v == shard_applied(shard).v;
+        all = all && is_current && store_key_count(store) >= keys;
+        if (is_current || store_has_frozen_memtable(store)) continue;
         struct server *s = w->machines[i].process->server;
         shard_want_checkpoint(shard);
         group_state_touch(s, server_group_state_find(s, shard_group(shard)));
@@ -100,7 +100,7 @@ static void ask(struct workload_client *m)
     struct workload_run *run = m->run;
     struct catch_up_run *c = run->state;
     struct world *w = run->world;
-    const bool has_settled = w->time.now_ns > c->began_ns + SETTLE_MS * MS_NS;
+    const bool has_settled = w->time.now_ns > c->began_ns + SETTLE_MS * NS_PER_MS;
 
     if (m->number != 0) return;
     switch (c->phase) {
@@ -155,10 +155,10 @@ static void inspect(struct workload_run *run, const struct machine *m)
     if (traffic > data / TRAFFIC_PART)
         world_fail(w, "%s transferred %" PRIu64 " bytes to catch up (CU2)", m->name, traffic);
     if (counts.snapshots_installed == 0 || counts.snapshot_bytes_reused < data) return;
-    world_log(w, "%s caught up in %" PRIu64 " ms, with %" PRIu64 " bytes", m->name, took_ns / MS_NS,
-              traffic);
-    if (took_ns > ROUND_TRIPS_MAX * distance_rtt_ns(w) + LOCAL_MS * MS_NS)
-        world_fail(w, "%s took %" PRIu64 " ms to catch up (CU3)", m->name, took_ns / MS_NS);
+    world_log(w, "%s caught up in %" PRIu64 " ms, with %" PRIu64 " bytes", m->name,
+              took_ns / NS_PER_MS, traffic);
+    if (took_ns > ROUND_TRIPS_MAX * distance_rtt_ns(w) + LOCAL_MS * NS_PER_MS)
+        world_fail(w, "%s took %" PRIu64 " ms to catch up (CU3)", m->name, took_ns / NS_PER_MS);
     enter(run, ENDED);
 }
 

@@ -48,7 +48,7 @@ void client_send_output(struct client *c)
 {
     if (c->stream == NULL || !c->up || c->out.len == 0) return;
     const size_t taken = net_send(&c->all->world->net, c->stream, 0, buf_bytes(&c->out));
-    buf_cut_front(&c->out, taken);
+    buf_remove_prefix(&c->out, taken);
 }
 
 void client_expect(struct client *c, enum pending_kind kind, struct object *o, uint32_t op,
@@ -78,9 +78,9 @@ static void check_latency(const struct client *c, const struct pending *p)
     /* Across regions, a request may wait four round trips for each client that shares its
      * hash slot. A sealing round of a resharding may take 16 more. */
     const uint64_t trips = 4 * WORLD_CLIENTS_MAX + (plan_reshards(w->plan) ? 16 : 0);
-    if (ms != 0 && !p->awaits_start && ns > ms * MS_NS + distance_rtt_ns(w) * trips)
+    if (ms != 0 && !p->awaits_start && ns > ms * NS_PER_MS + distance_rtt_ns(w) * trips)
         world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s", c->index,
-                   ns / MS_NS, c->target + 1, p->object == NULL ? "" : p->object->key);
+                   ns / NS_PER_MS, c->target + 1, p->object == NULL ? "" : p->object->key);
 }
 
 static void handle_reply(struct client *c, const struct parsed_reply *a)
@@ -119,7 +119,7 @@ static void take_bytes(struct client *c)
         if (r == PARSED_MORE) break;
         if (r == PARSED_BROKEN) world_fail(c->all->world, "a client cannot parse a reply");
         handle_reply(c, &a);
-        buf_cut_front(&c->in, a.used);
+        buf_remove_prefix(&c->in, a.used);
     }
     client_send_output(c);
 }
@@ -201,16 +201,16 @@ static void tick_later(struct client *c)
     /* Most pauses are short, so that the operations of different clients overlap. */
     const uint64_t gap = c->pace * prng_range(&c->prng, 1, prng_chance(&c->prng, 700) ? 60 : 400);
 
-    timeline_at(&w->time, w->time.now_ns + gap * MS_NS + prng_below(&c->prng, MS_NS), on_tick, w,
-                c->index, 0);
+    timeline_at(&w->time, w->time.now_ns + gap * NS_PER_MS + prng_below(&c->prng, NS_PER_MS),
+                on_tick, w, c->index, 0);
 }
 
 static bool is_stuck(const struct client *c)
 {
     const uint64_t now = c->all->world->time.now_ns;
 
-    if (c->n_pending > 0) return now > c->pending[0].asked_ns + 9 * SEC_NS;
-    return c->stream != NULL && !c->up && now > c->dialed_ns + 4 * SEC_NS;
+    if (c->n_pending > 0) return now > c->pending[0].asked_ns + 9 * NS_PER_SEC;
+    return c->stream != NULL && !c->up && now > c->dialed_ns + 4 * NS_PER_SEC;
 }
 
 static void read_finally(struct client *c)
@@ -278,7 +278,7 @@ static const char *policy_of(const struct world *w)
 
 struct clients *clients_new(struct world *w)
 {
-    struct clients *cs = mem_zero(&w->mem, sizeof *cs);
+    struct clients *cs = mem_alloc_zeroed(&w->mem, sizeof *cs);
     struct prng p = prng_for(w->seed, PRNG_CLIENTS);
 
     cs->world = w;

@@ -37,7 +37,7 @@ struct cached {
 struct caching_client {
     struct caching_clients *all;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     uint32_t waits; /* Number of outstanding replies. */
     enum { ASKED_NOTHING = 0, ASKED_OTHER, ASKED_KEY, ASKED_WRITE } asked;
     uint32_t key;
@@ -59,7 +59,7 @@ struct caching_clients {
 
 static uint32_t key_now(const struct caching_clients *all)
 {
-    return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * MS_NS) % KEYS);
+    return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * NS_PER_MS) % KEYS);
 }
 
 /* Parses the number after `prefix` into `n`. Returns false if the key does not have that
@@ -125,7 +125,7 @@ static void check_results(const struct caching_client *c)
 
     for (uint32_t key = 0; key <= key_now(c->all); key++) {
         const uint64_t since_ns = c->cache[key].stale_ns;
-        if (since_ns != 0 && w->time.now_ns > since_ns + STALE_MS * MS_NS)
+        if (since_ns != 0 && w->time.now_ns > since_ns + STALE_MS * NS_PER_MS)
             world_fail(w, "own:C%u stays stale in a cache at s%u (E3)", key, c->caller.target + 1);
     }
 }
@@ -215,8 +215,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else
             read_next(c);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS), on_tick, w,
-                number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, NS_PER_MS, most_ms * NS_PER_MS),
+                on_tick, w, number, 0);
 }
 
 /* ---- lifecycle ---- */
@@ -225,19 +225,19 @@ struct caching_clients *caching_clients_new(struct world *w)
 {
     if (!w->plan->caching_clients) return NULL;
 
-    struct caching_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct caching_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->world = w;
     for (uint32_t i = 0; i < CLIENTS + WRITERS; i++) {
         struct caching_client *c = &all->list[i];
         c->all = all;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 520 + i);
-        c->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = answered,
-                                    .gone = gone,
-                                    .ctx = c};
+        c->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = answered,
+                                                .gone = gone,
+                                                .ctx = c};
     }
     return all;
 }

@@ -17,7 +17,7 @@
 static struct object *object_new(struct clients *cs, struct prng *p, enum object_kind kind)
 {
     struct world *w = cs->world;
-    struct object *o = mem_zero(&w->mem, sizeof *o);
+    struct object *o = mem_alloc_zeroed(&w->mem, sizeof *o);
     char space[24];
 
     o->own_space = (w->plan->traits & PLAN_KEYSPACES) != 0 && kind != OBJECT_BANK;

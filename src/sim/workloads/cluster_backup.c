@@ -19,7 +19,7 @@ enum { GROUPS_MAX = 16 };
 /* The connection to one server. */
 struct one {
     struct cluster_backup_client *all;
-    struct caller caller;
+    struct caller_permissions caller;
     bool waits;
     /* The Raft groups that this server leads and has listed in the reply to BACKUP
      * HOLD. */
@@ -253,8 +253,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
         any = caller_tick(&h->list[i].caller, h->list[i].waits) || any;
     }
     if (any && h->phase == RESTS && !h->finished && !h->failed) hold(h);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * MS_NS, SEC_NS), on_tick, w, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * NS_PER_MS, NS_PER_SEC), on_tick,
+                w, 0, 0);
 }
 
 struct cluster_backup_client *cluster_backup_client_new(struct world *w)
@@ -262,7 +262,7 @@ struct cluster_backup_client *cluster_backup_client_new(struct world *w)
     if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_CROSS_SHARD) == 0)
         return NULL;
 
-    struct cluster_backup_client *h = mem_zero(&w->mem, sizeof *h);
+    struct cluster_backup_client *h = mem_alloc_zeroed(&w->mem, sizeof *h);
     h->world = h->copy.world = w;
     h->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
     for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)

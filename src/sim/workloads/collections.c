@@ -75,7 +75,7 @@ struct deed {
 struct collection_client {
     struct collection_clients *all;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     uint32_t waits; /* Number of outstanding replies. Only the last reply is checked. */
     /* The transaction in progress. `deed.n` is 0 if the pending command is not a
      * transaction. */
@@ -341,7 +341,7 @@ static void check_results(struct collection_client *c, struct cursor in)
 {
     struct bytes told, trail = {NULL, 0};
 
-    check(reply_read_whole(&in, &told));
+    check(reply_read_any(&in, &told));
     struct cursor first = cursor_of(told);
     check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
     follow(c, trail);
@@ -353,7 +353,7 @@ static void check_results(struct collection_client *c, struct cursor in)
     const struct collection_model before = c->model;
     for (uint32_t i = 0; i < c->deed.n; i++) {
         struct bytes expected = run(c, &c->deed.steps[i]);
-        check(reply_read_whole(&in, &told));
+        check(reply_read_any(&in, &told));
         if (i + 1 == c->deed.n && c->deed.ending != ENDS_WELL) {
             expected = bytes_of_str(endings[c->deed.ending].error);
             if (told.len > expected.len) told.len = expected.len;
@@ -391,7 +391,7 @@ static void answered(void *ctx, struct bytes reply)
         return;
     }
     const bool is_error = is_stopped(d) || (d->scripted && d->ending == ENDS_FAILING);
-    if (!is_error && reply_read_head(&in, '*', &n)) {
+    if (!is_error && reply_read_header(&in, '*', &n)) {
         check_results(c, in);
         owe(c);
         return;
@@ -430,9 +430,9 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
     if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0) (c->all->ends ? survey : act)(c);
     /* Send a burst of requests in the first 50 ms of each second, so that the leader has
      * several uncommitted log entries at the same time. */
-    const uint64_t most_ms = w->time.now_ns % SEC_NS < 50 * MS_NS ? 5 : 200;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS), on_tick, w,
-                number, 0);
+    const uint64_t most_ms = w->time.now_ns % NS_PER_SEC < 50 * NS_PER_MS ? 5 : 200;
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, NS_PER_MS, most_ms * NS_PER_MS),
+                on_tick, w, number, 0);
 }
 
 static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
@@ -446,14 +446,14 @@ static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
                             bytes_of_str(model_key_name(all->kind, MODEL_FLEETING)));
     for (uint32_t i = 0; i < CLIENTS; i++)
         all->tidy &= all->list[i].surveyed == MODEL_KEYS;
-    if (!all->tidy) timeline_at(&w->time, w->time.now_ns + AUDIT_MS * MS_NS, on_audit, w, 0, 0);
+    if (!all->tidy) timeline_at(&w->time, w->time.now_ns + AUDIT_MS * NS_PER_MS, on_audit, w, 0, 0);
 }
 
 struct collection_clients *collection_clients_new(struct world *w)
 {
     if (!w->plan->collection_clients) return NULL;
 
-    struct collection_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct collection_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->world = w;
     all->kind = w->plan->long_strings   ? MODEL_STRINGS
                 : w->plan->small_hashes ? MODEL_SMALL_HASHES
@@ -467,13 +467,13 @@ struct collection_clients *collection_clients_new(struct world *w)
         c->all = all;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 900 + i);
         c->trail = buf_new(&w->mem);
-        c->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .replied = answered,
-                                    .gone = gone,
-                                    .ctx = c};
+        c->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .replied = answered,
+                                                .gone = gone,
+                                                .ctx = c};
     }
     return all;
 }

@@ -85,8 +85,8 @@ static void check_lengths(struct world *w, struct bytes reply)
     struct cursor in = cursor_of(reply);
     int64_t n, sum = 0;
 
-    check(reply_read_head(&in, '*', &n) && n == SHARDS);
-    while (reply_read_head(&in, ':', &n))
+    check(reply_read_header(&in, '*', &n) && n == SHARDS);
+    while (reply_read_header(&in, ':', &n))
         sum += n;
     if (sum != SHARDS * ELEMENTS)
         world_fail(w, "the lists have %d elements, not %d (CO3)", (int)sum, SHARDS * ELEMENTS);
@@ -96,12 +96,12 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
     struct contention *c = m->run->state;
     struct world *w = m->run->world;
-    const uint64_t ms = (w->time.now_ns - c->sent_ns[m->number]) / MS_NS;
+    const uint64_t ms = (w->time.now_ns - c->sent_ns[m->number]) / NS_PER_MS;
 
     if (fate != FATE_DONE)
         world_fail(w, "a transaction of client %u failed in a healthy cluster (CO1): %.*s",
                    m->number, (int)reply.len, (const char *)reply.at);
-    if (ms > REPLY_MS + REPLY_ROUND_TRIPS * distance_rtt_ns(m->run->world) / MS_NS)
+    if (ms > REPLY_MS + REPLY_ROUND_TRIPS * distance_rtt_ns(m->run->world) / NS_PER_MS)
         world_fail(w, "client %u waited %u ms for a transaction (CO2)", m->number, (unsigned)ms);
     m->waits = --c->replies_left[m->number] > 0;
     if (m->waits) return;

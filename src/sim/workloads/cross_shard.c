@@ -290,11 +290,11 @@ static void ask(struct one *c)
 static enum deed_state state_of_error(const struct one *c, const struct deed *d, struct bytes text)
 {
     if (d->form == FORM_KEYSPACE) return DEED_REFUSED;
-    if (d->lacks && bytes_equal(text, bytes_of_str(error_row(ERROR_NO_SUCH_KEY)->text)))
+    if (d->lacks && bytes_equal(text, bytes_of_str(error_by_code(ERROR_NO_SUCH_KEY)->text)))
         return DEED_REFUSED;
     reshard_check_error(c->all->world, text);
     for (enum error_code o = ERROR_NONE + 1; o < ERROR_END; o++) {
-        const struct error_row *row = error_row(o);
+        const struct error_info *row = error_by_code(o);
         const size_t len = strlen(row->code);
         if (text.len <= len || text.at[len] != ' ' || memcmp(text.at, row->code, len) != 0)
             continue;
@@ -442,7 +442,7 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
         w->cross_shard->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS, on_tick, w,
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * NS_PER_MS, on_tick, w,
                 index, 0);
 }
 
@@ -450,7 +450,7 @@ struct cross_shard *cross_shard_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_CROSS_SHARD) == 0) return NULL;
 
-    struct cross_shard *x = mem_zero(&w->mem, sizeof *x);
+    struct cross_shard *x = mem_alloc_zeroed(&w->mem, sizeof *x);
     x->world = w;
     for (uint32_t i = 0; i < PLACES; i++)
         x->places[i] = UINT32_MAX;
@@ -459,13 +459,13 @@ struct cross_shard *cross_shard_new(struct world *w)
         c->all = x;
         c->index = i;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 500 + i);
-        c->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = handle_reply,
-                                    .gone = lose_reply,
-                                    .ctx = c};
+        c->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = handle_reply,
+                                                .gone = lose_reply,
+                                                .ctx = c};
     }
     return x;
 }
@@ -580,7 +580,7 @@ static void note_part(struct world *w, const struct effect *e)
         const struct process *process = w->machines[i].process;
         struct tries *t = &w->cross_shard->tries[i];
         if (process == NULL || server_self(process->server).v != server) continue;
-        if (e->kind == EFFECT_CLEAR) {
+        if (e->kind == EFFECT_DELETE) {
             t->again |= number == t->newest;
         } else if (e->value.at[1] == TXN_PREPARED && number > t->newest) {
             faults_moment(w, MOMENT_PREPARED, i);
@@ -614,9 +614,9 @@ static void note_effect(struct cross_shard *x, uint64_t index, const struct effe
 
     if (is_numbered(e->key, "own:k", &number)) {
         if (e->kind == EFFECT_PUT) note_version(x, number, index, e->value);
-        if (e->kind == EFFECT_CLEAR && ends) note_end(x, number, index);
+        if (e->kind == EFFECT_DELETE && ends) note_end(x, number, index);
     } else if (is_numbered(e->key, "own:s", &number)) {
-        x->deeds[number].besides += e->kind == EFFECT_CLEAR && !ends;
+        x->deeds[number].besides += e->kind == EFFECT_DELETE && !ends;
     } else if (is_numbered(e->key, "stray:k", &number) && e->kind == EFFECT_PUT) {
         x->deeds[last_word(e->value, &before)].besides++;
     }
@@ -630,7 +630,7 @@ void cross_shard_committed(struct world *w, struct group_id group, uint64_t inde
     if (w->cross_shard == NULL || group.v == 0) return;
     w->cross_shard->gaps |= e == NULL;
     if (e == NULL || e->kind != RAFT_COMMAND) return;
-    struct cursor in = entry_effects(e->payload, NULL);
+    struct cursor in = entry_effects_cursor(e->payload, NULL);
     /* A resharding moves keys to shards with higher group ids, so this number orders the
      * changes of a key across shards. */
     const uint64_t order = (uint64_t)group.v << 32 | index;

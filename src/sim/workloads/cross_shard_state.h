@@ -125,7 +125,7 @@ struct one {
     struct cross_shard *all;
     uint32_t index;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     uint32_t answers_left; /* Number of outstanding replies. */
     uint32_t deed;
     /* The client's last request was a WATCH, so the client's next request is an EXEC. */

@@ -105,7 +105,7 @@ static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
     }
     run->done = complete && state->healthy + 1 == 1u << w->plan->machines;
     if (!run->done)
-        timeline_at(&w->time, w->time.now_ns + POLL_MS * MS_NS, on_poll, run, polls + 1, 0);
+        timeline_at(&w->time, w->time.now_ns + POLL_MS * NS_PER_MS, on_poll, run, polls + 1, 0);
 }
 
 static void begin(struct workload_run *run)

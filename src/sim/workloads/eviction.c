@@ -174,7 +174,7 @@ static void check_caches(const struct workload_run *run)
 
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {
         const struct cache_client *c = &r->clients[i];
-        const struct caller *caller = &run->clients[i].caller;
+        const struct caller_permissions *caller = &run->clients[i].caller;
         if (!caller->up || caller->conns != c->connection) continue;
         for (uint32_t key = 0; key < r->n_cached; key++)
             if (c->is_cached[key] && r->is_evicted[key])
@@ -189,7 +189,7 @@ static void ask_at_end(struct workload_client *m, struct eviction_run *r)
     const uint64_t now_ns = m->run->world->time.now_ns;
 
     if (r->idle_ns == 0 || workload_waits(m->run)) r->idle_ns = now_ns;
-    if (now_ns < r->idle_ns + INVALIDATION_MS * MS_NS) return;
+    if (now_ns < r->idle_ns + INVALIDATION_MS * NS_PER_MS) return;
     if (!r->has_final_options) {
         check_caches(m->run);
         c->request = REQUEST_LAST_ALTER;
@@ -204,7 +204,7 @@ static void ask_at_end(struct workload_client *m, struct eviction_run *r)
         workload_send(m, "KEYSPACE FLUSH own");
     } else if (r->n_tagged == TAGGED_KEYS) {
         m->run->done = true;
-    } else if (now_ns >= r->flushed_ns + SAMPLE_MS * MS_NS) {
+    } else if (now_ns >= r->flushed_ns + SAMPLE_MS * NS_PER_MS) {
         c->request = REQUEST_TAGGED;
         workload_send(m, "SETRANGE own:{tag}%u %u x", r->n_tagged, TAGGED_BYTES);
     }
@@ -224,7 +224,7 @@ static void ask(struct workload_client *m)
     } else if (m->run->ends) {
         if (m->number == 0) ask_at_end(m, r);
     } else if (m->number == 0 && now_ns >= r->alter_at_ns && r->n_alters < ALTERS) {
-        r->alter_at_ns = now_ns + prng_below(&m->prng, ALTER_MS * MS_NS);
+        r->alter_at_ns = now_ns + prng_below(&m->prng, ALTER_MS * NS_PER_MS);
         send_alter(m, ++r->n_alters == ALTERS);
     } else if (r->n_cached >= CACHED_RECENT && prng_chance(&m->prng, 250)) {
         c->request = REQUEST_READ;
@@ -285,7 +285,7 @@ static void begin(struct workload_run *run)
 
     r->world = run->world;
     r->check = eviction_check_new(run->world, (struct eviction_listener){evicted, r});
-    r->alter_at_ns = run->world->time.now_ns + ALTER_MS * MS_NS;
+    r->alter_at_ns = run->world->time.now_ns + ALTER_MS * NS_PER_MS;
 }
 
 const struct workload workload_eviction = {

@@ -323,9 +323,9 @@ static void check_list(const struct workload_client *m, const struct op *op, str
     int64_t n = 0, number = 0;
 
     if (op->kind == OP_SCAN)
-        expect_form(m, reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &text) &&
+        expect_form(m, reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &text) &&
                            bytes_equal(text, BYTES_OF("0")));
-    expect_form(m, reply_read_head(&in, '*', &n));
+    expect_form(m, reply_read_header(&in, '*', &n));
     while (n-- > 0) {
         expect_form(m, reply_read_bulk(&in, &text) && text.len > TAG_BYTES);
         text = (struct bytes){text.at + TAG_BYTES, text.len - TAG_BYTES};
@@ -408,25 +408,25 @@ static void check_array(const struct workload_client *m, struct bytes replies)
     bool write_failed = false;
     int64_t n;
 
-    expect_form(m, reply_read_head(&in, '*', &n) && n == t->n_ops);
+    expect_form(m, reply_read_header(&in, '*', &n) && n == t->n_ops);
     for (const struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
-        expect_form(m, reply_read_whole(&in, &reply));
+        expect_form(m, reply_read_any(&in, &reply));
         if (!reply_begins(reply, "-")) {
             expect(m, !write_failed, "a command ran after a failed write (XS3)");
             op_done(m, op, reply);
         } else if (t->request == SENDS_SCRIPT && is_write(op)) {
             expect_form(m, reply_begins(reply, "-FULL"));
         } else if (t->request == SENDS_SCRIPT) {
-            expect_form(m, error_is_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
-                                                                : ERROR_LUA_LIST_APART,
-                                          reply));
+            expect_form(m, error_matches_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
+                                                                     : ERROR_LUA_LIST_APART,
+                                               reply));
             expect(m, t->database->is_split && op->n != t->tag,
                    "a script may not list keys that only its shard can contain (XS5)");
             marks[MARK_lists_refused]++;
         } else {
             expect_form(m, !reply_begins(reply, "-ERR"));
             if (reply_begins(reply, "-UNCERTAIN")) op_open(t, op);
-            marks[MARK_skipped] += error_is_reply(ERROR_EXEC_SKIPPED, reply);
+            marks[MARK_skipped] += error_matches_reply(ERROR_EXEC_SKIPPED, reply);
             write_failed |= is_write(op);
         }
     }

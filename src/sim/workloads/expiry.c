@@ -28,7 +28,7 @@ struct minded {
 struct expiry_client {
     struct world *world;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     enum { RESTS = 0, WRITES, READS } state;
     struct minded keys[MINDED_MAX];
     struct minded *at; /* The key of the pending request. */
@@ -39,14 +39,14 @@ struct expiry_client {
 
 static uint64_t tolerance_ns(const struct minded *k)
 {
-    return (uint64_t)(SKEW_MS + k->lives_ms / SLEW) * MS_NS;
+    return (uint64_t)(SKEW_MS + k->lives_ms / SLEW) * NS_PER_MS;
 }
 
 static void check_read(struct expiry_client *m, bool there)
 {
     struct world *w = m->world;
     struct minded *k = m->at;
-    const uint64_t lives_ns = (uint64_t)k->lives_ms * MS_NS;
+    const uint64_t lives_ns = (uint64_t)k->lives_ms * NS_PER_MS;
     const uint64_t earliest_ns = k->from_ns + lives_ns - tolerance_ns(k);
     const uint64_t latest_ns = k->upto_ns + lives_ns + tolerance_ns(k);
 
@@ -54,13 +54,13 @@ static void check_read(struct expiry_client *m, bool there)
         world_fail(w,
                    "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, expired %" PRIu64
                    " ms too early (D1)",
-                   k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / MS_NS);
+                   k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / NS_PER_MS);
     if (there && m->caller.asked_ns > latest_ns)
         world_fail(w,
                    "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, is still readable %" PRIu64
                    " "
                    "ms too late (D2)",
-                   k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / MS_NS);
+                   k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / NS_PER_MS);
     w->report.marks[MARK_minded] += !there;
     if (!there) k->number = 0;
 }
@@ -73,10 +73,10 @@ void expiry_client_check(struct world *w)
         const struct machine *m = &w->machines[i];
         for (uint32_t k = 0; m->process != NULL;) {
             struct shard *s = server_shard(m->process->server, &k);
-            struct wall first;
+            struct wall_time first;
             if (s == NULL) break;
             if (world_leader(w, shard_group(s)) != (int)i) continue;
-            if (!store_next_deadline(shard_store(s), &first)) continue;
+            if (!store_next_expiry_time(shard_store(s), &first)) continue;
             if (first.ms + SKEW_MS + REMOVED_MS < now_ms)
                 world_fail(w,
                            "group %" PRIu32 ": leader %s holds a key that expired %" PRId64
@@ -142,23 +142,23 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (caller_tick(&m->caller, m->state != RESTS) && m->state == RESTS)
         ask_of(m, &m->keys[prng_below(&m->prng, MINDED_MAX)]);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * MS_NS, 60 * MS_NS), on_tick, w,
-                0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * NS_PER_MS, 60 * NS_PER_MS),
+                on_tick, w, 0, 0);
 }
 
 struct expiry_client *expiry_client_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_WRONG_CLOCK) == 0) return NULL;
 
-    struct expiry_client *m = mem_zero(&w->mem, sizeof *m);
+    struct expiry_client *m = mem_alloc_zeroed(&w->mem, sizeof *m);
     m->world = w;
     m->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
-    m->caller = (struct caller){.world = w,
-                                .node = EXPIRY_NODE,
-                                .in = buf_new(&w->mem),
-                                .answered = handle_reply,
-                                .gone = lose_reply,
-                                .ctx = m};
+    m->caller = (struct caller_permissions){.world = w,
+                                            .node = EXPIRY_NODE,
+                                            .in = buf_new(&w->mem),
+                                            .answered = handle_reply,
+                                            .gone = lose_reply,
+                                            .ctx = m};
     return m;
 }
 

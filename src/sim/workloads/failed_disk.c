@@ -25,7 +25,7 @@ struct failed_disk_state {
 
 static uint64_t failover_ns(const struct world *w)
 {
-    return FAILOVER_MS * MS_NS + FAILOVER_ROUND_TRIPS * distance_rtt_ns(w);
+    return FAILOVER_MS * NS_PER_MS + FAILOVER_ROUND_TRIPS * distance_rtt_ns(w);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)

@@ -158,10 +158,10 @@ static void stream_told(struct workload_client *m, enum fate fate, struct bytes 
     if (took_ns > s->slowest_ns) s->slowest_ns = took_ns;
     if (!m->waits)
         world_log(w, "     slowest reply of client %u: %u ms", m->number,
-                  (unsigned)(s->slowest_ns / MS_NS));
+                  (unsigned)(s->slowest_ns / NS_PER_MS));
     if (took_ns > distance_rtt_ns(w) * tenths / 10)
         world_fail(w, "distant client %u waited %u ms for a reply (T2)", m->number,
-                   (unsigned)(took_ns / MS_NS));
+                   (unsigned)(took_ns / NS_PER_MS));
 }
 
 const struct workload workload_far_stream = {
@@ -195,10 +195,10 @@ static void pipeline_told(struct workload_client *m, enum fate fate, struct byte
 
     if (sender_of(m)->n_replied == 1) return;
     if (!m->waits)
-        world_log(m->run->world, "     the pipeline took %u ms", (unsigned)(took_ns / MS_NS));
-    if (took_ns > rtt_timeout_ns(SEC_NS, 4, distance_rtt_ns(m->run->world)))
+        world_log(m->run->world, "     the pipeline took %u ms", (unsigned)(took_ns / NS_PER_MS));
+    if (took_ns > rtt_timeout_ns(NS_PER_SEC, 4, distance_rtt_ns(m->run->world)))
         world_fail(m->run->world, "a pipeline completed only %u requests in %u ms (T3)",
-                   sender_of(m)->n_replied - 1, (unsigned)(took_ns / MS_NS));
+                   sender_of(m)->n_replied - 1, (unsigned)(took_ns / NS_PER_MS));
 }
 
 const struct workload workload_far_pipeline = {
@@ -252,7 +252,7 @@ static void learner_ask(struct workload_client *m)
     const int leader = world_leader(w, world_first_group(w));
 
     if (leader < 0 || w->machines[leader].paused == 0) state->leader_ran_ns = w->time.now_ns;
-    if (w->time.now_ns > state->leader_ran_ns + ELECTION_MS * MS_NS)
+    if (w->time.now_ns > state->leader_ran_ns + ELECTION_MS * NS_PER_MS)
         world_fail(w, "nearby voters have not replaced a hung leader in %u ms (T5)", ELECTION_MS);
     if (!has_ended(m) && !m->waits && prng_chance(&m->prng, 100))
         workload_send(m, "INCR own:%u", m->number);

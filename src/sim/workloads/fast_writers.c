@@ -79,7 +79,7 @@ static void check_servers(struct world *world)
     for (uint32_t i = 0; i < world->plan->machines; i++) {
         const struct process *p = world->machines[i].process;
         if (p == NULL) continue;
-        world->report.marks[MARK_short_of_memory] += !mem_room(&p->mem, p->mem.limit / 4);
+        world->report.marks[MARK_short_of_memory] += !mem_has_space(&p->mem, p->mem.limit / 4);
         if (p->mem.used > MEMORY_TIMES * p->mem.limit)
             world_fail(world, "s%u uses %zu bytes under a limit of %zu (FW2)", i + 1, p->mem.used,
                        p->mem.limit);
@@ -95,7 +95,7 @@ static void ask(struct workload_client *m)
     if (m->run->ends && !workload_waits(m->run)) m->run->done = true;
     if (!m->waits && !m->run->ends && w->batches < BATCHES) batch_begin(m, w);
     if (w->out.len == 0) return;
-    buf_cut_front(&w->out, net_send(&world->net, m->caller.stream, 0, buf_bytes(&w->out)));
+    buf_remove_prefix(&w->out, net_send(&world->net, m->caller.stream, 0, buf_bytes(&w->out)));
 }
 
 static bool mentions_full(struct bytes reply)

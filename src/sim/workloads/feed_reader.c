@@ -37,7 +37,7 @@ struct reader {
     struct feed_readers *all;
     uint32_t number;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     char keyspace[META_NAME_MAX + 1]; /* Empty if the reader is unused. */
     struct stream *streams;
     /* The stream of the latest XREAD. If `must_list` is set, its cursor was rejected. */
@@ -83,7 +83,7 @@ static struct stream *stream_named(const struct reader *r, struct bytes name)
 static struct stream *stream_add(struct reader *r, struct bytes name)
 {
     struct mem *mem = &r->all->world->mem;
-    struct stream *s = mem_zero(mem, sizeof *s);
+    struct stream *s = mem_alloc_zeroed(mem, sizeof *s);
 
     check(name.len < sizeof s->name);
     memcpy(s->name, name.at, name.len);
@@ -117,7 +117,7 @@ static void take_stream_names(struct reader *r, struct bytes reply)
     struct bytes name;
     int64_t n;
 
-    check(reply_read_head(&in, '*', &n));
+    check(reply_read_header(&in, '*', &n));
     r->must_list = false;
     for (struct cursor names = in; r->asked != NULL && reply_read_bulk(&names, &name);) {
         if (stream_named(r, name) != r->asked) continue;
@@ -223,7 +223,7 @@ static void on_reply(void *ctx, struct bytes reply)
     r->waits = false;
     if (reply_begins(reply, "-")) {
         r->must_list = r->must_list || feed_check_error(w, &r->request, reply);
-        r->next_ns = w->time.now_ns + prng_below(&r->prng, 300 * MS_NS);
+        r->next_ns = w->time.now_ns + prng_below(&r->prng, 300 * NS_PER_MS);
     } else if (r->must_list) {
         take_stream_names(r, reply);
     } else {
@@ -307,7 +307,7 @@ static void misbehave(struct reader *r)
         caller_give_up(&r->caller);
     } else if (prng_chance(&r->prng, 4)) {
         r->caller.stalls = true;
-        r->next_ns = w->time.now_ns + prng_below(&r->prng, 5 * SEC_NS);
+        r->next_ns = w->time.now_ns + prng_below(&r->prng, 5 * NS_PER_SEC);
     }
 }
 
@@ -319,8 +319,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (r->all->has_stopped) return;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, 100 * MS_NS), on_tick, r, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, NS_PER_MS, 100 * NS_PER_MS),
+                on_tick, r, 0, 0);
     if (r->keyspace[0] == 0 || w->time.now_ns < r->next_ns) return;
     if (r->caller.stalls) caller_resume(&r->caller);
     if (!caller_tick(&r->caller, r->waits)) return;
@@ -382,7 +382,7 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (all->has_stopped) return;
-    timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * MS_NS, discover, all, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * NS_PER_MS, discover, all, 0, 0);
     if (meta == NULL) return;
     for (struct reader *r = all->readers; r < all->readers + READERS_MAX; r++)
         if (r->keyspace[0] != 0 && r->must_list &&
@@ -395,7 +395,7 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
 void feed_readers_begin(struct world *w)
 {
     if (!plan_has_feed_reader(w->plan, w->seed)) return;
-    w->feed_readers = mem_zero(&w->mem, sizeof *w->feed_readers);
+    w->feed_readers = mem_alloc_zeroed(&w->mem, sizeof *w->feed_readers);
     w->feed_readers->world = w;
     discover(w->feed_readers, 0, 0);
 }

@@ -8,7 +8,7 @@ static int64_t read_array(struct cursor *in)
 {
     int64_t n;
 
-    check(reply_read_head(in, '*', &n));
+    check(reply_read_header(in, '*', &n));
     return n;
 }
 
@@ -71,7 +71,7 @@ void feed_reply_split_id(struct bytes id, uint64_t *term, uint64_t *index)
     *term = read_number(&in);
     check(get_u8(&in, &dash) && dash == '-');
     *index = read_number(&in);
-    check(cursor_left(&in) == 0);
+    check(cursor_remaining(&in) == 0);
 }
 
 uint32_t feed_reply_group_of(struct bytes stream)

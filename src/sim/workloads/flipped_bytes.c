@@ -40,50 +40,51 @@ static bool may_change_item(struct workload_run *run, const struct data_key *at)
     const struct shard *shard = world_replica(&w->machines[0], world_first_group(w));
     const bool changes_pages = w->seed % 2 == 0;
 
-    switch (key_place_kind((struct key_place){at->place})) {
-    case PLACE_SYSTEM: break;
-    case PLACE_PAGE: return changes_pages && shard != NULL && !shard_is_site(shard);
-    case PLACE_KEY: return !changes_pages || at->suffix.at[strlen("own:")] != 'h';
+    switch (key_position_kind((struct key_position){at->position})) {
+    case POSITION_SYSTEM: break;
+    case POSITION_PAGE: return changes_pages && shard != NULL && !shard_is_site(shard);
+    case POSITION_KEY: return !changes_pages || at->suffix.at[strlen("own:")] != 'h';
     }
     return false;
 }
 
-static bool is_target(struct workload_run *run, struct bytes key, const struct root *root,
-                      const struct ekey *root_key)
+static bool is_target(struct workload_run *run, struct bytes key, const struct root_record *root,
+                      const struct engine_key *root_key)
 {
     struct data_key at;
 
-    if (ekey_is_of(key, 'D', root->gen) && data_key_decode(key, &at))
+    if (engine_key_has_prefix(key, 'D', root->gen) && data_key_decode(key, &at))
         return may_change_item(run, &at);
-    return ekey_is_of(key, 'T', root->gen) || bytes_equal(key, ekey_bytes(root_key));
+    return engine_key_has_prefix(key, 'T', root->gen) ||
+           bytes_equal(key, engine_key_bytes(root_key));
 }
 
 /* Chooses one intact record of the workload's shard at random, or leaves *chosen empty.
  * Returns the number of that shard's records that have changed bytes. */
-static uint32_t survey(struct workload_client *c, struct ekey *chosen)
+static uint32_t survey(struct workload_client *c, struct engine_key *chosen)
 {
     struct world *w = c->run->world;
-    const struct kv kv = kv_memory_kv(w->machines[0].kv);
+    const struct kv kv = kv_memory_as_kv(w->machines[0].kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     uint32_t n_intact = 0, n_changed = 0;
-    struct root root = {0};
+    struct root_record root = {0};
     struct bytes key, value;
-    struct ekey root_key;
+    struct engine_key root_key;
 
     chosen->len = 0;
-    ekey_root(&root_key, world_first_group(w));
-    bool more = kv.ops->get(reader, ekey_bytes(&root_key), &value) &&
-                root_decode(value, &w->mem, &root) &&
+    engine_key_for_root(&root_key, world_first_group(w));
+    bool more = kv.ops->get(reader, engine_key_bytes(&root_key), &value) &&
+                root_record_decode(value, &w->mem, &root) &&
                 kv.ops->seek(reader, BYTES_OF("D"), &key, &value);
     for (; more; more = kv.ops->next(reader, &key, &value)) {
-        const enum kv_check result = kv.ops->last_check(reader);
+        const enum kv_check_result result = kv.ops->last_check(reader);
         if (!is_target(c->run, key, &root, &root_key) || result == KV_UNCHECKED) continue;
         if (result != KV_VALID)
             n_changed++;
         else if (prng_below(&c->prng, ++n_intact) == 0)
-            ekey_set(chosen, key);
+            engine_key_set(chosen, key);
     }
-    root_free(&root, &w->mem);
+    root_record_free(&root, &w->mem);
     kv.ops->reader_close(kv.engine, reader);
     return n_changed;
 }
@@ -91,12 +92,12 @@ static uint32_t survey(struct workload_client *c, struct ekey *chosen)
 static void flip(struct workload_client *c)
 {
     struct world *w = c->run->world;
-    struct ekey key;
+    struct engine_key key;
     size_t len;
 
     (void)survey(c, &key);
     if (key.len == 0) return;
-    uint8_t *stored = kv_memory_stored(w->machines[0].kv, ekey_bytes(&key), &len);
+    uint8_t *stored = kv_memory_raw_record(w->machines[0].kv, engine_key_bytes(&key), &len);
     const size_t at = prng_below(&c->prng, len);
     stored[at] ^= (uint8_t)(1 << prng_below(&c->prng, 8));
     world_log(w, "flipping a bit of byte %zu of a record of kind %c", at, key.at[0]);
@@ -144,7 +145,7 @@ static void ask_at_end(struct workload_client *c, struct flipped_bytes *f)
 {
     struct world *w = c->run->world;
     const struct shard *shard = world_replica(&w->machines[0], world_first_group(w));
-    struct ekey unused;
+    struct engine_key unused;
 
     if (shard == NULL) return;
     if (!f->has_flipped_last) flip(c);
@@ -200,7 +201,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
 
     if (w->mutant == MUTANT_checksum_unverified) kv_memory_skip_verification(m->kv);
     /* As CONFIG SET would. Before the end, commands should find most of the damage. */
-    m->process->server->config.limits.scrub_interval_ns = (run->ends ? 1 : 4) * SEC_NS;
+    m->process->server->config.limits.scrub_interval_ns = (run->ends ? 1 : 4) * NS_PER_SEC;
     if (shard != NULL && w->time.happened % 128 == 0) shard_want_checkpoint(shard);
 }
 

@@ -69,7 +69,7 @@ static void loaded(struct workload_client *m, enum fate fate)
         all->promised = all->newest;
         all->is_last = m->run->ends;
     }
-    m->next_ns += prng_below(&m->prng, LOAD_PAUSE_MS * MS_NS);
+    m->next_ns += prng_below(&m->prng, LOAD_PAUSE_MS * NS_PER_MS);
 }
 
 static void called(struct workload_client *m, struct bytes reply)

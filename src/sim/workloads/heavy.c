@@ -84,7 +84,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
                    (int)reply.len, (const char *)reply.at);
     if (fate == FATE_DONE && h->reads[m->number]) check_read(m, reply);
     if (m->number != 0) return;
-    m->next_ns += prng_below(&m->prng, REST_MS * MS_NS);
+    m->next_ns += prng_below(&m->prng, REST_MS * NS_PER_MS);
     /* Without a reply the connection is already being closed. */
     if (reply.len == 0) return;
     caller_next(&m->caller);

@@ -23,7 +23,7 @@ enum {
  * forwarded and then replicated. */
 static uint64_t slack_ns(const struct world *w)
 {
-    return SLACK_MS * MS_NS + 4 * distance_rtt_ns(w);
+    return SLACK_MS * NS_PER_MS + 4 * distance_rtt_ns(w);
 }
 
 enum job { JOB_SENT = 1, JOB_PUSHED, JOB_REFUSED, JOB_GOT };
@@ -49,7 +49,7 @@ struct notice {
 struct queue_client {
     struct queue_clients *all;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     enum task task;
     bool waits, hung_up;
     uint64_t next_ns;
@@ -217,8 +217,8 @@ static void pop(struct queue_client *p)
 
     snprintf(keys, sizeof keys, "%s %s", names[!in_order], names[in_order]);
     p->task = draw_task(p);
-    p->timeout_ns = ms * MS_NS;
-    p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * MS_NS) : 0;
+    p->timeout_ns = ms * NS_PER_MS;
+    p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * NS_PER_MS) : 0;
     p->passed_ns = 0;
     if (p->task == TASK_NEWS) {
         choose_read_id(p, from, sizeof from);
@@ -384,7 +384,7 @@ static void answered(void *ctx, const struct parsed_reply *a)
     p->waits = false;
     if (!all->drains)
         p->next_ns = all->world->time.now_ns +
-                     prng_below(&p->prng, pause_ms * MS_NS / (pops(p) ? 2 : 1));
+                     prng_below(&p->prng, pause_ms * NS_PER_MS / (pops(p) ? 2 : 1));
 }
 
 static void gone(void *ctx)
@@ -444,15 +444,15 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         if (p->waits && number < CLIENTS && nothing_fails(p->all)) wait_on(p);
         if (!p->waits && w->time.now_ns >= p->next_ns) ask(p);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 10 * MS_NS), on_tick, w,
-                number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, NS_PER_MS, 10 * NS_PER_MS), on_tick,
+                w, number, 0);
 }
 
 struct queue_clients *queue_clients_new(struct world *w)
 {
     if (!w->plan->queue_clients) return NULL;
 
-    struct queue_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct queue_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->world = w;
     all->jobs = all->news = buf_new(&w->mem);
     all->sorted = w->seed % 2 == 0;
@@ -469,13 +469,13 @@ struct queue_clients *queue_clients_new(struct world *w)
         struct queue_client *p = &all->list[i];
         p->all = all;
         p->prng = prng_for(w->seed, PRNG_CLIENTS + 550 + i);
-        p->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = answered,
-                                    .gone = gone,
-                                    .ctx = p};
+        p->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = answered,
+                                                .gone = gone,
+                                                .ctx = p};
     }
     return all;
 }
@@ -483,7 +483,7 @@ struct queue_clients *queue_clients_new(struct world *w)
 void queue_clients_begin(struct world *w)
 {
     for (uint32_t i = 0; i <= CLIENTS && w->queue_clients != NULL; i++) {
-        w->queue_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+        w->queue_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * NS_PER_MS;
         on_tick(w, i, 0);
     }
 }

@@ -48,7 +48,7 @@ static struct bytes read_value(struct cursor *in, uint8_t separator)
 
 bool json_next(struct cursor *in, struct bytes *name, struct bytes *value)
 {
-    if (cursor_left(in) == 0) return false;
+    if (cursor_remaining(in) == 0) return false;
     if (name != NULL) *name = inside(read_value(in, ':'), '"', '"');
     *value = read_value(in, ',');
     return true;
@@ -89,7 +89,7 @@ void json_unescape(struct bytes string, struct buf *out)
     uint8_t c;
 
     out->len = 0;
-    while ((slash = memchr(in.at, '\\', cursor_left(&in))) != NULL) {
+    while ((slash = memchr(in.at, '\\', cursor_remaining(&in))) != NULL) {
         buf_put(out, in.at, (size_t)(slash - in.at));
         in.at = slash + 1;
         check(get_u8(&in, &c));
@@ -98,7 +98,7 @@ void json_unescape(struct bytes string, struct buf *out)
         else
             buf_put_u8(out, unescaped[index_in("\"\\/bfnrt", c)]);
     }
-    buf_put(out, in.at, cursor_left(&in));
+    buf_put(out, in.at, cursor_remaining(&in));
 }
 
 static uint32_t base64_digit(uint8_t c)

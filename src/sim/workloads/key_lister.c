@@ -165,8 +165,8 @@ static void check_list(struct workload_client *m, struct bytes reply)
     struct bytes cursor;
     int64_t n;
 
-    if (l->action == SCANS) check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &cursor));
-    check(reply_read_head(&in, '*', &n));
+    if (l->action == SCANS) check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &cursor));
+    check(reply_read_header(&in, '*', &n));
     while (n-- > 0)
         shown[check_shown(m, &in)] = true;
     for (uint32_t i = 0; i < all->n_keys; i++)

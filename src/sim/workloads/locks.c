@@ -38,7 +38,7 @@ enum lock_client_state {
 struct lock_client {
     struct lock_clients *all;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     enum lock_client_state state;
     /* Number of replies that the client still expects for its pipelined request. The last
      * reply holds the request's result. */
@@ -80,7 +80,7 @@ static uint64_t now_of(const struct lock_client *l)
 
 static void count_on(struct lock_client *l)
 {
-    const uint64_t lives_ns = l->ttl_ms * MS_NS;
+    const uint64_t lives_ns = l->ttl_ms * NS_PER_MS;
     const uint64_t until_ns = l->caller.asked_ns + lives_ns - lives_ns / DRIFT;
 
     if (until_ns > l->until_ns) l->until_ns = until_ns;
@@ -91,7 +91,8 @@ static void lose(struct lock_client *l, const char *how)
     if (l->until_ns > now_of(l))
         world_fail(l->all->world,
                    "client %u lost token %" PRIu64 " %s, %" PRIu64 " ms before its lease ends (K2)",
-                   (unsigned)(l - l->all->list), l->token, how, (l->until_ns - now_of(l)) / MS_NS);
+                   (unsigned)(l - l->all->list), l->token, how,
+                   (l->until_ns - now_of(l)) / NS_PER_MS);
 }
 
 static void pass(struct lock_clients *all, const struct lock_client *by, uint64_t token)
@@ -194,9 +195,9 @@ static void check_abandoned(struct lock_client *l, char type)
         l->caller.asked_ns > all->free_by_ns + transfer_delay_ns(all))
         world_fail(all->world,
                    "an abandoned lock is still held %d ms after its TTL has passed (K5)",
-                   ABANDONED_LATE_MS + (int)(transfer_delay_ns(all) / MS_NS));
+                   ABANDONED_LATE_MS + (int)(transfer_delay_ns(all) / NS_PER_MS));
     if (type == ':') {
-        all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
+        all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * NS_PER_MS;
         all->term_at_grant = highest_term(all->world);
     } else if (type == '-') {
         /* Despite the error reply, LOCK ACQUIRE may have acquired the lock, so the time
@@ -325,7 +326,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     l->state = RESTS;
     /* Sometimes pause for so long that the lease expires. */
     l->slept = !abandons(l) && prng_chance(&l->prng, 150);
-    l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * SEC_NS : 50 * MS_NS);
+    l->next_ns = now_of(l) + prng_below(&l->prng, l->slept ? 5 * NS_PER_SEC : 50 * NS_PER_MS);
 }
 
 static void lose_reply(void *ctx)
@@ -361,27 +362,27 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else if (!all->ends)
             use_lock(l);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&l->prng, MS_NS, 20 * MS_NS), on_tick, w,
-                number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&l->prng, NS_PER_MS, 20 * NS_PER_MS), on_tick,
+                w, number, 0);
 }
 
 struct lock_clients *lock_clients_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_LOCKS) == 0) return NULL;
 
-    struct lock_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct lock_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->world = w;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct lock_client *l = &all->list[i];
         l->all = all;
         l->prng = prng_for(w->seed, PRNG_CLIENTS + 400 + i);
-        l->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = handle_reply,
-                                    .gone = lose_reply,
-                                    .ctx = l};
+        l->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = handle_reply,
+                                                .gone = lose_reply,
+                                                .ctx = l};
     }
     return all;
 }

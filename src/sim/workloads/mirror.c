@@ -130,7 +130,7 @@ static void import_told(struct workload_client *m, struct import *i, enum fate f
 static void operator_ask(struct workload_client *m, struct mirror_run *r)
 {
     const struct world *w = m->run->world;
-    const uint64_t after_ns = w->plan->faults_ms * MS_NS / 8 * (3 + w->seed % 4);
+    const uint64_t after_ns = w->plan->faults_ms * NS_PER_MS / 8 * (3 + w->seed % 4);
 
     if (!r->is_created && m->run->workload == &workload_async_mirror) {
         workload_send(m, "KEYSPACE CREATE mirror MODE primary ACK async DURABILITY memory "

@@ -83,7 +83,7 @@ static bool is_following(struct shard *s, uint32_t shard)
     struct item item;
 
     cursor_name(key + 1, shard);
-    return store_find_system(s->store, bytes_of_str(key), &item) &&
+    return store_find_system_item(s->store, bytes_of_str(key), &item) &&
            !mirror_cursor_is_partial(item.value);
 }
 
@@ -236,7 +236,7 @@ static void copy_bulk(char out[MIRROR_CURSOR_MAX + 1], struct bytes reply, uint3
     struct bytes text;
     int64_t n;
 
-    if (reply_begins(reply, "*")) check(reply_read_head(&in, '*', &n));
+    if (reply_begins(reply, "*")) check(reply_read_header(&in, '*', &n));
     for (uint32_t i = 0; i <= nth; i++)
         check(reply_read_bulk(&in, &text));
     copy_text(out, text);
@@ -300,7 +300,7 @@ static void operator_ask(struct workload_client *m, const struct mirror_feed_run
     else if (m->run->ends && are_equal(m->run))
         m->run->done = true;
     else
-        m->next_ns = m->run->world->time.now_ns + 100 * MS_NS;
+        m->next_ns = m->run->world->time.now_ns + 100 * NS_PER_MS;
 }
 
 static void writer_ask(struct workload_client *m, struct mirror_feed_run *r, uint32_t shard)

@@ -57,7 +57,7 @@ struct backlog {
 /* Returns whether rule MB3 allows duplicates now. */
 static bool may_repeat(const struct world *w)
 {
-    const uint64_t after_ns = REPEAT_MS * MS_NS + REPEAT_ROUND_TRIPS * distance_rtt_ns(w);
+    const uint64_t after_ns = REPEAT_MS * NS_PER_MS + REPEAT_ROUND_TRIPS * distance_rtt_ns(w);
 
     for (uint32_t i = 0; i < w->plan->machines && distance_rtt_ns(w) > 0; i++) {
         const uint64_t until_ns = w->machines[i].disk_stalled_until_ns;
@@ -136,7 +136,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 
     if (fate != FATE_DONE) return;
     if (all->starts_ns == 0) {
-        all->starts_ns = w->time.now_ns + START_MS * MS_NS;
+        all->starts_ns = w->time.now_ns + START_MS * NS_PER_MS;
         return;
     }
     if (c->request == REQUEST_ADD) all->acknowledged[c->set] += MEMBERS;

@@ -23,7 +23,7 @@ enum {
 };
 
 struct crdt_client {
-    struct caller caller;
+    struct caller_permissions caller;
     bool waits;
 };
 
@@ -143,8 +143,8 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
     if (w->calm) return;
     s->caller.target = (uint32_t)machine;
     if (caller_tick(&s->caller, s->waits) && !s->waits) ask(all, s);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, MS_NS, 120 * MS_NS), on_tick, w,
-                machine, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, NS_PER_MS, 120 * NS_PER_MS),
+                on_tick, w, machine, 0);
 }
 
 /* All clients share one network node, so search for the client that uses the connection
@@ -153,16 +153,16 @@ struct crdt_clients *crdt_clients_new(struct world *w)
 {
     if (!w->plan->crdt_clients) return NULL;
 
-    struct crdt_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct crdt_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->prng = prng_for(w->seed, PRNG_CLIENTS + 350);
     all->line = buf_new(&w->mem);
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        all->at[i].caller = (struct caller){.world = w,
-                                            .node = EXPIRY_NODE,
-                                            .in = buf_new(&w->mem),
-                                            .answered = on_reply,
-                                            .gone = on_gone,
-                                            .ctx = &all->at[i]};
+        all->at[i].caller = (struct caller_permissions){.world = w,
+                                                        .node = EXPIRY_NODE,
+                                                        .in = buf_new(&w->mem),
+                                                        .answered = on_reply,
+                                                        .gone = on_gone,
+                                                        .ctx = &all->at[i]};
     return all;
 }
 

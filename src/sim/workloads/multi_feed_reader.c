@@ -28,7 +28,7 @@ struct reader {
     struct multi_feed_readers *all;
     uint32_t number;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     struct group_id group;
     struct position at, saved;
     bool waits, has_ended;
@@ -164,7 +164,7 @@ static void misbehave(struct reader *r)
         switch_server(r);
     } else if (prng_chance(&r->prng, 3)) {
         r->caller.stalls = true;
-        r->next_ns = r->all->world->time.now_ns + prng_below(&r->prng, 4 * SEC_NS);
+        r->next_ns = r->all->world->time.now_ns + prng_below(&r->prng, 4 * NS_PER_SEC);
     }
 }
 
@@ -205,12 +205,13 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     struct reader *r = ctx;
     struct world *w = r->all->world;
     const struct meta *meta = reshard_newest_meta(w);
-    const uint64_t pause_ns = (r->at.is_current ? 100 : 5) * MS_NS;
+    const uint64_t pause_ns = (r->at.is_current ? 100 : 5) * NS_PER_MS;
 
     (void)unused;
     (void)unused_too;
     if (r->has_ended) return;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, pause_ns), on_tick, r, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, NS_PER_MS, pause_ns), on_tick, r, 0,
+                0);
     restart_after_restore(r);
     if (meta != NULL && w->time.now_ns >= r->next_ns) act(r, meta);
 }
@@ -255,7 +256,7 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (all->is_catching_up) return;
-    timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * MS_NS, discover, all, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * NS_PER_MS, discover, all, 0, 0);
     if (meta == NULL || meta->cluster.feature < 4) return;
     for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
         const struct meta_keyspace *k = meta->keyspaces[i];
@@ -268,7 +269,7 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
 void multi_feed_readers_begin(struct world *w)
 {
     if (!plan_has_feed_reader(w->plan, w->seed)) return;
-    w->multi_feed_readers = mem_zero(&w->mem, sizeof *w->multi_feed_readers);
+    w->multi_feed_readers = mem_alloc_zeroed(&w->mem, sizeof *w->multi_feed_readers);
     w->multi_feed_readers->world = w;
     discover(w->multi_feed_readers, 0, 0);
 }

@@ -39,7 +39,7 @@ struct one {
     struct multi_clients *all;
     uint32_t index;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     enum doing doing;
     uint32_t answers_left;
     char key[24]; /* The key of the pending read. */
@@ -288,7 +288,7 @@ static enum ask_end end_of_error(struct one *c, struct bytes text)
     /* Under CONFLICT merge, the test's Lua script concatenates concurrent values. The
      * resulting number may be too large for INCRBY, which then reports that the value is
      * not an integer. */
-    if (starts(text, error_row(ERROR_NOT_INT)->text) &&
+    if (starts(text, error_by_code(ERROR_NOT_INT)->text) &&
         strstr(clients_policy(c->all->world), "merge") != NULL)
         return ASK_REFUSED;
     for (uint32_t i = 0; i < sizeof no / sizeof no[0]; i++)
@@ -412,7 +412,7 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     if (caller_tick(&c->caller, c->doing != RESTS) && c->doing == RESTS && w->multi_clients->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS, on_tick, w,
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * NS_PER_MS, on_tick, w,
                 index, 0);
 }
 
@@ -428,7 +428,7 @@ struct multi_clients *multi_clients_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_SITES) == 0) return NULL;
 
-    struct multi_clients *m = mem_zero(&w->mem, sizeof *m);
+    struct multi_clients *m = mem_alloc_zeroed(&w->mem, sizeof *m);
     m->world = w;
     m->all_serve = w->plan->machines == 3 && !flipped_byte_is_planned(w->plan);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
@@ -439,13 +439,13 @@ struct multi_clients *multi_clients_new(struct world *w)
         c->index = i;
         c->prng = prng_for(w->seed, PRNG_CLIENTS + 400 + i);
         c->token = buf_new(&w->mem);
-        c->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = handle_reply,
-                                    .gone = lose_reply,
-                                    .ctx = c};
+        c->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = handle_reply,
+                                                .gone = lose_reply,
+                                                .ctx = c};
     }
     return m;
 }

@@ -106,7 +106,7 @@ static uint64_t later(uint64_t a, uint64_t b)
 static bool lacks_write_of_failed(const struct world *w, const struct causal *const *cores,
                                   uint32_t from, uint32_t to)
 {
-    const struct vector *has = causal_vector(cores[from]);
+    const struct version_vector *has = causal_vector(cores[from]);
 
     for (uint32_t k = 0; k < has->n; k++) {
         bool works = false;
@@ -114,7 +114,7 @@ static bool lacks_write_of_failed(const struct world *w, const struct causal *co
         for (uint32_t i = 0; i < w->plan->machines; i++)
             works |= cores[i] != NULL &&
                      w->machines[i].process->server->identity.server.v == has->at[k].writer >> 32;
-        if (!works && !vector_sees(causal_vector(cores[to]), has->at[k])) return true;
+        if (!works && !version_vector_includes(causal_vector(cores[to]), has->at[k])) return true;
     }
     return false;
 }
@@ -124,18 +124,20 @@ static bool has_arrived(struct world *w, struct relay_run *r, const struct causa
                         uint32_t from)
 {
     struct writer *writer = &r->writers[from];
-    const uint64_t limit_ns = w->schedule.n > 0 ? FAULTS_LIMIT_MS * MS_NS + 2 * distance_rtt_ns(w)
-                                                : distance_rtt_ns(w) + SLACK_MS * MS_NS;
+    const uint64_t limit_ns = w->schedule.n > 0
+                                  ? FAULTS_LIMIT_MS * NS_PER_MS + 2 * distance_rtt_ns(w)
+                                  : distance_rtt_ns(w) + SLACK_MS * NS_PER_MS;
     bool is_everywhere = true;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        if (cores[i] == NULL || vector_sees(causal_vector(cores[i]), writer->dot)) continue;
+        if (cores[i] == NULL || version_vector_includes(causal_vector(cores[i]), writer->dot))
+            continue;
         if (lacks_write_of_failed(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
         const uint64_t since_ns = later(later(writer->written_ns, writer->blocked_ns[i]),
                                         later(writer->faulty_ns, r->writers[i].faulty_ns));
         if (w->time.now_ns > since_ns + limit_ns)
             world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
-                       w->machines[from].name, w->machines[i].name, limit_ns / MS_NS);
+                       w->machines[from].name, w->machines[i].name, limit_ns / NS_PER_MS);
         is_everywhere = false;
     }
     return is_everywhere;
@@ -157,7 +159,7 @@ static bool check_delays(struct world *w, struct relay_run *r)
         if (cores[i] == NULL) continue;
         if (has_arrived(w, r, cores, i)) {
             const uint64_t id = causal_last(cores[i]).writer;
-            writer->dot = (struct dot){id, vector_of(causal_durable_vector(cores[i]), id)};
+            writer->dot = (struct dot){id, version_vector_get(causal_durable_vector(cores[i]), id)};
             writer->written_ns = w->time.now_ns;
         }
         is_idle = has_arrived(w, r, cores, i) && is_idle;
@@ -186,7 +188,7 @@ static void ask(struct workload_client *m)
     struct relay_run *r = m->run->state;
     struct world *w = m->run->world;
 
-    if (w->time.now_ns >= r->checked_ns + 10 * MS_NS) {
+    if (w->time.now_ns >= r->checked_ns + 10 * NS_PER_MS) {
         r->checked_ns = w->time.now_ns;
         m->run->done = check_delays(w, r) && m->run->ends && !workload_waits(m->run);
         if (m->run->done) check_copies(w, r);
@@ -196,7 +198,7 @@ static void ask(struct workload_client *m)
                                     prng_chance(&m->prng, 10);
     if (r->awaits_replicas[m->number])
         workload_send(m, "WAIT %" PRIu32 " %" PRIu64, w->plan->machines - 1,
-                      2 * distance_rtt_ns(w) / MS_NS + SLACK_MS);
+                      2 * distance_rtt_ns(w) / NS_PER_MS + SLACK_MS);
     else
         send_write(m);
 }
@@ -207,7 +209,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct world *w = m->run->world;
     int64_t n;
 
-    if (w->schedule.n > 0) m->next_ns += FAULTS_PAUSE_MS * MS_NS;
+    if (w->schedule.n > 0) m->next_ns += FAULTS_PAUSE_MS * NS_PER_MS;
     if (!r->awaits_replicas[m->number]) {
         r->value_bytes += fate != FATE_REFUSED ? VALUE_BYTES : 0;
         return;

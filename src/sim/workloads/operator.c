@@ -9,7 +9,7 @@
 
 static void order_put(struct clients *cs, int target, bool once, const char *text)
 {
-    struct operator_command *o = mem_zero(&cs->world->mem, sizeof *o);
+    struct operator_command *o = mem_alloc_zeroed(&cs->world->mem, sizeof *o);
 
     check(strlen(text) < sizeof o->text);
     memcpy(o->text, text, strlen(text) + 1);

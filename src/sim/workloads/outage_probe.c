@@ -111,7 +111,7 @@ static void look_at_leader(struct outage_probes *p, struct group_id group)
     p->led_ns = w->time.now_ns;
     if (shard_term(s).v == p->term.v) {
         const uint64_t since_ns = p->term_ns > p->changed_ns ? p->term_ns : p->changed_ns;
-        if (p->led_ns > since_ns + KNOWN_MS * MS_NS) p->found_ns = p->led_ns;
+        if (p->led_ns > since_ns + KNOWN_MS * NS_PER_MS) p->found_ns = p->led_ns;
         return;
     }
     p->term = shard_term(s);
@@ -155,7 +155,7 @@ static void look(struct outage_probes *p)
     const bool lost = count_bits(running & p->voters) <= count_bits(p->voters) / 2;
     if (!lost) p->lost_ns = 0;
     if (lost && p->lost_ns == 0) p->lost_ns = now_ns;
-    if (lost && now_ns >= p->lost_ns + FAILOVER_MS * MS_NS) p->known_ns = now_ns;
+    if (lost && now_ns >= p->lost_ns + FAILOVER_MS * NS_PER_MS) p->known_ns = now_ns;
     for (uint32_t i = 0; !lost && i < w->plan->machines; i++)
         p->of[i].refused_ns = 0;
 }
@@ -213,17 +213,17 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
      * try a peer that has just stopped. For such a server, check only requests sent more
      * than ASKED_MS after any server last stopped or started. */
     const bool holds = (p->voters & 1U << o->machine) != 0;
-    const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
+    const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * NS_PER_MS);
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
     /* Such a server also needs one round trip to learn that there is still no leader. */
     const bool forwards = world_replica(&p->world->machines[o->machine],
                                         world_first_group(p->world)) == NULL;
     const uint64_t forward_ns = forwards ? distance_rtt_ns(p->world) : 0;
-    if (now_ns - o->asked_ns <= SOON_MS * MS_NS + forward_ns) return;
+    if (now_ns - o->asked_ns <= SOON_MS * NS_PER_MS + forward_ns) return;
     world_fail(p->world,
                "s%" PRIu32 " rejected a request for lack of a majority, but makes the "
                "next request wait %" PRIu64 " ms (P1)",
-               o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
+               o->machine + 1, (now_ns - o->asked_ns) / NS_PER_MS);
 }
 
 /* Checks rule P2 in outage_probe.h: once the server knows the new leader, each request
@@ -233,26 +233,26 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
     const bool holds = (p->voters & 1U << o->machine) != 0;
-    uint64_t from_ns = o->knows_ns + (holds ? 0 : KNOWN_MS * MS_NS);
+    uint64_t from_ns = o->knows_ns + (holds ? 0 : KNOWN_MS * NS_PER_MS);
 
     if (o->probe == WAITS || o->knows_ns == 0 || p->leader < 0) return;
-    if (p->changed_ns + SAMPLE_MS * MS_NS >= p->term_ns)
+    if (p->changed_ns + SAMPLE_MS * NS_PER_MS >= p->term_ns)
         /* Servers have started or stopped since the election, so the leader may lack a
          * majority. Do not require a quick reply. */
         return;
     if (o->asked_ns < from_ns) return;
-    if (now_ns - o->asked_ns <= SOON_MS * MS_NS + 4 * distance_rtt_ns(p->world)) return;
+    if (now_ns - o->asked_ns <= SOON_MS * NS_PER_MS + 4 * distance_rtt_ns(p->world)) return;
     world_fail(p->world,
                "s%" PRIu32 " knows the leader, but a request there takes more than "
                "%" PRIu64 " ms (P2)",
-               o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
+               o->machine + 1, (now_ns - o->asked_ns) / NS_PER_MS);
 }
 
 static void refused(struct outage_probes *p, struct outage_probe *o)
 {
     struct world *w = p->world;
     const uint64_t now_ns = w->time.now_ns;
-    const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
+    const bool young = now_ns < o->life_ns + YOUNG_MS * NS_PER_MS;
 
     w->report.marks[MARK_refusals]++;
     /* Once a server has rejected a SET while the majority is down, the server must reject
@@ -261,14 +261,14 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
      * an ordinary failover. */
     if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS && o->asked_ns > o->stood_ns)
         o->refused_ns = now_ns;
-    if (o->probe != SETS || young || now_ns - o->asked_ns >= QUICK_MS * MS_NS) return;
-    if (now_ns <= p->known_ns + KNOWN_MS * MS_NS) return;
-    if (o->led_ns + PATIENCE_MS * MS_NS > now_ns)
+    if (o->probe != SETS || young || now_ns - o->asked_ns >= QUICK_MS * NS_PER_MS) return;
+    if (now_ns <= p->known_ns + KNOWN_MS * NS_PER_MS) return;
+    if (o->led_ns + PATIENCE_MS * NS_PER_MS > now_ns)
         world_fail(w,
                    "s%" PRIu32 " rejects a request after %" PRIu64 " ms, although there was a "
                    "leader %" PRIu64 " ms before the request (P3)",
-                   o->machine + 1, (now_ns - o->asked_ns) / MS_NS,
-                   (o->asked_ns - o->led_ns) / MS_NS);
+                   o->machine + 1, (now_ns - o->asked_ns) / NS_PER_MS,
+                   (o->asked_ns - o->led_ns) / NS_PER_MS);
 }
 
 /* Handles an UNCERTAIN reply, which means that the write may or may not be applied. If
@@ -281,7 +281,7 @@ static void uncertain(struct outage_probes *p, struct outage_probe *o)
 
     o->unsure = true;
     if (o->led && p->lost_ns != 0 && o->asked_ns > o->stood_ns &&
-        now_ns >= p->lost_ns + FAILOVER_MS * MS_NS)
+        now_ns >= p->lost_ns + FAILOVER_MS * NS_PER_MS)
         o->refused_ns = now_ns;
 }
 
@@ -318,7 +318,8 @@ static void handle_reply(struct outage_probes *p, struct outage_probe *o,
     o->probe = RESTS;
     /* After an error, send the next request immediately. Otherwise pause for a random
      * time. */
-    o->next_ns = p->world->time.now_ns + (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
+    o->next_ns = p->world->time.now_ns +
+                 (a->type == '-' ? 0 : prng_below(&p->prng, 200 * NS_PER_MS));
 }
 
 static void take_bytes(struct outage_probes *p, struct outage_probe *o)
@@ -331,7 +332,7 @@ static void take_bytes(struct outage_probes *p, struct outage_probe *o)
     while (parse_reply(buf_bytes(&o->in), &a) == PARSED_WHOLE) {
         if (o->probe == RESTS) world_fail(p->world, "a reply arrived without a request");
         if (!p->over) handle_reply(p, o, &a.parts[0]);
-        buf_cut_front(&o->in, a.used);
+        buf_remove_prefix(&o->in, a.used);
     }
 }
 
@@ -376,10 +377,10 @@ static void step(struct outage_probes *p, struct outage_probe *o)
     struct world *w = p->world;
     const uint64_t now_ns = w->time.now_ns;
 
-    if (o->stream != NULL && !o->up && now_ns > o->asked_ns + DIAL_MS * MS_NS) give_up(o);
+    if (o->stream != NULL && !o->up && now_ns > o->asked_ns + DIAL_MS * NS_PER_MS) give_up(o);
     if (o->stream == NULL) {
         if (now_ns < o->next_ns) return;
-        o->next_ns = now_ns + SOON_MS * MS_NS;
+        o->next_ns = now_ns + SOON_MS * NS_PER_MS;
         o->asked_ns = now_ns;
         o->stream = net_dial(&w->net, PROBE_NODE, 0, (struct conn_id){++p->conns}, o->machine,
                              false);
@@ -405,14 +406,14 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     look(p);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         step(p, &p->of[i]);
-    timeline_at(&w->time, w->time.now_ns + SAMPLE_MS * MS_NS, on_tick, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + SAMPLE_MS * NS_PER_MS, on_tick, w, 0, 0);
 }
 
 struct outage_probes *outage_probes_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_OUTAGE_PROBES) == 0) return NULL;
 
-    struct outage_probes *p = mem_zero(&w->mem, sizeof *p);
+    struct outage_probes *p = mem_alloc_zeroed(&w->mem, sizeof *p);
     p->world = w;
     p->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
     for (uint32_t i = 0; i < w->plan->machines; i++) {

@@ -227,7 +227,7 @@ static void check_latency(struct workload_client *m, const struct contender *c)
               (double)took_ns / (double)workload_round_trip_ns(w), c->n_steps);
     if (w->schedule.n == 0 && took_ns > most * workload_round_trip_ns(w))
         world_fail(w, "client %u waited %u ms, more than %u round trips (PC3)", m->number,
-                   (unsigned)(took_ns / MS_NS), most);
+                   (unsigned)(took_ns / NS_PER_MS), most);
 }
 
 static void note_breaks(struct workload_run *run, const struct machine *m)
@@ -252,7 +252,7 @@ static void check_failure(struct workload_client *m, const struct step *step, en
     struct world *w = m->run->world;
     struct contenders *all = m->run->state;
     const struct contender *c = contender_of(m);
-    const bool broke = all->broke_ns + RECONNECT_MS * MS_NS + 2 * workload_round_trip_ns(w) >=
+    const bool broke = all->broke_ns + RECONNECT_MS * NS_PER_MS + 2 * workload_round_trip_ns(w) >=
                        c->sent_ns;
     /* NOLEADER is the error of a command without effect whose confirmation is lost. */
     const bool is_allowed = fate == FATE_OPEN || reply_begins(reply, "-NOLEADER")

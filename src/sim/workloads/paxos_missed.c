@@ -91,7 +91,7 @@ static void send_request(struct workload_client *m)
         r->unsettled_ns = w->time.now_ns;
         r->processes = processes_now(w);
     } else if (r->n_read < all->n_written &&
-               w->time.now_ns >= r->unsettled_ns + SETTLE_MS * MS_NS) {
+               w->time.now_ns >= r->unsettled_ns + SETTLE_MS * NS_PER_MS) {
         r->n_read += (all->n_written - r->n_read) / 2; /* Keep up with the writers. */
         r->key = all->written[r->n_read++];
         begin_read(all, r, w->time.now_ns);
@@ -120,7 +120,7 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
         world_fail(w, "client %u could not read key %u (PM1)", m->number, r->key);
     if (distance_rtt_ns(w) != 0 && took_ns > round_trips_max * round_trip_ns)
         world_fail(w, "client %u waited %u ms for key %u, more than %u round trips (PM1)",
-                   m->number, (unsigned)(took_ns / MS_NS), r->key, round_trips_max);
+                   m->number, (unsigned)(took_ns / NS_PER_MS), r->key, round_trips_max);
 }
 
 const struct workload workload_paxos_missed = {

@@ -35,7 +35,7 @@ static void check_reply(struct workload_client *m, enum fate fate, struct bytes 
     struct sweep_clients *all = m->run->state;
 
     if (m->number == 0) {
-        m->next_ns = m->run->world->time.now_ns + CHANGE_MS * MS_NS;
+        m->next_ns = m->run->world->time.now_ns + CHANGE_MS * NS_PER_MS;
         return;
     }
     if (reply_begins(reply, "-TRYAGAIN"))

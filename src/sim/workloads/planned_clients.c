@@ -50,7 +50,7 @@ struct planned_client {
     struct planned_clients *all;
     uint32_t machine;
     enum role role;
-    struct caller caller;
+    struct caller_permissions caller;
     struct prng prng;
     struct expected_reply expected[REPLIES_MAX];
     uint32_t n_expected, n_replies;
@@ -207,7 +207,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     c->caller.target = c->machine;
     if (p != NULL && p->ready && caller_tick(&c->caller, false) && c->n_replies == c->n_expected)
         send_request(c);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 1, is_eager ? 60 : 400) * MS_NS,
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 1, is_eager ? 60 : 400) * NS_PER_MS,
                 on_tick, c, 0, 0);
 }
 
@@ -276,7 +276,7 @@ static void check_events(struct planned_clients *all, uint32_t machine)
     for (uint32_t i = 1; c->subscribed_ns != 0 && i < count_writes(all); i++) {
         const struct write *write = write_at(all, i);
         if (write->sent_ns > c->subscribed_ns && write->acknowledged_ns != 0 &&
-            write->acknowledged_ns + EVENT_MS * MS_NS < w->time.now_ns &&
+            write->acknowledged_ns + EVENT_MS * NS_PER_MS < w->time.now_ns &&
             (write->received & 1u << machine) == 0)
             world_fail(w,
                        "the subscriber of s%u missed write #%u, which s%u acknowledged at "
@@ -290,7 +290,7 @@ static void check_events(struct planned_clients *all, uint32_t machine)
 
 struct planned_clients *planned_clients_new(struct world *w)
 {
-    struct planned_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct planned_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
 
     check(w->plan->machines <= MACHINES_MAX);
     all->world = w;
@@ -316,7 +316,7 @@ void planned_clients_leave(struct planned_clients *all, uint32_t machine)
 {
     check_events(all, machine);
     all->is_leaving[machine] = true;
-    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * MS_NS;
+    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * NS_PER_MS;
 }
 
 void planned_clients_return(struct planned_clients *all, uint32_t machine)
@@ -326,7 +326,7 @@ void planned_clients_return(struct planned_clients *all, uint32_t machine)
     for (uint32_t role = 0; role < ROLE_END; role++)
         all->clients[machine][role].has_failed = false;
     all->is_leaving[machine] = false;
-    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * MS_NS;
+    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * NS_PER_MS;
 }
 
 bool planned_clients_finish(struct planned_clients *all)
@@ -338,7 +338,7 @@ bool planned_clients_finish(struct planned_clients *all)
         const struct planned_client *c = &all->clients[i / ROLE_END][i % ROLE_END];
         if (c->n_replies < c->n_expected) return false;
     }
-    if (w->time.now_ns <= all->replied_ns + EVENT_MS * MS_NS) return false;
+    if (w->time.now_ns <= all->replied_ns + EVENT_MS * NS_PER_MS) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         check_events(all, i);
     return true;

@@ -141,13 +141,13 @@ static void ask(struct workload_client *m)
         return;
     }
     if (o->step != AWAITS_NOTHING ? !continue_operation(w, o) : !is_settled(w)) return;
-    o->next_ns = now_ns + prng_range(&m->prng, 100, 1000) * MS_NS;
+    o->next_ns = now_ns + prng_range(&m->prng, 100, 1000) * NS_PER_MS;
     if (o->clients == NULL) {
         o->clients = planned_clients_new(w);
-        o->next_ns += 2 * SEC_NS;
+        o->next_ns += 2 * NS_PER_SEC;
     } else if (o->step != AWAITS_NOTHING || o->subcommand != NULL || !is_settled(w)) {
         return;
-    } else if (now_ns + LAST_MS * MS_NS < w->faults_began_ns + w->plan->faults_ms * MS_NS) {
+    } else if (now_ns + LAST_MS * NS_PER_MS < w->faults_began_ns + w->plan->faults_ms * NS_PER_MS) {
         begin_operation(m, o);
     } else if (m->run->ends) {
         m->run->done = planned_clients_finish(o->clients);

@@ -87,16 +87,17 @@ static void apply(struct point_in_time *p, const struct archiver_record *r, bool
 }
 
 /* Reports the records to the cut, and returns their number up to the horizon for its time. */
-static size_t find_cut(const struct archiver *a, struct cut *cut)
+static size_t find_cut(const struct archiver *a, struct restore_cut *cut)
 {
     for (size_t i = 0;; i++) {
         const struct archiver_record *r = record_at(a, i);
-        if (r->kind == ARCHIVED_ENTRY) cut_note_entry(cut, &r->entry);
-        if (r->kind == ARCHIVED_SOURCE) cut_note_source(cut, r->entry.shard, (uint32_t)r->number);
-        if (r->kind == ARCHIVED_LIMIT) cut_note_limit(cut, r->entry.shard, r->number);
+        if (r->kind == ARCHIVED_ENTRY) restore_cut_add_entry(cut, &r->entry);
+        if (r->kind == ARCHIVED_SOURCE)
+            restore_cut_add_successor(cut, r->entry.shard, (uint32_t)r->number);
+        if (r->kind == ARCHIVED_LIMIT) restore_cut_set_shard_limit(cut, r->entry.shard, r->number);
         if (r->kind != ARCHIVED_HORIZON) continue;
         if (r->entry.time_ms >= cut->time_ms) return i;
-        cut_note_horizon(cut);
+        restore_cut_pass_horizon(cut);
     }
 }
 
@@ -118,22 +119,22 @@ static void check_write(struct world *w, const struct write *x, uint32_t n, int6
 static void check_time(struct point_in_time *p, int64_t time_ms)
 {
     struct world *w = p->archiver.world;
-    struct cut cut = cut_new(&w->mem, time_ms);
+    struct restore_cut cut = restore_cut_new(&w->mem, time_ms);
 
-    cut.bugs = (struct cut_bugs){w->mutant == MUTANT_restore_by_resolve_time,
-                                 w->mutant == MUTANT_restore_keeps_dependents};
+    cut.mutants = (struct cut_mutants){w->mutant == MUTANT_restore_by_resolve_time,
+                                       w->mutant == MUTANT_restore_keeps_dependents};
     const size_t n = find_cut(&p->archiver, &cut);
-    cut_finish(&cut);
+    restore_cut_finish(&cut);
     memset(p->counters, 0, sizeof p->counters);
     for (uint32_t i = 0; i < p->n_writes; i++)
         p->writes[i].restored = 0;
     for (size_t i = 0; i < n; i++) {
         const struct archiver_record *r = record_at(&p->archiver, i);
         if (r->kind == ARCHIVED_SNAPSHOT ||
-            (r->kind == ARCHIVED_ENTRY && cut_includes(&cut, &r->entry)))
+            (r->kind == ARCHIVED_ENTRY && restore_cut_includes(&cut, &r->entry)))
             apply(p, r, true);
     }
-    cut_free(&cut);
+    restore_cut_free(&cut);
     for (uint32_t i = 0; i < p->n_writes; i++)
         check_write(w, &p->writes[i], i, time_ms);
     w->report.marks[MARK_restores]++;

@@ -36,7 +36,7 @@ struct heard_of {
 struct speaker {
     struct pubsub_clients *all;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     uint32_t waits; /* Number of outstanding replies. */
     uint64_t next_ns;
     /* Only subscribers use the fields from here to `final`. `hears` means that the client
@@ -142,7 +142,7 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
     p->hears = what.at[p->by_pattern] == 's';
     for (uint32_t i = 0; i < SAYERS; i++)
         p->sayers[i] = (struct heard_of){p->all->list[SUBSCRIBERS + i].said, false};
-    p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * MS_NS);
+    p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * NS_PER_MS);
 }
 
 static void subscriber_tick(struct speaker *p)
@@ -150,7 +150,7 @@ static void subscriber_tick(struct speaker *p)
     /* After the faults have ended, a subscriber stays subscribed, and sends PING to
      * detect a connection that broke unnoticed. */
     if (p->hears && p->all->ends) {
-        p->next_ns = p->all->world->time.now_ns + SEC_NS;
+        p->next_ns = p->all->world->time.now_ns + NS_PER_SEC;
         p->waits = 1;
         caller_ask(&p->caller, "PING\r\n");
         return;
@@ -209,7 +209,7 @@ static void say_last(struct speaker *p)
 static void publisher_replied(struct speaker *p, const struct parsed_reply *a)
 {
     struct pubsub_clients *all = p->all;
-    const uint64_t most_ns = all->ends ? 200 * MS_NS : 20 * MS_NS;
+    const uint64_t most_ns = all->ends ? 200 * NS_PER_MS : 20 * NS_PER_MS;
 
     if (a->parts[0].type != ':')
         world_fail(all->world, "PUBLISH returned %.*s", (int)a->parts[0].b.len,
@@ -259,28 +259,28 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else if (number == SUBSCRIBERS && !pubsub_clients_finished(w))
             say_last(p);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 20 * MS_NS), on_tick, w,
-                number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, NS_PER_MS, 20 * NS_PER_MS), on_tick,
+                w, number, 0);
 }
 
 struct pubsub_clients *pubsub_clients_new(struct world *w)
 {
     if (!w->plan->pubsub_clients) return NULL;
 
-    struct pubsub_clients *all = mem_zero(&w->mem, sizeof *all);
+    struct pubsub_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->world = w;
     for (uint32_t i = 0; i < SUBSCRIBERS + SAYERS; i++) {
         struct speaker *p = &all->list[i];
         p->all = all;
         p->prng = prng_for(w->seed, PRNG_CLIENTS + 500 + i);
         p->last = hmap_new(&w->mem);
-        p->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .answered = answered,
-                                    .gone = gone,
-                                    .ctx = p};
+        p->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .answered = answered,
+                                                .gone = gone,
+                                                .ctx = p};
     }
     return all;
 }
@@ -288,7 +288,7 @@ struct pubsub_clients *pubsub_clients_new(struct world *w)
 void pubsub_clients_begin(struct world *w)
 {
     for (uint32_t i = 0; i < SUBSCRIBERS + SAYERS && w->pubsub_clients != NULL; i++) {
-        w->pubsub_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * MS_NS;
+        w->pubsub_clients->list[i].next_ns = w->time.now_ns + SETTLES_MS * NS_PER_MS;
         on_tick(w, i, 0);
     }
 }

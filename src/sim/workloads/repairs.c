@@ -84,7 +84,7 @@ static struct bytes text_of(uint32_t key, char out[TEXT_MAX])
 
 struct stored {
     struct kv_job job;
-    struct ekey key;
+    struct engine_key key;
     uint8_t value[256];
     size_t len; /* 0 if the record is corrupt. */
 };
@@ -92,23 +92,23 @@ struct stored {
 /* Looks up key number `key` in the machine's checkpoint. */
 static bool find_stored(struct world *w, const struct machine *m, uint32_t key, struct stored *out)
 {
-    const struct kv kv = kv_memory_kv(m->kv);
+    const struct kv kv = kv_memory_as_kv(m->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    struct root root = {0};
+    struct root_record root = {0};
     struct bytes value;
     char text[TEXT_MAX];
 
-    ekey_root(&out->key, world_first_group(w));
-    bool found = kv.ops->get(reader, ekey_bytes(&out->key), &value) &&
-                 root_decode(value, &w->mem, &root);
+    engine_key_for_root(&out->key, world_first_group(w));
+    bool found = kv.ops->get(reader, engine_key_bytes(&out->key), &value) &&
+                 root_record_decode(value, &w->mem, &root);
     const struct bytes name = text_of(key, text);
-    ekey_data(&out->key, root.gen, key_place_of(name).v, name);
-    found = found && kv.ops->get(reader, ekey_bytes(&out->key), &value) &&
+    engine_key_for_item(&out->key, root.gen, key_position_of(name).v, name);
+    found = found && kv.ops->get(reader, engine_key_bytes(&out->key), &value) &&
             value.len <= sizeof out->value;
     out->len = found ? value.len : 0;
     if (out->len > 0) memcpy(out->value, value.at, value.len);
     out->job.ops = kv.ops;
-    root_free(&root, &w->mem);
+    root_record_free(&root, &w->mem);
     kv.ops->reader_close(kv.engine, reader);
     return found;
 }
@@ -117,12 +117,12 @@ static int put_stored(struct kv_job *job, struct kv_txn *txn)
 {
     const struct stored *s = (const struct stored *)(void *)job;
 
-    return job->ops->put(txn, ekey_bytes(&s->key), (struct bytes){s->value, s->len});
+    return job->ops->put(txn, engine_key_bytes(&s->key), (struct bytes){s->value, s->len});
 }
 
 static int remove_stored(struct kv_job *job, struct kv_txn *txn)
 {
-    return job->ops->remove(txn, ekey_bytes(&((struct stored *)(void *)job)->key));
+    return job->ops->remove(txn, engine_key_bytes(&((struct stored *)(void *)job)->key));
 }
 
 /* Returns whether the victim's checkpoint still has the damage. */
@@ -142,7 +142,7 @@ static void hide_record(struct world *w, const struct machine *m, uint32_t key)
     check(find_stored(w, m, key, &s));
     world_log(w, "hiding key %u on %s", key, m->name);
     w->report.marks[MARK_hidden_records]++;
-    check(kv_memory_run(m->kv, &s.job, 0) == 0);
+    check(kv_memory_run_job(m->kv, &s.job, 0) == 0);
 }
 
 static void damage_record(struct world *w, const struct machine *m, uint32_t key,
@@ -155,11 +155,11 @@ static void damage_record(struct world *w, const struct machine *m, uint32_t key
     w->report.marks[kind == DAMAGE_DIVERGE ? MARK_divergences : MARK_flips]++;
     s.value[s.len - 1] = '!';
     if (kind == DAMAGE_DIVERGE) {
-        check(kv_memory_run(m->kv, &s.job, 0) == 0);
+        check(kv_memory_run_job(m->kv, &s.job, 0) == 0);
         return;
     }
     size_t len;
-    uint8_t *stored = kv_memory_stored(m->kv, ekey_bytes(&s.key), &len);
+    uint8_t *stored = kv_memory_raw_record(m->kv, engine_key_bytes(&s.key), &len);
     check(stored != NULL);
     stored[len - 1] ^= 1;
 }
@@ -309,7 +309,7 @@ static void ask(struct workload_client *c)
     if (r->n_damages < DAMAGES_MAX && prng_chance(&c->prng, 100))
         (r->kind == DAMAGE_HIDE ? hide_keys : damage)(c, r);
     if (c->number == 0 && w->time.now_ns >= r->check_at_ns) {
-        r->check_at_ns = w->time.now_ns + prng_below(&c->prng, 2 * SEC_NS);
+        r->check_at_ns = w->time.now_ns + prng_below(&c->prng, 2 * NS_PER_SEC);
         send_check(c, r);
     } else if (r->n_keys < KEYS_MAX && (r->n_keys == 0 || prng_chance(&c->prng, 400))) {
         set(c, r, r->n_keys++);
@@ -388,7 +388,7 @@ static void partition_withdrawn(struct workload_run *run, const struct machine *
     world_log(w, "partitioning %s", w->machines[r->victim].name);
     r->was_partitioned = true;
     set_partition(w, r, true);
-    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * MS_NS, end_partition, run, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * NS_PER_MS, end_partition, run, 0, 0);
 }
 
 /* Halts the replica of machine `m` if that replica is one of the last two members. */
@@ -407,7 +407,8 @@ static void halt_one_of_two(struct workload_run *run, const struct machine *m, s
 /* Returns whether the machine's checkpoint has as many keys as its root record says. */
 static bool is_count_right(struct world *w, const struct machine *m)
 {
-    struct store_export *x = store_export_open(&w->mem, kv_memory_kv(m->kv), world_first_group(w));
+    struct store_export *x = store_export_open(&w->mem, kv_memory_as_kv(m->kv),
+                                               world_first_group(w));
     struct buf stream = buf_new(&w->mem);
     struct bytes ekey;
 
@@ -423,12 +424,12 @@ static bool is_count_right(struct world *w, const struct machine *m)
 static void check_intact(struct world *w, struct repairs *r, const struct machine *m,
                          struct shard *shard)
 {
-    const uint64_t index = store_base(shard_store(shard)).index.v;
+    const uint64_t index = store_checkpoint_base(shard_store(shard)).index.v;
 
     if (index != r->counted_at[m->index] && !r->has_restarted[m->index] && !is_count_right(w, m))
         world_fail(w, "%s is intact, but has saved a wrong key count (RP6)", m->name);
     r->counted_at[m->index] = index;
-    if (store_count_corrections(shard_store(shard)) > 0) w->report.marks[MARK_recounts] = 1;
+    if (store_correction_count(shard_store(shard)) > 0) w->report.marks[MARK_recounts] = 1;
     if (shard_is_corrupt(shard)) world_fail(w, "%s is intact, but needs repair (RP6)", m->name);
 }
 

@@ -18,7 +18,7 @@ enum {
 
 /* A connection that sends one command at a time. */
 struct console {
-    struct caller caller;
+    struct caller_permissions caller;
     bool waits;
     char command[TEXT_MAX], reply[TEXT_MAX];
 };
@@ -133,32 +133,32 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)caller_tick(&o->second.caller, o->second.waits);
     if (!caller_tick(&o->main.caller, o->main.waits) || o->main.waits || meta == NULL ||
         meta->reshard.phase != RESHARD_IDLE)
-        o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * MS_NS);
+        o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * NS_PER_MS);
     else if (wants_more(w, meta))
         start_resharding(w, meta);
     reshard_writer_tick(o->writer);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, MS_NS, 40 * MS_NS), on_tick, w, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, NS_PER_MS, 40 * NS_PER_MS), on_tick,
+                w, 0, 0);
 }
 
 /* ---- lifecycle ---- */
 
 static void console_init(struct world *w, struct console *c, uint32_t target)
 {
-    c->caller = (struct caller){.world = w,
-                                .node = RESHARD_NODE,
-                                .target = target,
-                                .in = buf_new(&w->mem),
-                                .replied = replied,
-                                .gone = gone,
-                                .ctx = c};
+    c->caller = (struct caller_permissions){.world = w,
+                                            .node = RESHARD_NODE,
+                                            .target = target,
+                                            .in = buf_new(&w->mem),
+                                            .replied = replied,
+                                            .gone = gone,
+                                            .ctx = c};
 }
 
 void reshard_operator_begin(struct world *w)
 {
     if (w->reshard_check == NULL) return;
 
-    struct reshard_operator *o = w->reshard_operator = mem_zero(&w->mem, sizeof *o);
+    struct reshard_operator *o = w->reshard_operator = mem_alloc_zeroed(&w->mem, sizeof *o);
     o->prng = prng_for(w->seed, PRNG_CLIENTS + 1100);
     o->writer = reshard_writer_new(w);
     console_init(w, &o->main, (uint32_t)prng_below(&o->prng, w->plan->machines));

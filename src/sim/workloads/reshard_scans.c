@@ -50,7 +50,7 @@ static void take_keys(struct workload_client *m, struct lister *l, struct cursor
     struct bytes key;
     int64_t n;
 
-    check(reply_read_head(&in, '*', &n));
+    check(reply_read_header(&in, '*', &n));
     while (n-- > 0) {
         check(reply_read_bulk(&in, &key));
         const uint32_t bit = 1u << ((key.at[key.len - 2] - '0') * 10 + key.at[key.len - 1] - '0');
@@ -77,7 +77,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         return;
     }
     if (l->command == LISTER_SCAN)
-        check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &cursor) &&
+        check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &cursor) &&
               parse_i64(cursor, &l->cursor));
     take_keys(m, l, in);
     if (l->cursor != 0) return;

@@ -10,7 +10,7 @@
 enum { STRINGS = 16, COLLECTIONS = 3, ELEMENTS = 40, PIPELINE_MAX = 3 };
 
 struct reshard_writer {
-    struct caller caller;
+    struct caller_permissions caller;
     struct prng prng;
     struct buf out;
     uint32_t replies_left, serial;
@@ -146,16 +146,16 @@ static void gone(void *ctx)
 
 struct reshard_writer *reshard_writer_new(struct world *w)
 {
-    struct reshard_writer *x = mem_zero(&w->mem, sizeof *x);
+    struct reshard_writer *x = mem_alloc_zeroed(&w->mem, sizeof *x);
 
     x->prng = prng_for(w->seed, PRNG_CLIENTS + 1101);
     x->out = buf_new(&w->mem);
-    x->caller = (struct caller){.world = w,
-                                .node = RESHARD_NODE,
-                                .target = draw(x, w->plan->machines),
-                                .in = buf_new(&w->mem),
-                                .replied = replied,
-                                .gone = gone,
-                                .ctx = x};
+    x->caller = (struct caller_permissions){.world = w,
+                                            .node = RESHARD_NODE,
+                                            .target = draw(x, w->plan->machines),
+                                            .in = buf_new(&w->mem),
+                                            .replied = replied,
+                                            .gone = gone,
+                                            .ctx = x};
     return x;
 }

@@ -170,7 +170,7 @@ static void on_operator(void *ctx, uint64_t unused, uint64_t unused_too)
                              : is_forgotten ? FORGOTTEN_MAX_MS
                                             : PAUSE_MAX_MS;
     timeline_at(&w->time,
-                w->time.now_ns + prng_range(&r->prng, PAUSE_MIN_MS, most_ms) * MS_NS +
+                w->time.now_ns + prng_range(&r->prng, PAUSE_MIN_MS, most_ms) * NS_PER_MS +
                     2 * distance_rtt_ns(w),
                 on_operator, run, 0, 0);
 }
@@ -186,7 +186,7 @@ static void begin(struct workload_run *run)
         .step = STEP_CATCH_UP,
         .forgotten = PLAN_MACHINES_MAX,
     };
-    timeline_at(&w->time, w->time.now_ns + (has_faults(w) ? 0 : SETTLE_MS * MS_NS), on_operator,
+    timeline_at(&w->time, w->time.now_ns + (has_faults(w) ? 0 : SETTLE_MS * NS_PER_MS), on_operator,
                 run, 0, 0);
 }
 

@@ -163,7 +163,7 @@ static void flush(struct session_client *r)
 {
     if (r->stream == NULL || !r->up || r->out.len == 0) return;
     const size_t taken = net_send(&r->all->world->net, r->stream, 0, buf_bytes(&r->out));
-    buf_cut_front(&r->out, taken);
+    buf_remove_prefix(&r->out, taken);
 }
 
 /* ---- clients that retry requests with the same request id ---- */
@@ -180,7 +180,7 @@ static struct text *text_now(struct session_clients *rs)
                                cap * sizeof(struct text *));
         rs->texts_cap = cap;
     }
-    struct text *t = mem_zero(mem, sizeof *t);
+    struct text *t = mem_alloc_zeroed(mem, sizeof *t);
     t->whole = buf_new(mem);
     rs->texts[rs->n_texts++] = t;
     return t;
@@ -340,7 +340,7 @@ static void tick_watcher(struct session_client *r)
      * election. */
     static const uint64_t late_ms[] = {[STEP_WATCH] = 1000, [STEP_READ] = 3000, [STEP_EXEC] = 100};
     const uint64_t most_ms = prng_chance(&r->prng, 600) ? late_ms[r->step] : 100;
-    r->hold_until_ns = now + prng_below(&r->prng, most_ms * MS_NS);
+    r->hold_until_ns = now + prng_below(&r->prng, most_ms * NS_PER_MS);
     r->step = r->step == STEP_EXEC ? STEP_WATCH : r->step + 1;
 }
 
@@ -384,7 +384,7 @@ void session_clients_committed(struct world *w, const struct raft_entry *e)
     for (uint32_t i = 0; e == NULL && i < WATCHED_KEYS; i++)
         rs->last[i].known = false;
     if (e == NULL || e->kind != RAFT_COMMAND) return;
-    struct cursor in = entry_effects(e->payload, NULL);
+    struct cursor in = entry_effects_cursor(e->payload, NULL);
     while (effect_decode(&in, &effect) == EFFECT_OK)
         if (effect.kind == EFFECT_PUT && effect.key.len == len + 1 &&
             memcmp(effect.key.at, prefix, len) == 0)
@@ -429,7 +429,7 @@ static bool has_cause(const struct session_client *r, enum wait_kind kind, struc
     if (starts(text, "UNCERTAIN ")) return writes || (kind == WAIT_READ && r->has_sent_write);
     if (starts(text, "EXECABORT ")) return writes && r->has_refused_command;
     if (starts(text, "READONLY ")) return writes && has_damaged_log(w);
-    if (bytes_equal(text, bytes_of_str(error_row(ERROR_REQUEST_FULL)->text)))
+    if (bytes_equal(text, bytes_of_str(error_by_code(ERROR_REQUEST_FULL)->text)))
         return kind == WAIT_APPEND;
     if (starts(text, "FULL ")) return has_disk_fault(w);
     if (starts(text, "LOST ")) return may_lose_writes(r);
@@ -576,7 +576,7 @@ static void take_bytes(struct session_client *r)
     net_took(&r->all->world->net, r->stream, 0, arrived->len);
     while (parse_reply(buf_bytes(&r->in), &a) == PARSED_WHOLE) {
         handle_reply(r, &a);
-        buf_cut_front(&r->in, a.used);
+        buf_remove_prefix(&r->in, a.used);
     }
 }
 
@@ -660,8 +660,8 @@ static bool is_stuck(const struct session_client *r)
 {
     const uint64_t now = r->all->world->time.now_ns;
 
-    if (r->n_waits > 0) return now > r->asked_ns + 7 * SEC_NS;
-    return r->stream != NULL && !r->up && now > r->dialed_ns + 3 * SEC_NS;
+    if (r->n_waits > 0) return now > r->asked_ns + 7 * NS_PER_SEC;
+    return r->stream != NULL && !r->up && now > r->dialed_ns + 3 * NS_PER_SEC;
 }
 
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
@@ -686,8 +686,8 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     else if (r->up)
         tick_session_client(r);
     flush(r);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, 2 * MS_NS, 150 * MS_NS), on_tick, w,
-                index, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, 2 * NS_PER_MS, 150 * NS_PER_MS),
+                on_tick, w, index, 0);
 }
 
 /* ---- lifecycle and final check ---- */
@@ -696,7 +696,7 @@ struct session_clients *session_clients_new(struct world *w)
 {
     if ((w->plan->traits & (PLAN_SESSIONS | PLAN_WATCHERS)) == 0) return NULL;
 
-    struct session_clients *rs = mem_zero(&w->mem, sizeof *rs);
+    struct session_clients *rs = mem_alloc_zeroed(&w->mem, sizeof *rs);
     rs->world = w;
     /* Stop retrying a request well before the servers drop its request id from their
      * deduplication table. The margin is needed because a partition or a paused server

@@ -13,7 +13,7 @@
 struct shard_backup_client {
     struct world *world;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     bool finishing, finished;
     /* The client is pausing, and sends the next BACKUP NEXT when its timer fires. */
     bool idles;
@@ -132,8 +132,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
         t->idles = false;
         caller_ask(&t->caller, "BACKUP NEXT\r\n");
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&t->prng, 5 * MS_NS, SEC_NS), on_tick, w, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&t->prng, 5 * NS_PER_MS, NS_PER_SEC), on_tick,
+                w, 0, 0);
 }
 
 struct shard_backup_client *shard_backup_client_new(struct world *w)
@@ -141,15 +141,15 @@ struct shard_backup_client *shard_backup_client_new(struct world *w)
     if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_CROSS_SHARD) != 0)
         return NULL;
 
-    struct shard_backup_client *t = mem_zero(&w->mem, sizeof *t);
+    struct shard_backup_client *t = mem_alloc_zeroed(&w->mem, sizeof *t);
     t->world = w;
     t->prng = prng_for(w->seed, PRNG_CLIENTS + 200);
-    t->caller = (struct caller){.world = w,
-                                .node = BACKUP_NODE,
-                                .in = buf_new(&w->mem),
-                                .answered = handle_reply,
-                                .gone = lose_reply,
-                                .ctx = t};
+    t->caller = (struct caller_permissions){.world = w,
+                                            .node = BACKUP_NODE,
+                                            .in = buf_new(&w->mem),
+                                            .answered = handle_reply,
+                                            .gone = lose_reply,
+                                            .ctx = t};
     t->copy.world = w;
     return t;
 }

@@ -95,7 +95,8 @@ static void begin_when_settled(struct workload_run *run, struct burst *b)
         b->elections = w->report.marks[MARK_elections];
         b->elected_ns = w->time.now_ns;
     }
-    if (b->began_ns == 0 && w->time.now_ns > b->elected_ns + SETTLE_MS * MS_NS) begin_burst(run, b);
+    if (b->began_ns == 0 && w->time.now_ns > b->elected_ns + SETTLE_MS * NS_PER_MS)
+        begin_burst(run, b);
 }
 
 static void check_traffic(struct world *w, const struct burst *b)
@@ -108,12 +109,12 @@ static void check_traffic(struct world *w, const struct burst *b)
     world_log(w,
               "the burst took %" PRIu64 " ms and %" PRIu64 " bytes; the slowest small "
               "write took %" PRIu64 " ms",
-              took_ns / MS_NS, bytes, b->slowest_ns / MS_NS);
+              took_ns / NS_PER_MS, bytes, b->slowest_ns / NS_PER_MS);
     if (bytes > most)
         world_fail(w, "the links carried %" PRIu64 " bytes, not at most %" PRIu64 " (SL4)", bytes,
                    most);
     if (took_ns > transfer_ns(w, most) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
-        world_fail(w, "the burst took %" PRIu64 " ms (SL5)", took_ns / MS_NS);
+        world_fail(w, "the burst took %" PRIu64 " ms (SL5)", took_ns / NS_PER_MS);
 }
 
 static void ask(struct workload_client *m)
@@ -125,12 +126,13 @@ static void ask(struct workload_client *m)
 
     begin_when_settled(run, b);
     if (w->out.len > 0)
-        buf_cut_front(&w->out, net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
+        buf_remove_prefix(&w->out,
+                          net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
     if (run->ends && b->n_finished == BULK_CLIENTS) {
         run->done = !workload_waits(run);
         if (run->done) check_traffic(run->world, b);
     } else if (m->number >= BULK_CLIENTS && b->began_ns != 0 && !m->waits &&
-               now_ns > w->asked_ns + SMALL_PAUSE_MS * MS_NS) {
+               now_ns > w->asked_ns + SMALL_PAUSE_MS * NS_PER_MS) {
         w->asked_ns = now_ns;
         w->elections = b->elections;
         workload_send(m, "SET small%u %" PRIu64, m->number, now_ns);
@@ -156,9 +158,9 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     }
     if (took_ns > b->slowest_ns) b->slowest_ns = took_ns;
     const uint64_t attempts = world->report.marks[MARK_elections] > w->elections ? 2 : 1;
-    if (took_ns > attempts * (2 * distance_rtt_ns(world) + QUEUES_MS * MS_NS +
+    if (took_ns > attempts * (2 * distance_rtt_ns(world) + QUEUES_MS * NS_PER_MS +
                               transfer_ns(world, QUEUES_BYTES)))
-        world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / MS_NS);
+        world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / NS_PER_MS);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)

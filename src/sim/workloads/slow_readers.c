@@ -82,7 +82,7 @@ static void send_pipeline(struct workload_client *m, struct slow_readers *all)
     if (m->run->ends || prng_chance(&m->prng, 300)) return;
     const bool is_long = prng_chance(&m->prng, 400);
     all->long_stalls += is_long;
-    r->stall_ends_ns = w->time.now_ns + (is_long ? LONG_STALL_MS : BRIEF_STALL_MS) * MS_NS;
+    r->stall_ends_ns = w->time.now_ns + (is_long ? LONG_STALL_MS : BRIEF_STALL_MS) * NS_PER_MS;
     m->caller.stalls = true;
 }
 
@@ -108,7 +108,7 @@ static void ask(struct workload_client *m)
         done &= all->readers[i].finished;
     if (done && all->finished_ns == 0) all->finished_ns = w->time.now_ns;
     /* A server may still hold a reply or a reservation for a request in transit. */
-    done = done && w->time.now_ns >= all->finished_ns + SEC_NS + 4 * distance_rtt_ns(w);
+    done = done && w->time.now_ns >= all->finished_ns + NS_PER_SEC + 4 * distance_rtt_ns(w);
     check_servers(m->run, done);
     m->run->done = done;
     if (m->caller.stalls && w->time.now_ns >= r->stall_ends_ns) caller_resume(&m->caller);
@@ -143,7 +143,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct slow_reader *r = &all->readers[m->number];
     int64_t counter;
 
-    r->next_ns = m->run->world->time.now_ns + prng_below(&m->prng, 100 * MS_NS);
+    r->next_ns = m->run->world->time.now_ns + prng_below(&m->prng, 100 * NS_PER_MS);
     if (all->phase != READING) {
         if (fate == FATE_DONE) all->phase++;
         return;

@@ -118,7 +118,7 @@ static void errand_send(struct workload_client *m, struct step step, uint64_t id
     case ERRAND_CREATE: workload_send(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g); break;
     case ERRAND_ADD:
         workload_send(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
-                      n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
+                      n % 23 == 0 ? TREE_EXTERNAL_BYTES_MIN : (int)n % 90, 0);
         break;
     case ERRAND_READ:
         workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
@@ -189,7 +189,7 @@ static void wind_up(struct workload_client *m)
     if (all->step == STEP_QUIET && !all->paused && workload_waits(m->run)) {
         all->paused = true;
         all->offered = all->newest;
-        m->next_ns = m->run->world->time.now_ns + WAKES_MS * MS_NS;
+        m->next_ns = m->run->world->time.now_ns + WAKES_MS * NS_PER_MS;
         return;
     }
     all->paused = all->step == STEP_QUIET;
@@ -212,7 +212,7 @@ static int64_t take_head(struct cursor *in, char type)
 {
     int64_t n;
 
-    check(reply_read_head(in, type, &n));
+    check(reply_read_header(in, type, &n));
     return n;
 }
 

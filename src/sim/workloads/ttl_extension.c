@@ -84,7 +84,7 @@ static void send_write(struct workload_client *m, struct extenders *all, struct 
     const uint64_t now_ns = m->run->world->time.now_ns;
 
     if (now_ns >= all->create_ns && all->n_keys < KEYS_MAX) {
-        all->create_ns = now_ns + CREATE_EVERY_MS * MS_NS;
+        all->create_ns = now_ns + CREATE_EVERY_MS * NS_PER_MS;
         e->action = CREATES;
         e->key = all->n_keys++;
         all->keys[e->key].extension = FATE_REFUSED;
@@ -115,8 +115,8 @@ static void send_check(struct workload_client *m, struct extenders *all, struct 
      * extended has ended. */
     if (all->deadline_ns == 0) {
         if (workload_waits(m->run)) return;
-        all->check_ns = now_ns + 2 * TTL_MS * MS_NS;
-        all->deadline_ns = now_ns + CONVERGE_MS * MS_NS;
+        all->check_ns = now_ns + 2 * TTL_MS * NS_PER_MS;
+        all->deadline_ns = now_ns + CONVERGE_MS * NS_PER_MS;
     }
     if (now_ns < all->check_ns || e->n_checked == all->n_keys) return;
     e->action = CHECKS;

@@ -165,7 +165,7 @@ static void changed(struct workload_client *m, enum fate fate)
         all->guaranteed = all->newest;
         all->is_last = all->is_final;
     }
-    m->next_ns += prng_below(&m->prng, CHANGE_PAUSE_MS * MS_NS);
+    m->next_ns += prng_below(&m->prng, CHANGE_PAUSE_MS * NS_PER_MS);
 }
 
 /* ---- the clients that log in ---- */

@@ -48,7 +48,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
         const struct fault *f = &w->schedule.faults[i];
         const uint64_t from_ns = w->faults_began_ns + f->at_ns;
         if (w->faults_began_ns != 0 && !w->schedule.left_out[i] && from_ns <= w->time.now_ns &&
-            since_ns < from_ns + f->lasts_ns + RECONNECT_MS * MS_NS)
+            since_ns < from_ns + f->lasts_ns + RECONNECT_MS * NS_PER_MS)
             return false;
     }
     return true;
@@ -61,7 +61,7 @@ static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
 
     m->waits = m->sleeps = false;
     if (!workload->open_loop)
-        m->next_ns = w->time.now_ns + prng_below(&m->prng, workload->pause_ms * MS_NS);
+        m->next_ns = w->time.now_ns + prng_below(&m->prng, workload->pause_ms * NS_PER_MS);
     w->report.marks[MARK_open] += fate == FATE_OPEN;
     workload->told(m, fate, reply);
 }
@@ -146,8 +146,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
         (m->run->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
         m->run->workload->ask(m);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS), on_tick, m, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, NS_PER_MS, 10 * NS_PER_MS), on_tick,
+                m, 0, 0);
 }
 
 /* Starts the plan's workload with this index. */
@@ -157,20 +157,20 @@ static void begin_run(struct world *w, struct workload_run *run, uint32_t index)
 
     run->world = w;
     run->workload = workload;
-    run->state = mem_zero(&w->mem, workload->state_bytes);
+    run->state = mem_alloc_zeroed(&w->mem, workload->state_bytes);
     if (workload->begin != NULL) workload->begin(run);
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {
         struct workload_client *m = &run->clients[i];
         m->run = run;
         m->number = i;
         m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + 10000 * index + i);
-        m->caller = (struct caller){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .replied = replied,
-                                    .gone = gone,
-                                    .ctx = m};
+        m->caller = (struct caller_permissions){.world = w,
+                                                .node = WORKLOAD_NODE + i,
+                                                .target = i % w->plan->machines,
+                                                .in = buf_new(&w->mem),
+                                                .replied = replied,
+                                                .gone = gone,
+                                                .ctx = m};
         on_tick(m, 0, 0);
     }
 }
@@ -180,7 +180,7 @@ void workload_begin(struct world *w)
     struct workload_run **link = &w->workload_run;
 
     for (uint32_t i = 0; plan_workload(w->plan, i) != NULL; i++) {
-        *link = mem_zero(&w->mem, sizeof **link);
+        *link = mem_alloc_zeroed(&w->mem, sizeof **link);
         begin_run(w, *link, i);
         link = &(*link)->next;
     }

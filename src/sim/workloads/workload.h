@@ -23,7 +23,7 @@ struct workload_client {
     struct workload_run *run;
     uint32_t number;
     struct prng prng;
-    struct caller caller;
+    struct caller_permissions caller;
     bool waits;
     /* The pending command may block forever, so the client does not time out. */
     bool sleeps;

@@ -387,7 +387,7 @@ bool disk_shorten(struct disk *d, struct prng *prng)
     /* In a third of the cases, cut the file so short that even the WAL segment header is
      * incomplete. Keep at least one byte, because the server cannot recognize that an
      * empty file once held a segment. */
-    if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEAD;
+    if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEADER_BYTES;
     if (at == 0) at = 1;
     writes_forget(d, f->id);
     file_resize(f, at);

@@ -74,7 +74,7 @@ static void set_links(struct world *w, const struct distance_options *options, s
                 link.rtt_ms = (uint32_t)prng_range(p, (link.rtt_ms + 1) / 2, link.rtt_ms);
             if (options->has_rtt) link.rtt_ms = options->rtt_ms;
             if (options->has_mbit) link.mbit = options->mbit;
-            net_set_link(&w->net, a, b, link.rtt_ms * MS_NS, link.mbit);
+            net_set_link(&w->net, a, b, link.rtt_ms * NS_PER_MS, link.mbit);
             world_log(w, "link between %s and %s: round trip %u ms, %u Mbit/s", region_names[a],
                       region_names[b], link.rtt_ms, link.mbit);
         }

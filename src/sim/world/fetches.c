@@ -10,7 +10,7 @@ void machine_choose_misses(struct machine *m)
 {
     const struct world *w = m->world;
 
-    if (w->seed % 3 == 2) kv_memory_set_misses(m->kv, MISSES_PER_MILLE, w->seed + m->index);
+    if (w->seed % 3 == 2) kv_memory_set_miss_rate(m->kv, MISSES_PER_MILLE, w->seed + m->index);
 }
 
 static void on_fetched(void *ctx, uint64_t process, uint64_t tag)

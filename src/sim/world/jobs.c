@@ -96,7 +96,7 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
         rollback_done(m, (struct rollback_job *)(void *)job, true);
     } else {
         const int fail = job_fails(m, job);
-        const int error = kv_memory_run(m->kv, job, fail);
+        const int error = kv_memory_run_job(m->kv, job, fail);
         if (error == 0 && job->writes) w->report.marks[MARK_checkpoints]++;
         machine_add_input(m, &(struct input){.kind = INPUT_JOB_DONE,
                                              .job = job,
@@ -133,7 +133,7 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a, co
 {
     struct world *w = m->world;
     struct cursor in = cursor_of(a->bytes);
-    struct rollback_job *rollback = mem_zero(&w->mem, sizeof *rollback);
+    struct rollback_job *rollback = mem_alloc_zeroed(&w->mem, sizeof *rollback);
     uint32_t shard;
 
     w->report.marks[MARK_discarded]++;

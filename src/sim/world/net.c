@@ -109,7 +109,7 @@ static void on_patience_over(void *ctx, uint64_t id, uint64_t side)
     struct net_stream *s = stream_of(n, id);
     const struct net_pipe *p = &s->pipes[side];
 
-    if (!p->held || n->time->now_ns < p->held_since_ns + 8 * SEC_NS) return;
+    if (!p->held || n->time->now_ns < p->held_since_ns + 8 * NS_PER_SEC) return;
     net_break(n, s);
 }
 
@@ -120,7 +120,7 @@ static void hold(struct net *n, struct net_stream *s, int side)
     if (p->held) return;
     p->held = true;
     p->held_since_ns = n->time->now_ns;
-    const uint64_t patience = prng_range(&n->prng, 8 * SEC_NS, 40 * SEC_NS);
+    const uint64_t patience = prng_range(&n->prng, 8 * NS_PER_SEC, 40 * NS_PER_SEC);
     timeline_at(n->time, n->time->now_ns + patience, on_patience_over, n, s->id, (uint64_t)side);
 }
 
@@ -373,11 +373,11 @@ static void send_framed(struct net *n, struct net_stream *s, int side, struct by
     size_t done = 0;
     while (p->frames.len - done >= 4) {
         const uint32_t len = load_u32le(p->frames.at + done);
-        if (len < FRAME_HEAD || p->frames.len - done < len) break;
+        if (len < FRAME_HEADER_BYTES || p->frames.len - done < len) break;
         send_frame(n, s, side, (struct bytes){p->frames.at + done, len});
         done += len;
     }
-    buf_cut_front(&p->frames, done);
+    buf_remove_prefix(&p->frames, done);
 }
 
 /* ---- sending, reading and closing ---- */
@@ -411,7 +411,7 @@ void net_took(struct net *n, struct net_stream *s, int side, size_t len)
 {
     struct buf *readable = net_readable(s, side);
 
-    buf_cut_front(readable, len);
+    buf_remove_prefix(readable, len);
     /* A large cluster has too many connections for each to keep a buffer. */
     if (readable->len == 0 && readable->cap > KEPT_BYTES && n->n_streams > MANY_STREAMS)
         buf_free(readable);
@@ -493,7 +493,7 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
             /* A machine that loses power sends nothing. The other end notices by a
              * timeout, or by a reset if that end sends data after the power has returned
              * (see on_arrival()). */
-            const uint64_t patience = prng_range(&n->prng, 2 * SEC_NS, 20 * SEC_NS);
+            const uint64_t patience = prng_range(&n->prng, 2 * NS_PER_SEC, 20 * NS_PER_SEC);
             timeline_at(n->time, n->time->now_ns + patience, on_reset, n, s->id,
                         (uint64_t)(1 - side));
         }
@@ -534,12 +534,12 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
 
     (void)unused;
     if (is_cut(n, a, b) || is_cut(n, b, a)) {
-        timeline_at(n->time, now + 3 * SEC_NS, on_dial_failed, n, id, 0);
+        timeline_at(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
         return;
     }
     const enum net_accept_result answer = n->user.accept(n->user.ctx, s);
     if (answer == NET_NOBODY) {
-        timeline_at(n->time, now + 3 * SEC_NS, on_dial_failed, n, id, 0);
+        timeline_at(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
         return;
     }
     if (answer == NET_REFUSED) {
@@ -549,7 +549,7 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
     s->ends[1].open = true;
     n->user.opened(n->user.ctx, s, 1);
     uint64_t at = now + delay(n, s, 1);
-    if (prng_chance(&n->prng, 20)) at += prng_below(&n->prng, 3 * SEC_NS);
+    if (prng_chance(&n->prng, 20)) at += prng_below(&n->prng, 3 * NS_PER_SEC);
     s->pipes[1].arrival_ns = at;
     timeline_at(n->time, at, on_dialer_opened, n, id, 0);
     if (s->pipes[0].end_arrived) n->user.closed(n->user.ctx, s, 1);
@@ -564,7 +564,7 @@ struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process, stru
                                 cap * sizeof *n->streams);
         n->cap = cap;
     }
-    struct net_stream *s = mem_zero(n->mem, sizeof *s);
+    struct net_stream *s = mem_alloc_zeroed(n->mem, sizeof *s);
     n->streams[n->n_streams++] = s;
     s->id = n->n_streams;
     s->peer = peer;
@@ -609,7 +609,7 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
             }
             /* The link works again. The bytes that were held back arrive after a random
              * delay, which stands for the sender's next TCP retransmission. */
-            const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * MS_NS);
+            const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * NS_PER_MS);
             for (struct net_chunk *c = p->head; c != p->unsent; c = c->next) {
                 if (c->arrives_ns < at) c->arrives_ns = at;
                 schedule(n, s, side, c->arrives_ns);

@@ -31,7 +31,7 @@ static void mac(struct bytes secret, struct bytes message, uint8_t out[32])
 static struct process *process_new(struct machine *m)
 {
     struct world *w = m->world;
-    struct process *l = mem_zero(&w->mem, sizeof *l);
+    struct process *l = mem_alloc_zeroed(&w->mem, sizeof *l);
 
     l->number = ++w->incarnations;
     l->mem = w->server_mem;
@@ -92,7 +92,7 @@ void world_start(struct world *w, uint32_t index)
     m->started = true;
     m->wanted = true;
     m->anchor_ns = w->time.now_ns;
-    m->anchor_local_ns = prng_range(&w->servers, 1, 100 * SEC_NS);
+    m->anchor_local_ns = prng_range(&w->servers, 1, 100 * NS_PER_SEC);
     struct server_config config = {
         .recover = m->recovering ? RECOVER_DO : RECOVER_NOT,
         .name = bytes_of_str(m->name),
@@ -113,7 +113,7 @@ void world_start(struct world *w, uint32_t index)
         .boot = boot_of(w, m),
         .limits = m->limits,
         .mutant = w->mutant,
-        .kv = kv_memory_kv(m->kv),
+        .kv = kv_memory_as_kv(m->kv),
         .wal_files = files,
         .n_wal_files = n_files,
         .mem = &l->mem,

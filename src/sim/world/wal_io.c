@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Performs the WAL operations of a server on its simulated disk, with random latencies
  * and injected errors. Operations run one at a time. Background operations (flag
- * `beside`) have a second queue, which runs concurrently with the first. */
+ * `is_background`) have a second queue, which runs concurrently with the first. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
@@ -10,7 +10,7 @@
 #include "base/file_error.h"
 #include "context/context.h"
 
-#define DISK_SLOWEST_NS (10 * SEC_NS)
+#define DISK_SLOWEST_NS (10 * NS_PER_SEC)
 
 static void on_op_done(void *ctx, uint64_t index, uint64_t number);
 
@@ -152,7 +152,7 @@ static void start_beside(struct machine *m)
                 machine_event_key(m), l->number);
 }
 
-/* Completes a background WAL operation (flag `beside`). Other writes continue during a
+/* Completes a background WAL operation (flag `is_background`). Other writes continue during a
  * background sync, so the sync covers only the writes that were done before the sync
  * started. */
 static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
@@ -176,7 +176,7 @@ void machine_queue_wal_op(struct machine *m, const struct wal_op *op)
 {
     struct process *l = m->process;
 
-    if (op->beside) {
+    if (op->is_background) {
         check(l->n_besides < BESIDES_MAX);
         l->besides[l->n_besides++] = *op;
         if (l->n_besides == 1) start_beside(m);

@@ -13,7 +13,7 @@ struct busy_notice {
 void work_add_notice(struct machine *m, struct conn_id conn, struct bytes notice)
 {
     if (m->world->plan->work_us == 0) return;
-    struct busy_notice *n = mem_zero(&m->world->mem, sizeof *n);
+    struct busy_notice *n = mem_alloc_zeroed(&m->world->mem, sizeof *n);
 
     n->frame = buf_new(&m->world->mem);
     buf_put(&n->frame, notice.at, notice.len);
@@ -62,7 +62,7 @@ static void on_look(void *ctx, uint64_t index, uint64_t number);
 static void look_later(struct machine *m)
 {
     struct world *w = m->world;
-    const uint64_t next_ns = w->time.now_ns + BUSY_NOTICE_MS * MS_NS;
+    const uint64_t next_ns = w->time.now_ns + BUSY_NOTICE_MS * NS_PER_MS;
     const uint64_t end_ns = m->process->busy_until_ns;
 
     timeline_at(&w->time, next_ns < end_ns ? next_ns : end_ns, on_look, w, machine_event_key(m),
@@ -81,7 +81,7 @@ static void on_look(void *ctx, uint64_t index, uint64_t number)
         return;
     }
     if (m->paused == 0) {
-        m->process->busy_ns += BUSY_NOTICE_MS * MS_NS;
+        m->process->busy_ns += BUSY_NOTICE_MS * NS_PER_MS;
         send_notices(m);
     }
     look_later(m);

@@ -105,14 +105,14 @@ uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns)
     return m->anchor_ns + ahead / rate * 1000000 + ahead % rate * 1000000 / rate + 2;
 }
 
-struct wall world_unix(const struct world *w)
+struct wall_time world_unix(const struct world *w)
 {
-    return (struct wall){INT64_C(1700000000000) + (int64_t)(w->time.now_ns / MS_NS)};
+    return (struct wall_time){INT64_C(1700000000000) + (int64_t)(w->time.now_ns / NS_PER_MS)};
 }
 
-struct wall world_wall(const struct machine *m)
+struct wall_time world_wall(const struct machine *m)
 {
-    return (struct wall){world_unix(m->world).ms + m->wall_offset_ms};
+    return (struct wall_time){world_unix(m->world).ms + m->wall_offset_ms};
 }
 
 struct instant world_instant(const struct machine *m)
@@ -165,10 +165,10 @@ static void draw_limits(struct world *w, struct machine *m)
         /* Use a generator that does not depend on the machine, so that every machine gets
          * the same setting. */
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
-        l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
+        l->replace_after_ns = (4000 + prng_below(&once, 4000)) * NS_PER_MS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
-    if (flipped_byte_is_planned(w->plan)) l->scrub_interval_ns = prng_range(&p, 1, 6) * SEC_NS;
+    if (flipped_byte_is_planned(w->plan)) l->scrub_interval_ns = prng_range(&p, 1, 6) * NS_PER_SEC;
     if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
     if (w->plan->log_bytes_checkpoint > 0) l->log_bytes_checkpoint = w->plan->log_bytes_checkpoint;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
@@ -180,7 +180,7 @@ static void draw_limits(struct world *w, struct machine *m)
     if (w->plan->work_us != 0) {
         /* The budget for applying is worth 200 ms. */
         l->apply_work_max = 200000 / w->plan->work_us;
-        if (w->plan->endless_commands) l->busy_timeout_ns = 8 * SEC_NS;
+        if (w->plan->endless_commands) l->busy_timeout_ns = 8 * NS_PER_SEC;
     }
     if (w->plan->client_memory_bytes > 0) l->client_memory = w->plan->client_memory_bytes;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
@@ -188,7 +188,7 @@ static void draw_limits(struct world *w, struct machine *m)
         /* Use a generator that does not depend on the machine, so that every machine gets
          * the same settings. */
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
-        if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
+        if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * NS_PER_SEC;
         if (prng_chance(&once, 300)) l->dedup_max = 100;
     }
     /* If iterations take time, one input for each would never catch up with a backlog. */
@@ -203,7 +203,7 @@ static void draw_limits(struct world *w, struct machine *m)
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
     m->rate_ppm = (int64_t)prng_below(&p, 400) - 200;
-    l->idle_after_ns = (200 + prng_below(&p, 1800)) * MS_NS;
+    l->idle_after_ns = (200 + prng_below(&p, 1800)) * NS_PER_MS;
     l->kept_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 4) : 16 << 20;
     if (prng_chance(&p, 600)) l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 20);
     if ((w->plan->traits & PLAN_HALVES) != 0) {
@@ -248,7 +248,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
 {
     const struct mem mem = {.resize = resize, .ctx = (void *)(uintptr_t)salt};
     struct mem first = mem;
-    struct world *w = mem_zero(&first, sizeof *w);
+    struct world *w = mem_alloc_zeroed(&first, sizeof *w);
 
     w->plan = plan;
     w->seed = seed;
@@ -272,7 +272,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_FRAMES) w->net.by_frames = true;
     const uint32_t n = plan->machines > PLAN_MACHINES_MAX ? plan->machines : PLAN_MACHINES_MAX;
-    w->machines = mem_zero(&w->mem, n * sizeof *w->machines);
+    w->machines = mem_alloc_zeroed(&w->mem, n * sizeof *w->machines);
     for (uint32_t i = 0; i < plan->machines; i++)
         machine_init(w, i);
     w->checks = checks_new(w);

@@ -339,9 +339,9 @@ void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
 void world_trace(struct world *w, uint64_t a, uint64_t b);
 
 /* Returns the time on the machine's wall clock. */
-struct wall world_wall(const struct machine *m);
+struct wall_time world_wall(const struct machine *m);
 /* Returns the true wall clock time. */
-struct wall world_unix(const struct world *w);
+struct wall_time world_unix(const struct world *w);
 /* Returns the time on the machine's monotonic clock. */
 struct instant world_instant(const struct machine *m);
 /* Returns the machine that considers itself leader of the group in the highest term, or

@@ -6,147 +6,152 @@
 #include "base/check.h"
 #include "store/recount.h"
 
-int batch_gen_new(const struct batch *b, uint32_t *gen)
+int batch_allocate_generation(const struct engine_batch *b, uint32_t *gen)
 {
-    struct ekey key;
+    struct engine_key key;
     struct bytes value;
     uint8_t next[4];
 
-    ekey_next_gen(&key);
+    engine_key_for_gen_counter(&key);
     *gen = 1;
-    if (b->ops->txn_get(b->txn, ekey_bytes(&key), &value)) {
+    if (b->ops->txn_get(b->txn, engine_key_bytes(&key), &value)) {
         if (value.len != sizeof next) return EILSEQ;
         *gen = load_u32le(value.at);
     }
     check(*gen != 0 && *gen != UINT32_MAX);
     store_u32le(next, *gen + 1);
-    return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){next, sizeof next});
+    return b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){next, sizeof next});
 }
 
-int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state, struct group_id group)
+int batch_mark_for_sweep(const struct engine_batch *b, uint32_t gen, enum gen_state state,
+                         struct group_id group)
 {
-    struct ekey key;
-    uint8_t value[GEN_VALUE];
+    struct engine_key key;
+    uint8_t value[GEN_ENTRY_BYTES];
 
-    ekey_dead_gen(&key, gen);
+    engine_key_for_obsolete_gen(&key, gen);
     value[0] = (uint8_t)state;
     store_u32le(value + 1, group.v);
-    return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){value, sizeof value});
+    return b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){value, sizeof value});
 }
 
-int batch_put_root(const struct batch *b, struct group_id group, const struct root *root)
+int batch_put_root(const struct engine_batch *b, struct group_id group,
+                   const struct root_record *root)
 {
-    struct ekey key;
-    uint8_t value[ROOT_MAX];
+    struct engine_key key;
+    uint8_t value[ROOT_RECORD_BYTES_MAX];
 
-    ekey_root(&key, group);
-    const size_t len = root_encode(root, value);
-    return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){value, len});
+    engine_key_for_root(&key, group);
+    const size_t len = root_record_encode(root, value);
+    return b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){value, len});
 }
 
 /* The facts about a key's previous record that are needed to remove its expiry index
  * entry and, for a large value, its separately stored 1 MB pieces. */
-struct old {
-    bool there;
-    int64_t deadline_ms;
+struct old_record {
+    bool exists;
+    int64_t expires_at_ms;
     uint32_t pieces;
 };
 
-struct spot {
-    uint64_t place;
+struct item_location {
+    uint64_t position;
     struct bytes suffix;
 };
 
 /* Counts the stored pieces of an item whose record is corrupt. */
-static uint32_t count_pieces(const struct batch *b, const struct spot *at)
+static uint32_t count_pieces(const struct engine_batch *b, const struct item_location *at)
 {
     struct bytes value;
-    struct ekey key;
+    struct engine_key key;
 
-    for (uint32_t n = 0; n < piece_count(VALUE_MAX); n++) {
-        ekey_piece(&key, b->gen, at->place, at->suffix, n);
-        if (!b->ops->txn_get(b->txn, ekey_bytes(&key), &value)) return n;
+    for (uint32_t n = 0; n < value_piece_count(VALUE_MAX); n++) {
+        engine_key_for_piece(&key, b->gen, at->position, at->suffix, n);
+        if (!b->ops->txn_get(b->txn, engine_key_bytes(&key), &value)) return n;
     }
-    return piece_count(VALUE_MAX);
+    return value_piece_count(VALUE_MAX);
 }
 
 /* Reads the record that `n` replaces, and adds the replacement to b->written. */
-static struct old read_old(const struct batch *b, const struct ekey *key, const struct spot *at,
-                           const struct node *n)
+static struct old_record read_old_record(const struct engine_batch *b, const struct engine_key *key,
+                                         const struct item_location *at, const struct node *n)
 {
     struct bytes value;
-    struct record r;
+    struct item_record r;
 
-    if (b->fresh || !b->ops->txn_get(b->txn, ekey_bytes(key), &value)) {
+    if (b->is_new_generation || !b->ops->txn_get(b->txn, engine_key_bytes(key), &value)) {
         recount_add_write(b->written, NULL, n);
-        return (struct old){0};
+        return (struct old_record){0};
     }
     if (!record_decode(value, &r)) {
         b->written->is_unknown = true;
-        return (struct old){.there = true, .pieces = count_pieces(b, at)};
+        return (struct old_record){.exists = true, .pieces = count_pieces(b, at)};
     }
     recount_add_write(b->written, &r, n);
-    *b->freed_bytes += (int64_t)(key->len + RECORD_HEAD + r.length);
-    return (struct old){
-        .there = true,
-        .deadline_ms = record_due_ms(&r),
-        .pieces = (r.flags & RECORD_PIECES) != 0 ? piece_count(r.length) : 0,
+    *b->freed_bytes += (int64_t)(key->len + RECORD_HEADER_BYTES + r.length);
+    return (struct old_record){
+        .exists = true,
+        .expires_at_ms = record_earliest_expiry_ms(&r),
+        .pieces = (r.flags & RECORD_PIECES) != 0 ? value_piece_count(r.length) : 0,
     };
 }
 
-static int write_due(const struct batch *b, const struct spot *at, int64_t was_ms, int64_t now_ms)
+static int update_expiry_index(const struct engine_batch *b, const struct item_location *at,
+                               int64_t old_ms, int64_t new_ms)
 {
-    struct ekey key;
+    struct engine_key key;
     int rc = 0;
 
-    if (was_ms == now_ms) return 0;
-    if (was_ms > 0) {
-        ekey_due(&key, b->gen, was_ms, at->place, at->suffix);
-        rc = b->ops->remove(b->txn, ekey_bytes(&key));
+    if (old_ms == new_ms) return 0;
+    if (old_ms > 0) {
+        engine_key_for_expiry(&key, b->gen, old_ms, at->position, at->suffix);
+        rc = b->ops->remove(b->txn, engine_key_bytes(&key));
     }
-    if (rc == 0 && now_ms > 0) {
-        ekey_due(&key, b->gen, now_ms, at->place, at->suffix);
-        rc = b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){(const uint8_t *)"", 0});
+    if (rc == 0 && new_ms > 0) {
+        engine_key_for_expiry(&key, b->gen, new_ms, at->position, at->suffix);
+        rc = b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){(const uint8_t *)"", 0});
     }
     return rc;
 }
 
-static int write_pieces(const struct batch *b, const struct spot *at, uint32_t were,
-                        struct bytes value)
+static int write_pieces(const struct engine_batch *b, const struct item_location *at,
+                        uint32_t n_old, struct bytes value)
 {
-    const uint32_t are = value.len > STORE_PIECE_BYTES ? piece_count(value.len) : 0;
-    struct ekey key;
+    const uint32_t n_new = value.len > STORE_PIECE_BYTES ? value_piece_count(value.len) : 0;
+    struct engine_key key;
     int rc = 0;
 
-    for (uint32_t n = 0; rc == 0 && n < are; n++) {
+    for (uint32_t n = 0; rc == 0 && n < n_new; n++) {
         const struct bytes piece = {value.at + (size_t)n * STORE_PIECE_BYTES,
-                                    piece_len(value.len, n)};
-        ekey_piece(&key, b->gen, at->place, at->suffix, n);
-        rc = b->ops->put_borrowed(b->txn, ekey_bytes(&key), piece);
+                                    value_piece_len(value.len, n)};
+        engine_key_for_piece(&key, b->gen, at->position, at->suffix, n);
+        rc = b->ops->put_borrowed(b->txn, engine_key_bytes(&key), piece);
     }
-    for (uint32_t n = are; rc == 0 && n < were; n++) {
-        ekey_piece(&key, b->gen, at->place, at->suffix, n);
-        rc = b->ops->remove(b->txn, ekey_bytes(&key));
+    for (uint32_t n = n_new; rc == 0 && n < n_old; n++) {
+        engine_key_for_piece(&key, b->gen, at->position, at->suffix, n);
+        rc = b->ops->remove(b->txn, engine_key_bytes(&key));
     }
     return rc;
 }
 
-int batch_write_node(const struct batch *b, const struct node *n)
+int batch_write_node(const struct engine_batch *b, const struct node *n)
 {
-    const bool gone = n->what == NODE_GONE;
-    uint8_t room[SUFFIX_MAX];
-    const struct spot at = {n->place, suffix_of(node_key(n), room)};
-    const struct bytes value = gone ? (struct bytes){NULL, 0} : node_value(n);
-    struct ekey key;
+    const bool is_deleted = n->kind == NODE_DELETED;
+    uint8_t scratch[KEY_SUFFIX_MAX];
+    const struct item_location at = {n->position, engine_key_suffix(node_key(n), scratch)};
+    const struct bytes value = is_deleted ? (struct bytes){NULL, 0} : node_value(n);
+    struct engine_key key;
 
-    ekey_data(&key, b->gen, at.place, at.suffix);
-    const struct old old = read_old(b, &key, &at, n);
-    if (gone && !old.there) return 0;
-    if (!gone) *b->freed_bytes -= (int64_t)(key.len + RECORD_HEAD + value.len);
+    engine_key_for_item(&key, b->gen, at.position, at.suffix);
+    const struct old_record old = read_old_record(b, &key, &at, n);
+    if (is_deleted && !old.exists) return 0;
+    if (!is_deleted) *b->freed_bytes -= (int64_t)(key.len + RECORD_HEADER_BYTES + value.len);
 
-    int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))
-                  : b->ops->put_borrowed(b->txn, ekey_bytes(&key), node_record(n));
-    if (rc == 0) rc = write_due(b, &at, old.deadline_ms, gone ? 0 : node_due_ms(n));
+    int rc = is_deleted ? b->ops->remove(b->txn, engine_key_bytes(&key))
+                        : b->ops->put_borrowed(b->txn, engine_key_bytes(&key), node_record(n));
+    if (rc == 0)
+        rc = update_expiry_index(b, &at, old.expires_at_ms,
+                                 is_deleted ? 0 : node_earliest_expiry_ms(n));
     if (rc == 0) rc = write_pieces(b, &at, old.pieces, value);
     return rc;
 }
@@ -154,50 +159,51 @@ int batch_write_node(const struct batch *b, const struct node *n)
 /* System items, such as locks, survive a wipe (FLUSHALL). They all fit into one
  * transaction, because the code that creates them limits their number. Corrupt ones are
  * dropped. */
-int batch_copy_system(const struct batch *b, uint32_t gen_from)
+int batch_copy_system_items(const struct engine_batch *b, uint32_t gen_from)
 {
-    struct ekey from, to;
+    struct engine_key from, to;
     struct bytes key, value;
     int rc = 0;
 
-    ekey_data(&from, gen_from, system_kind_place(0).v, (struct bytes){NULL, 0});
-    while (rc == 0 && b->ops->txn_seek(b->txn, ekey_bytes(&from), &key, &value) &&
-           ekey_is_of(key, 'D', gen_from)) {
+    engine_key_for_item(&from, gen_from, system_kind_start(0).v, (struct bytes){NULL, 0});
+    while (rc == 0 && b->ops->txn_seek(b->txn, engine_key_bytes(&from), &key, &value) &&
+           engine_key_has_prefix(key, 'D', gen_from)) {
         struct data_key at;
 
-        if (!data_key_decode(key, &at) || at.suffix.len > SUFFIX_MAX ||
-            !key_place_is_system((struct key_place){at.place}))
+        if (!data_key_decode(key, &at) || at.suffix.len > KEY_SUFFIX_MAX ||
+            !key_position_is_system((struct key_position){at.position}))
             break;
-        ekey_data(&to, b->gen, at.place, at.suffix);
+        engine_key_for_item(&to, b->gen, at.position, at.suffix);
         memcpy(from.at, key.at, key.len);
         /* Appending a 0 byte gives the next possible key, so the next seek starts after
          * this one. */
         from.at[key.len] = 0;
         from.len = (uint32_t)key.len + 1;
-        if (!kv_is_corrupt(value)) rc = b->ops->put(b->txn, ekey_bytes(&to), value);
+        if (!kv_is_corrupt(value)) rc = b->ops->put(b->txn, engine_key_bytes(&to), value);
     }
     return rc;
 }
 
 /* A received snapshot is written under a new key prefix (generation), so there is no
  * previous record to clean up. */
-int batch_put_item(const struct batch *b, const struct stream_spot *item)
+int batch_put_item(const struct engine_batch *b, const struct snapshot_record *item)
 {
-    struct ekey key;
-    struct record r;
+    struct engine_key key;
+    struct item_record r;
 
-    check(record_decode(item->rest, &r));
-    ekey_data(&key, b->gen, item->place, item->suffix);
-    const int rc = b->ops->put(b->txn, ekey_bytes(&key), item->rest);
-    const struct spot at = {item->place, item->suffix};
-    return rc == 0 ? write_due(b, &at, 0, record_due_ms(&r)) : rc;
+    check(record_decode(item->payload, &r));
+    engine_key_for_item(&key, b->gen, item->position, item->suffix);
+    const int rc = b->ops->put(b->txn, engine_key_bytes(&key), item->payload);
+    const struct item_location at = {item->position, item->suffix};
+    return rc == 0 ? update_expiry_index(b, &at, 0, record_earliest_expiry_ms(&r)) : rc;
 }
 
-int batch_put_piece(const struct batch *b, const struct stream_spot *piece)
+int batch_put_piece(const struct engine_batch *b, const struct snapshot_record *piece)
 {
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_piece(&key, b->gen, piece->place, piece->suffix, load_u32le(piece->rest.at));
-    return b->ops->put(b->txn, ekey_bytes(&key),
-                       (struct bytes){piece->rest.at + 4, piece->rest.len - 4});
+    engine_key_for_piece(&key, b->gen, piece->position, piece->suffix,
+                         load_u32le(piece->payload.at));
+    return b->ops->put(b->txn, engine_key_bytes(&key),
+                       (struct bytes){piece->payload.at + 4, piece->payload.len - 4});
 }

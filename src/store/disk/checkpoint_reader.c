@@ -2,79 +2,82 @@
 /* Reads a checkpoint's records and fails at a corrupt one. See checkpoint_reader.h. */
 #include "store/disk/checkpoint_reader.h"
 
-void pinned_records_add_path(struct pinned_records *pinned, const struct tree_walk *walk)
+void pinned_records_add_path(struct pinned_records *pinned, const struct tree_iter *iter)
 {
-    for (uint32_t i = 0; i <= walk->depth && i < TREE_LEVELS_MAX; i++)
-        pinned->at[pinned->n++] = walk->step[i].page.body;
+    for (uint32_t i = 0; i <= iter->depth && i < TREE_LEVELS_MAX; i++)
+        pinned->at[pinned->n++] = iter->path[i].page.body;
 }
 
 void checkpoint_fail_missing(struct checkpoint_reader *from)
 {
-    ekey_kind(&from->corrupt, 'D', from->gen);
-    unwind_now(&from->unwind);
+    engine_key_for_prefix(&from->corrupt_key, 'D', from->gen);
+    unwind_throw(&from->unwind);
 }
 
-static _Noreturn void fail(struct checkpoint_reader *from, struct bytes key)
+static _Noreturn void fail_on_record(struct checkpoint_reader *from, struct bytes key)
 {
     struct bytes value;
 
-    ekey_set(&from->corrupt, key);
-    if (!from->ops->get(from->reader, ekey_bytes(&from->corrupt), &value))
+    engine_key_set(&from->corrupt_key, key);
+    if (!from->ops->get(from->reader, engine_key_bytes(&from->corrupt_key), &value))
         checkpoint_fail_missing(from);
-    unwind_now(&from->unwind);
+    unwind_throw(&from->unwind);
 }
 
-void checkpoint_decode(struct checkpoint_reader *from, struct bytes key, struct bytes value,
-                       struct data_key *at, struct record *out)
+void checkpoint_decode_item(struct checkpoint_reader *from, struct bytes key, struct bytes value,
+                            struct data_key *at, struct item_record *out)
 {
-    if (!data_key_decode(key, at) || !record_decode(value, out)) fail(from, key);
+    if (!data_key_decode(key, at) || !record_decode(value, out)) fail_on_record(from, key);
 }
 
-void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at, struct record *out)
+void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key *at,
+                          struct item_record *out)
 {
     struct bytes value;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_data(&key, from->gen, at->place, at->suffix);
-    if (!from->ops->get(from->reader, ekey_bytes(&key), &value) || !record_decode(value, out))
-        fail(from, ekey_bytes(&key));
+    engine_key_for_item(&key, from->gen, at->position, at->suffix);
+    if (!from->ops->get(from->reader, engine_key_bytes(&key), &value) || !record_decode(value, out))
+        fail_on_record(from, engine_key_bytes(&key));
 }
 
-static struct data_key page_at(struct tree_id id, uint64_t number, uint8_t key[PAGE_KEY_BYTES])
+static struct data_key page_data_key(struct tree_id id, uint64_t number,
+                                     uint8_t key[PAGE_KEY_BYTES])
 {
     const struct bytes name = {key, PAGE_KEY_BYTES};
 
-    page_key(key, id, number);
-    return (struct data_key){page_place_of(name).v, name};
+    page_key_encode(key, id, number);
+    return (struct data_key){page_position_of(name).v, name};
 }
 
-struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id, uint64_t number)
+struct bytes checkpoint_read_page(struct checkpoint_reader *from, struct tree_id id,
+                                  uint64_t number)
 {
     uint8_t key[PAGE_KEY_BYTES];
-    const struct data_key at = page_at(id, number, key);
-    struct record r;
+    const struct data_key at = page_data_key(id, number, key);
+    struct item_record r;
 
-    checkpoint_item(from, &at, &r);
+    checkpoint_read_item(from, &at, &r);
     return (struct bytes){r.value.at, r.length};
 }
 
-struct bytes checkpoint_piece(struct checkpoint_reader *from, const struct data_key *at,
-                              uint64_t length, uint32_t n)
+struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct data_key *at,
+                                   uint64_t length, uint32_t n)
 {
     struct bytes piece;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_piece(&key, from->gen, at->place, at->suffix, n);
-    if (!piece_read(from->ops, from->reader, &key, piece_len(length, n), &piece))
-        fail(from, ekey_bytes(&key));
+    engine_key_for_piece(&key, from->gen, at->position, at->suffix, n);
+    if (!value_piece_read(from->ops, from->reader, &key, value_piece_len(length, n), &piece))
+        fail_on_record(from, engine_key_bytes(&key));
     return piece;
 }
 
-struct bytes checkpoint_page_piece(struct checkpoint_reader *from, struct tree_id id,
-                                   uint64_t number, uint64_t length, uint32_t n)
+struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
+                                        uint64_t number, uint64_t length, uint32_t n)
 {
     uint8_t key[PAGE_KEY_BYTES];
-    const struct data_key at = page_at(id, number, key);
+    const struct data_key at = page_data_key(id, number, key);
 
-    return checkpoint_piece(from, &at, length, n);
+    return checkpoint_read_piece(from, &at, length, n);
 }

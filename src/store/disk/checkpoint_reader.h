@@ -13,7 +13,7 @@ struct checkpoint_reader {
     struct kv_reader *reader;
     uint32_t gen;
     struct unwind unwind;
-    struct ekey corrupt; /* The key of the record that could not be read, or empty. */
+    struct engine_key corrupt_key; /* The key of the record that could not be read, or empty. */
 };
 
 /* The records that kv_ops.release() must keep for up to five walks over one collection. */
@@ -21,22 +21,24 @@ struct pinned_records {
     const void *at[2 + 5 * (TREE_LEVELS_MAX + 1)];
     uint32_t n;
 };
-/* Adds the pages from the root of a tree to the position of `walk`. */
-void pinned_records_add_path(struct pinned_records *pinned, const struct tree_walk *walk);
+/* Adds the pages from the root of a tree to the position of `iter`. */
+void pinned_records_add_path(struct pinned_records *pinned, const struct tree_iter *iter);
 
 /* Decodes the item record that an iteration has returned as `key` and `value`. */
-void checkpoint_decode(struct checkpoint_reader *from, struct bytes key, struct bytes value,
-                       struct data_key *at, struct record *out);
+void checkpoint_decode_item(struct checkpoint_reader *from, struct bytes key, struct bytes value,
+                            struct data_key *at, struct item_record *out);
 /* Reads the record of an item that must exist. */
-void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at, struct record *out);
+void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key *at,
+                          struct item_record *out);
 /* Returns page `number` of a collection. For a value that is stored in pieces, the result
  * has only a length. */
-struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id, uint64_t number);
+struct bytes checkpoint_read_page(struct checkpoint_reader *from, struct tree_id id,
+                                  uint64_t number);
 /* Returns piece `n` of an item's value, which has `length` bytes in all. */
-struct bytes checkpoint_piece(struct checkpoint_reader *from, const struct data_key *at,
-                              uint64_t length, uint32_t n);
-/* Like checkpoint_piece(), for the value that is stored as page `number` of a collection. */
-struct bytes checkpoint_page_piece(struct checkpoint_reader *from, struct tree_id id,
-                                   uint64_t number, uint64_t length, uint32_t n);
+struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct data_key *at,
+                                   uint64_t length, uint32_t n);
+/* Like checkpoint_read_piece(), for the value that is stored as page `number` of a collection. */
+struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
+                                        uint64_t number, uint64_t length, uint32_t n);
 /* Fails because a record that must exist was not found. */
 _Noreturn void checkpoint_fail_missing(struct checkpoint_reader *from);

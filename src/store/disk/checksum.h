@@ -34,7 +34,7 @@ struct bytes checksum_corrupt_value(void);
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out);
 /* Verifies the record that has this key and the bytes `stored`. Sets *value to the value
  * without checksums, or to KV_CORRUPT_VALUE if the result is KV_CORRUPT. */
-enum kv_check checksum_decode(struct bytes key, struct bytes stored, struct bytes *value);
+enum kv_check_result checksum_decode(struct bytes key, struct bytes stored, struct bytes *value);
 
 /* Returns true if the record has checksums, and that of its key is wrong. */
 bool checksum_key_has_changed(struct bytes key, struct bytes stored);

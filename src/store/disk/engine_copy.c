@@ -16,12 +16,12 @@
 enum { DATA_KINDS = 3 };
 static const char data_kinds[DATA_KINDS] = {'D', 'P', 'T'};
 
-struct found_range {
+struct skipped_range {
     uint32_t gen;
     struct lost_range range;
 };
 
-struct copy {
+struct copy_state {
     struct kv_job job;
     struct engine_copy *c;
     struct kv_reader *source;
@@ -29,17 +29,17 @@ struct copy {
     /* The data is copied kind by kind, and within a kind by generation. `prefix` counts these
      * pairs, and `next` is the next key. */
     uint64_t prefix;
-    struct ekey next;
+    struct engine_key next;
     uint64_t hash, bytes; /* Of the records that were copied. */
-    struct buf found;     /* The struct found_range that the last step has skipped. */
+    struct buf skipped;   /* The struct skipped_range that the last step has skipped. */
 };
 
-static uint64_t n_gens(const struct copy *x)
+static uint64_t generation_count(const struct copy_state *x)
 {
     return x->gens.len / sizeof(uint32_t);
 }
 
-static uint32_t gen_at(const struct copy *x, uint64_t i)
+static uint32_t generation_at(const struct copy_state *x, uint64_t i)
 {
     return ((const uint32_t *)(const void *)x->gens.at)[i];
 }
@@ -51,19 +51,20 @@ static int compare_gens(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-static bool is_done(const struct copy *x)
+static bool is_copy_done(const struct copy_state *x)
 {
-    return x->prefix == DATA_KINDS * n_gens(x);
+    return x->prefix == DATA_KINDS * generation_count(x);
 }
 
-static void begin_prefix(struct copy *x, uint64_t prefix)
+static void begin_prefix(struct copy_state *x, uint64_t prefix)
 {
     x->prefix = prefix;
-    if (!is_done(x))
-        ekey_kind(&x->next, data_kinds[prefix / n_gens(x)], gen_at(x, prefix % n_gens(x)));
+    if (!is_copy_done(x))
+        engine_key_for_prefix(&x->next, data_kinds[prefix / generation_count(x)],
+                              generation_at(x, prefix % generation_count(x)));
 }
 
-static int run(struct copy *x, int (*step)(struct kv_job *job, struct kv_txn *txn))
+static int run_copy_job(struct copy_state *x, int (*step)(struct kv_job *job, struct kv_txn *txn))
 {
     x->job = (struct kv_job){.run = step, .writes = true, .ops = x->c->to.ops};
     return x->c->run(x->c->to.engine, &x->job);
@@ -71,15 +72,16 @@ static int run(struct copy *x, int (*step)(struct kv_job *job, struct kv_txn *tx
 
 /* Returns the contribution of a record to the hash. The records that the copy itself writes
  * contribute nothing. */
-static uint64_t hash_of(struct bytes key, struct bytes value)
+static uint64_t hash_record(struct bytes key, struct bytes value)
 {
     if (key.at[0] == 'G' || key.at[0] == 'U' || key.at[0] == 'W') return 0;
     return hash64_seed(kv_is_corrupt(value) ? key : value, hash64(key));
 }
 
-static int put(struct copy *x, struct kv_txn *txn, struct bytes key, struct bytes value)
+static int copy_record(struct copy_state *x, struct kv_txn *txn, struct bytes key,
+                       struct bytes value)
 {
-    x->hash += hash_of(key, value);
+    x->hash += hash_record(key, value);
     x->bytes += key.len + value.len;
     return x->job.ops->put(txn, key, kv_is_corrupt(value) ? checksum_corrupt_value() : value);
 }
@@ -88,24 +90,24 @@ static int put(struct copy *x, struct kv_txn *txn, struct bytes key, struct byte
 
 static int save_progress(struct kv_job *job, struct kv_txn *txn)
 {
-    struct copy *x = (struct copy *)(void *)job;
-    const struct found_range *found = (const void *)x->found.at;
+    struct copy_state *x = (struct copy_state *)(void *)job;
+    const struct skipped_range *found = (const void *)x->skipped.at;
     struct buf value = buf_new(x->c->mem);
     int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < x->found.len / sizeof *found; i++)
+    for (size_t i = 0; rc == 0 && i < x->skipped.len / sizeof *found; i++)
         rc = lost_ranges_add(job->ops, txn, found[i].gen, found[i].range);
-    x->found.len = 0;
+    x->skipped.len = 0;
     buf_put_u64(&value, x->prefix);
     buf_put_u64(&value, x->hash);
     buf_put_u64(&value, x->bytes);
-    buf_put_blob(&value, ekey_bytes(&x->next));
+    buf_put_blob(&value, engine_key_bytes(&x->next));
     if (rc == 0) rc = job->ops->put(txn, PROGRESS_KEY, buf_bytes(&value));
     buf_free(&value);
     return rc;
 }
 
-static bool load_progress(struct copy *x, struct kv_reader *destination)
+static bool load_progress(struct copy_state *x, struct kv_reader *destination)
 {
     struct bytes value, next;
 
@@ -114,7 +116,7 @@ static bool load_progress(struct copy *x, struct kv_reader *destination)
     if (!get_u64(&in, &x->prefix) || !get_u64(&in, &x->hash) || !get_u64(&in, &x->bytes) ||
         !get_blob(&in, &next))
         return false;
-    ekey_set(&x->next, next);
+    engine_key_set(&x->next, next);
     return true;
 }
 
@@ -127,9 +129,10 @@ static int remove_progress(struct kv_job *job, struct kv_txn *txn)
 
 /* Lists the generations that the root records in `reader` name, and gives the destination
  * checksums if the identity record has them. */
-static void read_roots(struct copy *x, const struct kv_ops *ops, struct kv_reader *reader)
+static void read_root_records(struct copy_state *x, const struct kv_ops *ops,
+                              struct kv_reader *reader)
 {
-    struct root root = {0};
+    struct root_record root = {0};
     struct bytes key, value;
 
     if (ops->seek_in(reader, BYTES_OF("I"), 1, &key, &value) &&
@@ -137,23 +140,25 @@ static void read_roots(struct copy *x, const struct kv_ops *ops, struct kv_reade
         x->c->to.ops->enable_checksums(x->c->to.engine);
     for (bool more = ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value); more;
          more = ops->next(reader, &key, &value)) {
-        if (root_decode(value, x->c->mem, &root)) buf_put(&x->gens, &root.gen, sizeof root.gen);
+        if (root_record_decode(value, x->c->mem, &root))
+            buf_put(&x->gens, &root.gen, sizeof root.gen);
         ops->release(reader, NULL, 0);
     }
-    root_free(&root, x->c->mem);
-    if (n_gens(x) > 1) qsort(x->gens.at, n_gens(x), sizeof(uint32_t), compare_gens);
+    root_record_free(&root, x->c->mem);
+    if (generation_count(x) > 1)
+        qsort(x->gens.at, generation_count(x), sizeof(uint32_t), compare_gens);
 }
 
 /* Returns whether `key` belongs to a generation that is not copied. */
-static bool is_obsolete(const struct copy *x, struct bytes key)
+static bool is_obsolete(const struct copy_state *x, struct bytes key)
 {
     if (key.at[0] != 'Q' && key.at[0] != 'U') return false;
-    for (uint64_t i = 0; i < n_gens(x); i++)
-        if (ekey_is_of(key, (char)key.at[0], gen_at(x, i))) return false;
+    for (uint64_t i = 0; i < generation_count(x); i++)
+        if (engine_key_has_prefix(key, (char)key.at[0], generation_at(x, i))) return false;
     return true;
 }
 
-static int copy_kind(struct copy *x, struct kv_txn *txn, struct bytes kind)
+static int copy_records_of_kind(struct copy_state *x, struct kv_txn *txn, struct bytes kind)
 {
     const struct kv_ops *ops = x->c->from.ops;
     struct bytes key, value;
@@ -164,7 +169,7 @@ static int copy_kind(struct copy *x, struct kv_txn *txn, struct bytes kind)
         /* The kinds before 'D' are adjacent to the engine's second copies, so one corrupt
          * block destroys both. A server can start without those records. */
         if (ops->last_check(x->source) == KV_KEY_LOST) return kind.at[0] < 'D' ? 0 : ENODATA;
-        if (!is_obsolete(x, key)) rc = put(x, txn, key, value);
+        if (!is_obsolete(x, key)) rc = copy_record(x, txn, key, value);
         ops->release(x->source, NULL, 0);
     }
     return rc;
@@ -172,18 +177,19 @@ static int copy_kind(struct copy *x, struct kv_txn *txn, struct bytes kind)
 
 static int copy_control_records(struct kv_job *job, struct kv_txn *txn)
 {
-    struct copy *x = (struct copy *)(void *)job;
+    struct copy_state *x = (struct copy_state *)(void *)job;
     uint8_t next_gen[sizeof(uint32_t)];
-    struct ekey key;
+    struct engine_key key;
     int rc = 0;
 
     for (uint8_t kind = 'A'; rc == 0 && kind <= 'Z'; kind++)
         if (kind != 'G' && kv_is_control_key((struct bytes){&kind, 1}))
-            rc = copy_kind(x, txn, (struct bytes){&kind, 1});
-    store_u32le(next_gen, n_gens(x) == 0 ? 1 : gen_at(x, n_gens(x) - 1) + 1);
-    ekey_next_gen(&key);
+            rc = copy_records_of_kind(x, txn, (struct bytes){&kind, 1});
+    store_u32le(next_gen,
+                generation_count(x) == 0 ? 1 : generation_at(x, generation_count(x) - 1) + 1);
+    engine_key_for_gen_counter(&key);
     if (rc == 0)
-        rc = job->ops->put(txn, ekey_bytes(&key), (struct bytes){next_gen, sizeof next_gen});
+        rc = job->ops->put(txn, engine_key_bytes(&key), (struct bytes){next_gen, sizeof next_gen});
     begin_prefix(x, 0);
     return rc == 0 ? save_progress(job, txn) : rc;
 }
@@ -191,26 +197,26 @@ static int copy_control_records(struct kv_job *job, struct kv_txn *txn)
 /* ---- data ---- */
 
 /* Sets x->next to the prefix followed by `position`, which is a place or an expiry time. */
-static void move_to(struct copy *x, uint64_t position)
+static void set_next_position(struct copy_state *x, uint64_t position)
 {
     store_u64be(x->next.at + GEN_PREFIX_BYTES, position);
     x->next.len = GEN_PREFIX_BYTES + sizeof position;
 }
 
-static bool is_readable_at(struct copy *x, uint64_t position)
+static bool is_readable_at(struct copy_state *x, uint64_t position)
 {
     const struct kv_ops *ops = x->c->from.ops;
     struct bytes key, value;
 
-    move_to(x, position);
+    set_next_position(x, position);
     ops->release(x->source, NULL, 0);
-    return !ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value) ||
+    return !ops->seek_in(x->source, engine_key_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value) ||
            ops->last_check(x->source) != KV_KEY_LOST;
 }
 
 /* Returns the last position of the unreadable range that starts at `first`. The search doubles
  * its distance until a position is readable, and then halves it. */
-static uint64_t find_end_of_loss(struct copy *x, uint64_t first)
+static uint64_t find_lost_range_end(struct copy_state *x, uint64_t first)
 {
     uint64_t bad = first, good;
 
@@ -228,41 +234,42 @@ static uint64_t find_end_of_loss(struct copy *x, uint64_t first)
 }
 
 /* Records the unreadable range that starts at the key `lost`, and moves past that range. */
-static void skip_loss(struct copy *x, struct bytes lost)
+static void skip_lost_range(struct copy_state *x, struct bytes lost)
 {
     const bool has_position = lost.len >= GEN_PREFIX_BYTES + sizeof(uint64_t);
     const uint64_t first = has_position ? load_u64be(lost.at + GEN_PREFIX_BYTES) : 0;
-    const uint64_t last = find_end_of_loss(x, first);
-    const struct found_range found = {load_u32be(x->next.at + 1),
-                                      x->next.at[0] == 'D' ? (struct lost_range){first, last}
-                                                           : LOST_RANGE_EMPTY};
+    const uint64_t last = find_lost_range_end(x, first);
+    const struct skipped_range found = {load_u32be(x->next.at + 1),
+                                        x->next.at[0] == 'D' ? (struct lost_range){first, last}
+                                                             : LOST_RANGE_EMPTY};
 
-    buf_put(&x->found, &found, sizeof found);
+    buf_put(&x->skipped, &found, sizeof found);
     x->c->n_lost_ranges++;
     if (last == UINT64_MAX)
         begin_prefix(x, x->prefix + 1);
     else
-        move_to(x, last + 1);
+        set_next_position(x, last + 1);
 }
 
 /* Copies records from x->next on, until the prefix ends, a range is unreadable, or `until_bytes`
  * are copied. */
-static int copy_run(struct copy *x, struct kv_txn *txn, uint64_t until_bytes)
+static int copy_records_until(struct copy_state *x, struct kv_txn *txn, uint64_t until_bytes)
 {
     const struct kv_ops *ops = x->c->from.ops;
     struct bytes key, value;
 
-    for (bool more = ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value);
+    for (bool more =
+             ops->seek_in(x->source, engine_key_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value);
          more; more = ops->next(x->source, &key, &value)) {
         if (ops->last_check(x->source) == KV_KEY_LOST) {
-            skip_loss(x, key);
+            skip_lost_range(x, key);
             return 0;
         }
         if (x->bytes >= until_bytes) {
-            ekey_set(&x->next, key);
+            engine_key_set(&x->next, key);
             return 0;
         }
-        const int rc = put(x, txn, key, value);
+        const int rc = copy_record(x, txn, key, value);
         if (rc != 0) return rc;
         ops->release(x->source, NULL, 0);
     }
@@ -270,21 +277,21 @@ static int copy_run(struct copy *x, struct kv_txn *txn, uint64_t until_bytes)
     return 0;
 }
 
-static int copy_step(struct kv_job *job, struct kv_txn *txn)
+static int run_copy_step(struct kv_job *job, struct kv_txn *txn)
 {
-    struct copy *x = (struct copy *)(void *)job;
+    struct copy_state *x = (struct copy_state *)(void *)job;
     const uint64_t until_bytes = x->bytes + x->c->step_bytes;
     const uint8_t kind = x->next.at[0];
     int rc = 0;
 
-    while (rc == 0 && !is_done(x) && x->bytes < until_bytes && x->next.at[0] == kind)
-        rc = copy_run(x, txn, until_bytes);
+    while (rc == 0 && !is_copy_done(x) && x->bytes < until_bytes && x->next.at[0] == kind)
+        rc = copy_records_until(x, txn, until_bytes);
     return rc;
 }
 
 /* ---- the whole copy ---- */
 
-static uint64_t hash_all(struct kv kv)
+static uint64_t hash_engine(struct kv kv)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes key, value;
@@ -292,47 +299,48 @@ static uint64_t hash_all(struct kv kv)
 
     for (bool more = kv.ops->seek(reader, BYTES_OF("A"), &key, &value); more;
          more = kv.ops->next(reader, &key, &value)) {
-        hash += hash_of(key, value);
+        hash += hash_record(key, value);
         kv.ops->release(reader, NULL, 0);
     }
     kv.ops->reader_close(kv.engine, reader);
     return hash;
 }
 
-static int begin(struct copy *x)
+static int begin_or_resume_copy(struct copy_state *x)
 {
     const struct kv to = x->c->to;
     struct kv_reader *destination = to.ops->reader_open(to.engine);
     const bool continues = load_progress(x, destination);
 
-    if (continues) read_roots(x, to.ops, destination);
+    if (continues) read_root_records(x, to.ops, destination);
     to.ops->reader_close(to.engine, destination);
     if (continues) return 0;
-    read_roots(x, x->c->from.ops, x->source);
-    return run(x, copy_control_records);
+    read_root_records(x, x->c->from.ops, x->source);
+    return run_copy_job(x, copy_control_records);
 }
 
 int engine_copy_run(struct engine_copy *c)
 {
-    struct copy x = {.c = c,
-                     .source = c->from.ops->reader_open(c->from.engine),
-                     .gens = buf_new(c->mem),
-                     .found = buf_new(c->mem)};
-    int rc = begin(&x);
+    struct copy_state x = {.c = c,
+                           .source = c->from.ops->reader_open(c->from.engine),
+                           .gens = buf_new(c->mem),
+                           .skipped = buf_new(c->mem)};
+    int rc = begin_or_resume_copy(&x);
 
-    while (rc == 0 && !is_done(&x)) {
+    while (rc == 0 && !is_copy_done(&x)) {
         /* The position has its own transaction, and a step copies only one kind of key. The
          * records of a step are then adjacent, and the destination need not merge its files. */
-        rc = run(&x, copy_step);
-        if (rc == 0) rc = run(&x, save_progress);
+        rc = run_copy_job(&x, run_copy_step);
+        if (rc == 0) rc = run_copy_job(&x, save_progress);
         c->from.ops->reader_renew(c->from.engine, x.source);
-        if (rc == 0 && c->on_progress != NULL) c->on_progress(c->ctx, ekey_bytes(&x.next), x.bytes);
+        if (rc == 0 && c->on_progress != NULL)
+            c->on_progress(c->ctx, engine_key_bytes(&x.next), x.bytes);
     }
     c->from.ops->reader_close(c->from.engine, x.source);
     buf_free(&x.gens);
-    buf_free(&x.found);
-    if (rc == 0 && hash_all(c->to) != x.hash) rc = EBADMSG;
-    return rc == 0 ? run(&x, remove_progress) : rc;
+    buf_free(&x.skipped);
+    if (rc == 0 && hash_engine(c->to) != x.hash) rc = EBADMSG;
+    return rc == 0 ? run_copy_job(&x, remove_progress) : rc;
 }
 
 bool engine_copy_is_unfinished(struct kv kv)
@@ -360,7 +368,7 @@ static int put_identity(struct kv_job *job, struct kv_txn *txn)
     return rc == 0 ? job->ops->put(txn, REPLACED_KEY, BYTES_OF("1")) : rc;
 }
 
-int engine_copy_identity(struct engine_copy *c, struct bytes identity, bool has_checksums)
+int engine_init_replacement(struct engine_copy *c, struct bytes identity, bool has_checksums)
 {
     struct identity_job j = {{.run = put_identity, .writes = true, .ops = c->to.ops}, identity};
 

@@ -17,123 +17,124 @@ struct store_export {
     struct mem *temporary; /* For the buffers that a corrupt record can leave behind. */
     struct kv_reader *reader;
     struct checkpoint_reader from;
-    struct root root;
+    struct root_record root;
     struct backup_writer writer;
     struct group_id group;
-    enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
+    enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } state;
     /* Storage engine key of the item being exported. Its length is 0 before the first
      * item. */
-    struct ekey key;
+    struct engine_key key;
     /* In the state AT_VALUE: the length of the large value being exported, and the bytes
      * written so far. */
-    uint64_t length, given;
-    /* Reads the B+tree of the current key, which is a collection (`dumps` is set) or a
-     * long string (`chunks` is set). */
-    struct dump_out dump;
-    bool dumps;
+    uint64_t length, written_bytes;
+    /* Reads the B+tree of the current key, which is a collection (`is_dumping` is set) or a
+     * long string (`is_chunked` is set). */
+    struct dump_encoder dump;
+    bool is_dumping;
     /* The current value is a long string that is stored in chunks in a B+tree. `dump` has
      * that tree open. */
-    bool chunks;
-    /* For store_export_effects(): the reader of the current key, and the number of keys so
+    bool is_chunked;
+    /* For store_export_read_effects(): the reader of the current key, and the number of keys so
      * far. The reader and its buffers belong to `temporary`. */
     struct key_effects *effects;
     uint64_t keys_read;
 
-    /* The arguments of store_export_omit(), and the number of keys omitted so far. */
+    /* The arguments of store_export_omit_prefix(), and the number of keys omitted so far. */
     bool (*prefix_of)(struct bytes key, struct bytes *prefix);
     struct buf omitted_prefix;
-    uint64_t omitted;
+    uint64_t n_omitted;
 
-    struct cells *cells; /* The CRDT decoder in MODE multi, else NULL. */
+    struct cell_decoder *cell_decoder; /* The CRDT decoder in MODE multi, else NULL. */
     /* MODE multi: the concurrent values of the key being exported, latest last. Unused if
      * the key's record holds a single plain value. */
-    const struct version **values;
-    uint32_t n_values, next, values_cap;
-    int64_t until_ms; /* The expiry time of the key that `values` belongs to. */
+    const struct value_version **values;
+    uint32_t n_values, next_value, values_cap;
+    int64_t expires_at_ms; /* The expiry time of the key that `values` belongs to. */
     /* MODE multi: a value that is computed for the backup instead of read from disk. It
      * is a counter's total, or the result of merging a key's concurrent values. */
-    struct version count;
-    struct buf sum; /* The buffer that holds the bytes of count.value. */
+    struct value_version computed;
+    struct buf computed_buf; /* The buffer that holds the bytes of count.value. */
 };
 
-void store_export_take_cells(struct store_export *x, struct cells **cells)
+void store_export_set_cell_decoder(struct store_export *x, struct cell_decoder **cells)
 {
-    x->cells = *cells;
+    x->cell_decoder = *cells;
     *cells = NULL;
 }
 
 void store_export_close(struct store_export *x)
 {
-    if (x->dumps || x->chunks) dump_out_close(&x->dump);
+    if (x->is_dumping || x->is_chunked) dump_encoder_close(&x->dump);
     mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
-    buf_free(&x->sum);
+    buf_free(&x->computed_buf);
     buf_free(&x->omitted_prefix);
-    if (x->cells != NULL) cells_free(x->cells);
+    if (x->cell_decoder != NULL) cell_decoder_free(x->cell_decoder);
     x->kv.ops->reader_close(x->kv.engine, x->reader);
-    root_free(&x->root, x->mem);
-    temporary_free(x->temporary);
+    root_record_free(&x->root, x->mem);
+    temporary_mem_free(x->temporary);
     mem_free(x->mem, x, sizeof *x);
 }
 
 struct store_export *store_export_open(struct mem *mem, struct kv kv, struct group_id group)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    struct ekey key;
+    struct engine_key key;
     struct bytes value;
-    ekey_root(&key, group);
-    if (!kv.ops->get(reader, ekey_bytes(&key), &value)) {
+    engine_key_for_root(&key, group);
+    if (!kv.ops->get(reader, engine_key_bytes(&key), &value)) {
         kv.ops->reader_close(kv.engine, reader);
         return NULL;
     }
-    struct store_export *x = mem_zero(mem, sizeof *x);
+    struct store_export *x = mem_alloc_zeroed(mem, sizeof *x);
     x->kv = kv;
     x->mem = mem;
-    x->temporary = temporary_new(mem);
+    x->temporary = temporary_mem_new(mem);
     x->reader = reader;
     x->group = group;
-    x->sum = buf_new(mem);
+    x->computed_buf = buf_new(mem);
     x->omitted_prefix = buf_new(mem);
-    const bool has_root = root_decode(value, mem, &x->root);
+    const bool has_root = root_record_decode(value, mem, &x->root);
     x->from = (struct checkpoint_reader){.ops = kv.ops, .reader = reader, .gen = x->root.gen};
     /* A key in quarantine may be outdated although its checksum is right. */
-    ekey_kind(&key, 'Q', x->root.gen);
-    if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
-    ekey_kind(&key, 'U', x->root.gen);
-    if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
-    if (has_root && x->root.towards.v == 0) return x;
+    engine_key_for_prefix(&key, 'Q', x->root.gen);
+    if (kv.ops->get(reader, engine_key_bytes(&key), &value)) x->from.corrupt_key = key;
+    engine_key_for_prefix(&key, 'U', x->root.gen);
+    if (kv.ops->get(reader, engine_key_bytes(&key), &value)) x->from.corrupt_key = key;
+    if (has_root && x->root.partial_index.v == 0) return x;
     store_export_close(x);
     return NULL;
 }
 
 struct store_base store_export_base(const struct store_export *x)
 {
-    return root_base(&x->root);
+    return root_record_base(&x->root);
 }
 
-uint64_t store_export_keys(const struct store_export *x)
+uint64_t store_export_key_count(const struct store_export *x)
 {
     return x->root.keys;
 }
 
-bool store_export_find_system(struct store_export *x, struct bytes key, struct bytes *value)
+bool store_export_find_system_item(struct store_export *x, struct bytes key, struct bytes *value)
 {
-    uint8_t suffix[SUFFIX_MAX];
-    struct ekey at;
-    struct record r;
+    uint8_t suffix[KEY_SUFFIX_MAX];
+    struct engine_key at;
+    struct item_record r;
 
-    ekey_data(&at, x->root.gen, system_place_of(key).v, suffix_of(key, suffix));
-    if (!x->kv.ops->get(x->reader, ekey_bytes(&at), value)) return false;
+    engine_key_for_item(&at, x->root.gen, system_item_position(key).v,
+                        engine_key_suffix(key, suffix));
+    if (!x->kv.ops->get(x->reader, engine_key_bytes(&at), value)) return false;
     if (!record_decode(*value, &r)) {
-        x->from.corrupt = at;
+        x->from.corrupt_key = at;
         return false;
     }
     *value = r.value;
     return true;
 }
 
-void store_export_omit(struct store_export *x,
-                       bool (*prefix_of)(struct bytes key, struct bytes *prefix),
-                       struct bytes prefix)
+void store_export_omit_prefix(struct store_export *x,
+                              bool (*prefix_of)(struct bytes key, struct bytes *prefix),
+                              struct bytes prefix)
 {
     x->prefix_of = prefix_of;
     x->omitted_prefix.len = 0;
@@ -150,7 +151,7 @@ static bool is_omitted(const struct store_export *x, struct bytes key)
            bytes_equal(prefix, buf_bytes(&x->omitted_prefix));
 }
 
-static bool next_key(struct store_export *x, struct bytes *key, struct bytes *value)
+static bool next_user_key(struct store_export *x, struct bytes *key, struct bytes *value)
 {
     const struct kv_ops *ops = x->kv.ops;
     struct data_key at;
@@ -159,90 +160,93 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     if (x->key.len > 0) {
         if (!ops->next(x->reader, key, value)) return false;
     } else {
-        ekey_kind(&x->key, 'D', x->root.gen);
-        if (!ops->seek(x->reader, ekey_bytes(&x->key), key, value)) return false;
+        engine_key_for_prefix(&x->key, 'D', x->root.gen);
+        if (!ops->seek(x->reader, engine_key_bytes(&x->key), key, value)) return false;
     }
-    if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
+    if (!engine_key_has_prefix(*key, 'D', x->root.gen)) return false;
     /* Stop after the user keys. The internal records (system items) and B+tree pages that
      * sort after them are not exported as keys. */
-    return !data_key_decode(*key, &at) || key_place_kind((struct key_place){at.place}) == PLACE_KEY;
+    return !data_key_decode(*key, &at) ||
+           key_position_kind((struct key_position){at.position}) == POSITION_KEY;
 }
 
 /* In MODE multi, a record may hold CRDT state for several data
  * types at once. If clients see the key as a hash, set, sorted set or list, *r then
  * describes that visible value instead of the CRDT state. */
-static void show(const struct store_export *x, struct record *r)
+static void resolve_visible_value(const struct store_export *x, struct item_record *r)
 {
-    if (x->cells == NULL || !meta_is_crdt_collection(r->meta)) return;
+    if (x->cell_decoder == NULL || !meta_is_crdt_collection(r->meta)) return;
 
     struct item item = {.value = r->value};
-    if (!crdt_collection_show(&item, x->cells->from_ms)) return;
+    if (!crdt_collection_to_visible_item(&item, x->cell_decoder->expiry_cutoff_ms)) return;
     r->type = item.type;
-    r->deadline_ms = item.deadline_ms;
+    r->expires_at_ms = item.expires_at_ms;
     r->value = item.value;
     r->length = item.value.len;
 }
 
 /* Reads and decodes the stored record of the key being exported, x->key. */
-static void read_record(struct store_export *x, struct data_key *at, struct record *out)
+static void read_record(struct store_export *x, struct data_key *at, struct item_record *out)
 {
-    check(data_key_decode(ekey_bytes(&x->key), at));
-    checkpoint_item(&x->from, at, out);
-    show(x, out);
+    check(data_key_decode(engine_key_bytes(&x->key), at));
+    checkpoint_read_item(&x->from, at, out);
+    resolve_visible_value(x, out);
 }
 
 /* Fills x->values with the current MODE multi key's values as VGET returns them: a
  * counter's total, or all concurrent values. */
-static void unpack(struct store_export *x)
+static void load_sibling_values(struct store_export *x)
 {
-    struct cells *c = x->cells;
+    struct cell_decoder *c = x->cell_decoder;
     const uint32_t cap = x->values_cap;
     struct data_key at;
-    struct record r;
-    struct shown shown;
+    struct item_record r;
+    struct visible_state shown;
 
     read_record(x, &at, &r);
-    cells_load(c, &x->from, &at, &r);
-    if (!cell_shown(&c->cell, c->from_ms, &shown)) return;
-    x->until_ms = shown.deadline_ms;
+    cell_decoder_load(c, &x->from, &at, &r);
+    if (!cell_visible_state(&c->cell, c->expiry_cutoff_ms, &shown)) return;
+    x->expires_at_ms = shown.expires_at_ms;
     if (cap <= c->cell.reg.n) {
         x->values_cap = c->cell.reg.n + 1;
         x->values = mem_resize(x->mem, x->values, cap * sizeof *x->values,
                                x->values_cap * sizeof *x->values);
     }
-    if (!shown.counts) x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
-    if (!shown.counts && shown.value->rule.len == 0) return;
+    if (!shown.has_increments)
+        x->n_values = reg_unexpired_versions(&c->cell.reg, c->expiry_cutoff_ms, x->values);
+    if (!shown.has_increments && shown.value->rule.len == 0) return;
     /* This key has a merge rule that combines its concurrent values, or is a counter. A
      * key restored from a backup has no merge rule, so the backup stores the combined
      * value. */
-    x->count.value = merged_value(&c->cell, &shown, ITEM_STRING, c->from_ms, &x->sum);
-    if (!shown.counts && !merged_loses_nothing(&c->cell.reg, c->from_ms)) {
-        x->count.dot = shown.value->dot;
-        x->values[x->n_values - 1] = &x->count;
+    x->computed.value = merged_cell_value(&c->cell, &shown, ITEM_STRING, c->expiry_cutoff_ms,
+                                          &x->computed_buf);
+    if (!shown.has_increments && !merged_value_is_lossless(&c->cell.reg, c->expiry_cutoff_ms)) {
+        x->computed.dot = shown.value->dot;
+        x->values[x->n_values - 1] = &x->computed;
         return;
     }
-    x->values[0] = &x->count;
+    x->values[0] = &x->computed;
     x->n_values = 1;
 }
 
-static bool find_next(struct store_export *x, struct record *r)
+static bool find_next_exported_key(struct store_export *x, struct item_record *r)
 {
     struct bytes key, value;
     struct data_key at;
 
-    while (next_key(x, &key, &value)) {
-        checkpoint_decode(&x->from, key, value, &at, r);
-        show(x, r);
-        ekey_set(&x->key, key);
-        x->n_values = x->next = 0;
-        if (r->type == ITEM_MARK) continue;
+    while (next_user_key(x, &key, &value)) {
+        checkpoint_decode_item(&x->from, key, value, &at, r);
+        resolve_visible_value(x, r);
+        engine_key_set(&x->key, key);
+        x->n_values = x->next_value = 0;
+        if (r->type == ITEM_TOMBSTONE) continue;
         if (is_omitted(x, (r->flags & RECORD_LONG_KEY) != 0 ? r->key : at.suffix)) {
-            x->omitted++;
+            x->n_omitted++;
             continue;
         }
-        if (x->cells == NULL || item_has_fields(r->type)) return true;
+        if (x->cell_decoder == NULL || item_is_tree_type(r->type)) return true;
         if (r->meta.len > 0 && !meta_is_crdt_collection(r->meta)) return true;
-        unpack(x);
+        load_sibling_values(x);
         if (x->n_values > 0) return true;
     }
     return false;
@@ -250,19 +254,20 @@ static bool find_next(struct store_export *x, struct record *r)
 
 /* Returns the current value's bytes from offset `from` on. For a large value that the
  * storage engine holds in 1 MB pieces, the result ends where that piece ends. */
-static struct bytes value_run(struct store_export *x, uint64_t from)
+static struct bytes read_value_from(struct store_export *x, uint64_t from)
 {
     struct data_key of;
-    struct record r;
+    struct item_record r;
 
     read_record(x, &of, &r);
-    const struct bytes whole = x->next > 0 ? x->values[x->next - 1]->value : r.value;
-    if (x->next > 0 || (r.flags & RECORD_PIECES) == 0)
-        return (struct bytes){whole.at + from, whole.len - from};
+    const struct bytes full_value = x->next_value > 0 ? x->values[x->next_value - 1]->value
+                                                      : r.value;
+    if (x->next_value > 0 || (r.flags & RECORD_PIECES) == 0)
+        return (struct bytes){full_value.at + from, full_value.len - from};
 
     const uint64_t at = from % STORE_PIECE_BYTES;
-    const struct bytes run = checkpoint_piece(&x->from, &of, r.length,
-                                              (uint32_t)(from / STORE_PIECE_BYTES));
+    const struct bytes run = checkpoint_read_piece(&x->from, &of, r.length,
+                                                   (uint32_t)(from / STORE_PIECE_BYTES));
     return (struct bytes){run.at + at, run.len - at};
 }
 
@@ -270,45 +275,46 @@ static_assert(STORE_PIECE_BYTES % BACKUP_PIECE_BYTES == 0, "a piece lies in one 
 
 /* Appends a KEY record to the backup stream for the current key. A MODE multi key with
  * several concurrent values gets one record per call, each with the next value. */
-static void put_key(struct store_export *x, struct buf *out, const struct record *r)
+static void put_key_record(struct store_export *x, struct buf *out, const struct item_record *r)
 {
-    const bool packed = x->next < x->n_values;
-    const struct bytes value = packed ? x->values[x->next++]->value : r->value;
+    const bool is_sibling = x->next_value < x->n_values;
+    const struct bytes value = is_sibling ? x->values[x->next_value++]->value : r->value;
     struct data_key of;
 
-    x->length = packed ? value.len : r->length;
-    x->given = 0;
-    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
-    check(data_key_decode(ekey_bytes(&x->key), &of));
-    backup_put_key(&x->writer, out, r->type, packed ? x->until_ms : r->deadline_ms,
+    x->length = is_sibling ? value.len : r->length;
+    x->written_bytes = 0;
+    x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    check(data_key_decode(engine_key_bytes(&x->key), &of));
+    backup_put_key(&x->writer, out, r->type, is_sibling ? x->expires_at_ms : r->expires_at_ms,
                    (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
-                   x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
+                   x->state == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
 /* A large collection is exported in several parts, each a complete DUMP payload. Writes
  * the next part to the backup stream. Returns false if no part is left. */
-static bool put_dump(struct store_export *x, struct buf *out)
+static bool put_next_dump_part(struct store_export *x, struct buf *out)
 {
-    const struct backup_key_part part = {x->dump.done, x->dump.all};
-    struct buf whole = buf_new(x->temporary);
+    const struct backup_key_part part = {x->dump.n_done, x->dump.n_elements};
+    struct buf value = buf_new(x->temporary);
     struct data_key of;
-    struct record r;
+    struct item_record r;
 
-    x->dumps = dump_out_part(&x->dump, &x->length);
-    if (!x->dumps) {
-        dump_out_close(&x->dump);
+    x->is_dumping = dump_encoder_next_part(&x->dump, &x->length);
+    if (!x->is_dumping) {
+        dump_encoder_close(&x->dump);
         return false;
     }
     read_record(x, &of, &r);
-    x->given = 0;
-    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
-    if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
-    if (x->at == AT_VALUE || x->dump.done - part.before < part.all || x->dump.c.timed.count > 0)
+    x->written_bytes = 0;
+    x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->state == AT_KEY) dump_encoder_read(&x->dump, x->length, &value);
+    if (x->state == AT_VALUE || x->dump.n_done - part.n_before < part.n_total ||
+        x->dump.c.ttls.count > 0)
         backup_put_part(&x->writer, out, part);
-    backup_put_key(&x->writer, out, r.type, r.deadline_ms,
+    backup_put_key(&x->writer, out, r.type, r.expires_at_ms,
                    (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
-                   buf_bytes(&whole));
-    buf_free(&whole);
+                   buf_bytes(&value));
+    buf_free(&value);
     return true;
 }
 
@@ -316,80 +322,82 @@ static bool put_dump(struct store_export *x, struct buf *out)
  * backup contains the value as a plain string. */
 static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
 {
-    chunks_read(&x->dump.c.tree, x->given, len, out);
-    x->chunks = x->given + len < x->length;
-    if (!x->chunks) dump_out_close(&x->dump);
+    chunks_read(&x->dump.c.tree, x->written_bytes, len, out);
+    x->is_chunked = x->written_bytes + len < x->length;
+    if (!x->is_chunked) dump_encoder_close(&x->dump);
 }
 
-static void put_chunks(struct store_export *x, struct buf *out, const struct record *r)
+static void put_chunked_string(struct store_export *x, struct buf *out, const struct item_record *r)
 {
-    struct buf whole = buf_new(x->temporary);
+    struct buf value = buf_new(x->temporary);
     struct data_key of;
 
-    dump_out_open(&x->dump, &x->from, x->temporary, r);
-    x->chunks = true;
-    x->length = chunks_len(&x->dump.c.tree);
-    x->given = 0;
-    x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
-    if (x->at == AT_KEY) read_chunks(x, x->length, &whole);
-    check(data_key_decode(ekey_bytes(&x->key), &of));
-    backup_put_key(&x->writer, out, ITEM_STRING, r->deadline_ms,
+    dump_encoder_open(&x->dump, &x->from, x->temporary, r);
+    x->is_chunked = true;
+    x->length = chunks_string_len(&x->dump.c.tree);
+    x->written_bytes = 0;
+    x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
+    if (x->state == AT_KEY) read_chunks(x, x->length, &value);
+    check(data_key_decode(engine_key_bytes(&x->key), &of));
+    backup_put_key(&x->writer, out, ITEM_STRING, r->expires_at_ms,
                    (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
-                   buf_bytes(&whole));
-    buf_free(&whole);
+                   buf_bytes(&value));
+    buf_free(&value);
 }
 
 /* Fails unless the export has found all keys. Damage to the engine's own structure can hide
  * records that are intact. */
 static void verify_key_count(struct store_export *x, uint64_t exported)
 {
-    if (x->cells == NULL && exported + x->omitted < x->root.keys) checkpoint_fail_missing(&x->from);
+    if (x->cell_decoder == NULL && exported + x->n_omitted < x->root.keys)
+        checkpoint_fail_missing(&x->from);
 }
 
-static void put_next(struct store_export *x, struct buf *out)
+static void put_next_key(struct store_export *x, struct buf *out)
 {
     struct data_key at;
-    struct record r;
+    struct item_record r;
 
-    if (x->dumps && put_dump(x, out)) return;
-    if (x->next < x->n_values) {
+    if (x->is_dumping && put_next_dump_part(x, out)) return;
+    if (x->next_value < x->n_values) {
         read_record(x, &at, &r);
-        put_key(x, out, &r);
-    } else if (!find_next(x, &r)) {
-        verify_key_count(x, x->writer.keys);
-        backup_put_end(&x->writer, out);
-        x->at = AT_DONE;
-    } else if (r.type == ITEM_CHUNKS) {
-        put_chunks(x, out, &r);
-    } else if (item_has_fields(r.type)) {
-        dump_out_open(&x->dump, &x->from, x->temporary, &r);
-        /* A collection is exported in one or more parts, so the first put_dump() call
+        put_key_record(x, out, &r);
+    } else if (!find_next_exported_key(x, &r)) {
+        verify_key_count(x, x->writer.n_keys);
+        backup_put_trailer(&x->writer, out);
+        x->state = AT_DONE;
+    } else if (r.type == ITEM_CHUNKED_STRING) {
+        put_chunked_string(x, out, &r);
+    } else if (item_is_tree_type(r.type)) {
+        dump_encoder_open(&x->dump, &x->from, x->temporary, &r);
+        /* A collection is exported in one or more parts, so the first put_next_dump_part() call
          * always writes one. */
-        check(put_dump(x, out));
+        check(put_next_dump_part(x, out));
     } else if (x->n_values > 1) {
-        backup_put_beside(&x->writer, out, x->n_values);
+        backup_put_siblings(&x->writer, out, x->n_values);
     } else {
-        put_key(x, out, &r);
+        put_key_record(x, out, &r);
     }
 }
 
-static void put_piece(struct store_export *x, struct buf *out)
+static void put_value_piece(struct store_export *x, struct buf *out)
 {
-    const uint64_t left = x->length - x->given;
+    const uint64_t left = x->length - x->written_bytes;
     const uint64_t len = left < BACKUP_PIECE_BYTES ? left : BACKUP_PIECE_BYTES;
-    struct buf made = buf_new(x->temporary);
+    struct buf scratch = buf_new(x->temporary);
 
-    if (x->dumps) dump_out_read(&x->dump, len, &made);
-    if (x->chunks) read_chunks(x, len, &made);
-    const struct bytes run = made.len > 0 ? buf_bytes(&made) : value_run(x, x->given);
+    if (x->is_dumping) dump_encoder_read(&x->dump, len, &scratch);
+    if (x->is_chunked) read_chunks(x, len, &scratch);
+    const struct bytes run = scratch.len > 0 ? buf_bytes(&scratch)
+                                             : read_value_from(x, x->written_bytes);
     check(run.len >= len);
     backup_put_piece(&x->writer, out, (struct bytes){run.at, len});
-    buf_free(&made);
-    x->given += len;
-    if (x->given == x->length) x->at = AT_KEY;
+    buf_free(&scratch);
+    x->written_bytes += len;
+    if (x->written_bytes == x->length) x->state = AT_KEY;
 }
 
-struct reading {
+struct read_args {
     struct store_export *x;
     struct buf *out;
     size_t len_max;
@@ -397,19 +405,19 @@ struct reading {
 
 static void put_records(const void *arg)
 {
-    const struct reading *r = arg;
+    const struct read_args *r = arg;
     struct store_export *x = r->x;
     struct buf *out = r->out;
 
-    while (x->at != AT_DONE && out->len + BACKUP_RECORD_MAX <= r->len_max) {
-        if (x->dumps || x->chunks) dump_out_release(&x->dump);
-        switch (x->at) {
+    while (x->state != AT_DONE && out->len + BACKUP_RECORD_MAX <= r->len_max) {
+        if (x->is_dumping || x->is_chunked) dump_encoder_release_records(&x->dump);
+        switch (x->state) {
         case AT_HEAD:
             backup_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
-            x->at = AT_KEY;
+            x->state = AT_KEY;
             break;
-        case AT_KEY: put_next(x, out); break;
-        case AT_VALUE: put_piece(x, out); break;
+        case AT_KEY: put_next_key(x, out); break;
+        case AT_VALUE: put_value_piece(x, out); break;
         case AT_DONE: break;
         }
     }
@@ -420,15 +428,15 @@ bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out
     check(bytes_max >= BACKUP_RECORD_MAX);
     const size_t begin = out->len;
 
-    if (x->from.corrupt.len > 0 ||
-        !unwind_try(&x->from.unwind, put_records, &(struct reading){x, out, begin + bytes_max}))
+    if (x->from.corrupt_key.len > 0 ||
+        !unwind_try(&x->from.unwind, put_records, &(struct read_args){x, out, begin + bytes_max}))
         out->len = begin;
     return out->len > begin;
 }
 
 /* ---- effects ---- */
 
-struct chunk_reading {
+struct read_effects_args {
     struct store_export *x;
     size_t chunk_bytes, *budget;
     struct buf *chunk;
@@ -438,19 +446,19 @@ struct chunk_reading {
 static bool open_next_key(struct store_export *x)
 {
     struct data_key at;
-    struct record r;
+    struct item_record r;
 
-    if (!find_next(x, &r)) {
+    if (!find_next_exported_key(x, &r)) {
         verify_key_count(x, x->keys_read);
         return false;
     }
     x->keys_read++;
-    check(data_key_decode(ekey_bytes(&x->key), &at));
+    check(data_key_decode(engine_key_bytes(&x->key), &at));
     key_effects_open(x->effects, &at, &r);
     return true;
 }
 
-static bool is_chunk_full(const struct chunk_reading *r)
+static bool is_chunk_full(const struct read_effects_args *r)
 {
     return r->chunk->len >= r->chunk_bytes && !key_effects_is_partial(r->x->effects);
 }
@@ -458,34 +466,34 @@ static bool is_chunk_full(const struct chunk_reading *r)
 static void put_effects(const void *arg)
 {
     enum { EFFECT_WORK = 64 }; /* The cost of finding an effect, in bytes. */
-    const struct chunk_reading *r = arg;
+    const struct read_effects_args *r = arg;
     struct store_export *x = r->x;
 
-    key_effects_release(x->effects);
-    while (*r->budget > 0 && x->at != AT_DONE && !is_chunk_full(r)) {
+    key_effects_release_records(x->effects);
+    while (*r->budget > 0 && x->state != AT_DONE && !is_chunk_full(r)) {
         const size_t before = r->chunk->len;
-        if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->at = AT_DONE;
+        if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->state = AT_DONE;
         const size_t work = EFFECT_WORK + r->chunk->len - before;
         *r->budget -= work < *r->budget ? work : *r->budget;
     }
 }
 
-enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes, size_t *budget,
-                                         struct buf *chunk)
+enum export_effects_result store_export_read_effects(struct store_export *x, size_t chunk_bytes,
+                                                     size_t *budget, struct buf *chunk)
 {
-    const struct chunk_reading r = {x, chunk_bytes, budget, chunk};
+    const struct read_effects_args r = {x, chunk_bytes, budget, chunk};
 
-    check(x->cells == NULL && chunk_bytes > 0);
+    check(x->cell_decoder == NULL && chunk_bytes > 0);
     x->prefix_of = NULL;
     if (x->effects == NULL) x->effects = key_effects_new(&x->from, x->temporary);
-    if (x->from.corrupt.len > 0 || !unwind_try(&x->from.unwind, put_effects, &r))
+    if (x->from.corrupt_key.len > 0 || !unwind_try(&x->from.unwind, put_effects, &r))
         return EXPORT_EFFECTS_CORRUPT;
-    if (x->at == AT_DONE) return EXPORT_EFFECTS_END;
+    if (x->state == AT_DONE) return EXPORT_EFFECTS_END;
     return is_chunk_full(&r) ? EXPORT_EFFECTS_CHUNK : EXPORT_EFFECTS_MORE;
 }
 
-bool store_export_failed(const struct store_export *x, struct bytes *ekey)
+bool store_export_failed(const struct store_export *x, struct bytes *stored_key)
 {
-    *ekey = ekey_bytes(&x->from.corrupt);
-    return ekey->len > 0;
+    *stored_key = engine_key_bytes(&x->from.corrupt_key);
+    return stored_key->len > 0;
 }

@@ -3,7 +3,7 @@
  * (data/backup_format.h), or as effects for the change feed.
  *
  *      struct store_export *x = store_export_open(mem, kv, group);
- *      while (store_export_read(x, bytes_max, &out)) ...
+ *      while (store_export_read(x, server_cache_limit, &out)) ...
  *      store_export_close(x);
  *
  * An open export holds a reader, which keeps the storage engine from reclaiming space. The
@@ -21,26 +21,26 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv, struct gro
 /* Transfers ownership of *cells, the CRDT decoder of a MODE multi shard, to the export,
  * and sets *cells to NULL. The export then contains the values that clients would read,
  * including concurrent values (siblings). */
-void store_export_take_cells(struct store_export *x, struct cells **cells);
+void store_export_set_cell_decoder(struct store_export *x, struct cell_decoder **cells);
 /* Looks up a system item in the exported checkpoint. The value is valid until the next call
  * on the export. */
-bool store_export_find_system(struct store_export *x, struct bytes key, struct bytes *value);
+bool store_export_find_system_item(struct store_export *x, struct bytes key, struct bytes *value);
 /* Makes the export omit every key for which `prefix_of` finds `prefix`. */
-void store_export_omit(struct store_export *x,
-                       bool (*prefix_of)(struct bytes key, struct bytes *prefix),
-                       struct bytes prefix);
+void store_export_omit_prefix(struct store_export *x,
+                              bool (*prefix_of)(struct bytes key, struct bytes *prefix),
+                              struct bytes prefix);
 /* Closes the export and ends its read transaction on the storage engine. */
 void store_export_close(struct store_export *x);
 /* Returns the log position of the exported checkpoint. */
 struct store_base store_export_base(const struct store_export *x);
 /* Returns the number of keys in the exported checkpoint, including omitted keys. */
-uint64_t store_export_keys(const struct store_export *x);
+uint64_t store_export_key_count(const struct store_export *x);
 /* Appends the next complete records of the backup stream to `out`, at most `bytes_max`
  * bytes. `bytes_max` must be at least BACKUP_RECORD_MAX. Returns false if nothing was
  * left to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out);
 
-enum export_effects {
+enum export_effects_result {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */
     EXPORT_EFFECTS_CHUNK,    /* The chunk is complete, and more chunks follow. */
     EXPORT_EFFECTS_END,      /* The last chunk is complete. It may be empty. */
@@ -49,15 +49,16 @@ enum export_effects {
 /* Reads the checkpoint of a MODE raft or primary shard as effects instead of a backup
  * stream, for a snapshot of the change feed. Applied to an empty shard, the effects rebuild
  * all users' keys, including those that have expired but are still stored.
- * store_export_omit() does not apply, because the log after the checkpoint still deletes the
+ * store_export_omit_prefix() does not apply, because the log after the checkpoint still deletes the
  * keys that have moved to another keyspace.
  *
  * Appends to `chunk`, and subtracts the bytes read from *budget. The chunk is complete when
  * it holds only whole effects and has at least `chunk_bytes`; a large value makes it longer.
  * The caller then empties the buffer. */
-MUST_USE enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes,
-                                                  size_t *budget, struct buf *chunk);
+MUST_USE enum export_effects_result store_export_read_effects(struct store_export *x,
+                                                              size_t chunk_bytes, size_t *budget,
+                                                              struct buf *chunk);
 
 /* Returns true if a read has failed because of a corrupt record. Sets *ekey to that record's
  * key in the storage engine. */
-bool store_export_failed(const struct store_export *x, struct bytes *ekey);
+bool store_export_failed(const struct store_export *x, struct bytes *stored_key);

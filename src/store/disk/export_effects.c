@@ -18,11 +18,11 @@ struct key_effects {
     struct checkpoint_reader *from;
     enum { NEXT_NOTHING = 0, NEXT_STRING, NEXT_ELEMENT, NEXT_TTL } next;
     struct data_key at;
-    struct record record;
+    struct item_record record;
     struct effect put; /* The key, type and flags of the next PUT. */
     struct tree_pages pages;
     struct collection c;
-    struct ordered_walk walk;
+    struct ordered_walk iter;
     struct buf field, value;
     /* A value that the storage engine holds in pieces. `page` is 0 for a string. */
     struct {
@@ -35,12 +35,12 @@ static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct key_effects *k = ctx;
 
-    return checkpoint_page(k->from, k->c.id, number);
+    return checkpoint_read_page(k->from, k->c.id, number);
 }
 
 struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *temporary)
 {
-    struct key_effects *k = mem_zero(temporary, sizeof *k);
+    struct key_effects *k = mem_alloc_zeroed(temporary, sizeof *k);
 
     k->from = from;
     k->pages = (struct tree_pages){.find = find_page, .ctx = k};
@@ -48,7 +48,7 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *
     return k;
 }
 
-void key_effects_open(struct key_effects *k, const struct data_key *at, const struct record *r)
+void key_effects_open(struct key_effects *k, const struct data_key *at, const struct item_record *r)
 {
     k->at = *at;
     k->record = *r;
@@ -58,21 +58,21 @@ void key_effects_open(struct key_effects *k, const struct data_key *at, const st
         .type = r->type,
         .key = (r->flags & RECORD_LONG_KEY) != 0 ? r->key : at->suffix,
     };
-    k->next = item_has_fields(r->type) ? NEXT_ELEMENT : NEXT_STRING;
+    k->next = item_is_tree_type(r->type) ? NEXT_ELEMENT : NEXT_STRING;
     if (k->next == NEXT_STRING) return;
     collection_open(&k->c, r->value, &k->pages, k->field.mem);
     if (r->type == ITEM_HASH && hash_is_ordered(&k->c)) k->put.flags |= EFFECT_ORDERED;
-    ordered_walk_begin(&k->walk, &k->c, r->type == ITEM_HASH ? ITEM_HASH : ITEM_NONE, 0);
+    ordered_walk_begin(&k->iter, &k->c, r->type == ITEM_HASH ? ITEM_HASH : ITEM_NONE, 0);
 }
 
-void key_effects_release(struct key_effects *k)
+void key_effects_release_records(struct key_effects *k)
 {
     struct pinned_records pinned = {{k->record.value.at, k->record.key.at}, 2};
 
     if (k->next == NEXT_ELEMENT) {
         /* A walk in insertion order points into all pages. */
-        if (k->walk.next < k->walk.n_sorted) return;
-        pinned_records_add_path(&pinned, &k->walk.tree);
+        if (k->iter.next < k->iter.n_sorted) return;
+        pinned_records_add_path(&pinned, &k->iter.tree);
     }
     k->from->ops->release(k->from->reader, pinned.at, pinned.n);
 }
@@ -89,25 +89,25 @@ static struct bytes read_piece(struct key_effects *k)
     const uint32_t n = k->pieces.next++;
 
     return k->pieces.page == 0
-               ? checkpoint_piece(k->from, &k->at, k->pieces.length, n)
-               : checkpoint_page_piece(k->from, k->c.id, k->pieces.page, k->pieces.length, n);
+               ? checkpoint_read_piece(k->from, &k->at, k->pieces.length, n)
+               : checkpoint_read_page_piece(k->from, k->c.id, k->pieces.page, k->pieces.length, n);
 }
 
 /* Appends a PUT. If the value is stored in pieces, appends only the first piece. */
-static void put(struct key_effects *k, struct element element, struct buf *out)
+static void append_put_effect(struct key_effects *k, struct tree_element element, struct buf *out)
 {
     struct bytes first = element.value;
 
     if (first.at == NULL && first.len > 0) {
-        k->pieces.page = element.apart;
+        k->pieces.page = element.external_page;
         k->pieces.length = first.len;
         k->pieces.next = 0;
-        k->pieces.n = piece_count(first.len);
+        k->pieces.n = value_piece_count(first.len);
         first = read_piece(k);
     }
     k->put.field = element.key;
     k->put.value = (struct bytes){first.at, element.value.len};
-    effect_encode_head(out, &k->put);
+    effect_encode_header(out, &k->put);
     buf_put(out, first.at, first.len);
     k->put.flags = 0;
 }
@@ -115,30 +115,31 @@ static void put(struct key_effects *k, struct element element, struct buf *out)
 /* ---- Elements ---- */
 
 /* Returns the bytes of `chunk` and of the chunks that follow without a gap. */
-static struct element join_chunks(struct key_effects *k, struct element chunk)
+static struct tree_element join_chunks(struct key_effects *k, struct tree_element chunk)
 {
-    const uint64_t offset = chunks_offset(chunk.key);
+    const uint64_t offset = chunks_key_offset(chunk.key);
 
     buf_put(&k->field, chunk.key.at, chunk.key.len);
     for (;;) {
         buf_put(&k->value, chunk.value.at, chunk.value.len);
-        if (k->value.len >= JOINED_BYTES || !tree_next(&k->walk.tree, &chunk)) break;
-        if (chunks_offset(chunk.key) == offset + k->value.len) continue;
-        check(tree_before(&k->walk.tree, &chunk));
+        if (k->value.len >= JOINED_BYTES || !tree_next(&k->iter.tree, &chunk)) break;
+        if (chunks_key_offset(chunk.key) == offset + k->value.len) continue;
+        check(tree_prev(&k->iter.tree, &chunk));
         break;
     }
-    return (struct element){.key = buf_bytes(&k->field), .value = buf_bytes(&k->value)};
+    return (struct tree_element){.key = buf_bytes(&k->field), .value = buf_bytes(&k->value)};
 }
 
 /* Converts a stored element to the field and value of the PUT that creates it. */
-static struct element effect_form(struct key_effects *k, struct element element)
+static struct tree_element element_to_effect_form(struct key_effects *k,
+                                                  struct tree_element element)
 {
     struct stream_fields fields;
 
     k->field.len = k->value.len = 0;
     if (element.key.at[0] == PART_CHUNKS) return join_chunks(k, element);
     if (element.key.at[0] == PART_SCORES) {
-        part_put_field(&k->field, part_member(element.key));
+        tree_key_append_field(&k->field, tree_key_member(element.key));
         element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
         element.key = buf_bytes(&k->field);
     } else if (element.key.at[0] == PART_ENTRIES && element.value.len < BLOCK_BYTES_MIN) {
@@ -150,17 +151,17 @@ static struct element effect_form(struct key_effects *k, struct element element)
 
 /* Reads the next element that needs an effect. The other elements are indexes, which applying
  * the effects builds again. */
-static bool next_element(struct key_effects *k, struct element *out)
+static bool next_element(struct key_effects *k, struct tree_element *out)
 {
     static const uint8_t entries[] = {PART_ENTRIES};
 
-    if (!ordered_walk_next(&k->walk, out)) return false;
+    if (!ordered_walk_next(&k->iter, out)) return false;
     if (out->key.at[0] == PART_OWNED) {
-        tree_walk_end(&k->walk.tree);
-        tree_seek(&k->walk.tree, &k->c.tree, (struct bytes){entries, sizeof entries});
-        return tree_next(&k->walk.tree, out);
+        tree_iter_close(&k->iter.tree);
+        tree_seek(&k->iter.tree, &k->c.tree, (struct bytes){entries, sizeof entries});
+        return tree_next(&k->iter.tree, out);
     }
-    return out->key.at[0] != (k->put.type == ITEM_ZSET ? PART_FIELDS : PART_DUE);
+    return out->key.at[0] != (k->put.type == ITEM_ZSET ? PART_FIELDS : PART_EXPIRY);
 }
 
 /* The head follows the entries, because storing an entry changes the head's counters. */
@@ -168,31 +169,33 @@ static void put_stream_head(struct key_effects *k, struct buf *out)
 {
     static const uint8_t field[] = {PART_HEAD};
     const struct stream_head old = stream_head_decode(k->c.head);
-    const struct stream_head head = {.last = old.last, .deleted = old.deleted, .added = old.added};
+    const struct stream_head head = {.last_id = old.last_id,
+                                     .max_deleted_id = old.max_deleted_id,
+                                     .entries_added = old.entries_added};
 
-    put(k,
-        (struct element){.key = {field, sizeof field},
-                         .value = stream_head_encode(&k->value, &head)},
-        out);
+    append_put_effect(k,
+                      (struct tree_element){.key = {field, sizeof field},
+                                            .value = stream_head_encode(&k->value, &head)},
+                      out);
 }
 
 static void put_element(struct key_effects *k, struct buf *out)
 {
-    struct element element;
+    struct tree_element element;
 
     if (next_element(k, &element)) {
-        put(k, effect_form(k, element), out);
+        append_put_effect(k, element_to_effect_form(k, element), out);
         return;
     }
     if (k->put.type == ITEM_STREAM) put_stream_head(k, out);
-    ordered_walk_end(&k->walk);
+    ordered_walk_end(&k->iter);
     collection_close(&k->c);
-    k->next = k->record.deadline_ms != 0 ? NEXT_TTL : NEXT_NOTHING;
+    k->next = k->record.expires_at_ms != 0 ? NEXT_TTL : NEXT_NOTHING;
 }
 
 bool key_effects_next(struct key_effects *k, struct buf *out)
 {
-    const struct record *r = &k->record;
+    const struct item_record *r = &k->record;
 
     if (key_effects_is_partial(k)) {
         const struct bytes piece = read_piece(k);
@@ -203,16 +206,17 @@ bool key_effects_next(struct key_effects *k, struct buf *out)
     case NEXT_NOTHING: return false;
     case NEXT_ELEMENT: put_element(k, out); return true;
     case NEXT_STRING:
-        k->put.deadline_ms = r->deadline_ms;
-        put(k,
-            (struct element){
+        k->put.expires_at_ms = r->expires_at_ms;
+        append_put_effect(
+            k,
+            (struct tree_element){
                 .value = {(r->flags & RECORD_PIECES) != 0 ? NULL : r->value.at, r->length}},
             out);
         break;
     case NEXT_TTL:
-        effect_encode(out, &(struct effect){.kind = EFFECT_DEADLINE,
+        effect_encode(out, &(struct effect){.kind = EFFECT_EXPIRY,
                                             .key = k->put.key,
-                                            .deadline_ms = r->deadline_ms});
+                                            .expires_at_ms = r->expires_at_ms});
         break;
     }
     k->next = NEXT_NOTHING;

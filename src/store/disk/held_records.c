@@ -15,7 +15,8 @@ struct held_records held_records_new(struct mem *mem, bool poisons)
     return (struct held_records){.by_hash = hmap_new(mem), .poisons = poisons};
 }
 
-static struct held_record *record_new(struct held_records *h, struct bytes key, struct bytes stored)
+static struct held_record *new_held_record(struct held_records *h, struct bytes key,
+                                           struct bytes stored)
 {
     /* The extra byte keeps the address of an empty value inside the record. */
     const size_t size = sizeof(struct held_record) + key.len + stored.len + 1;
@@ -28,7 +29,7 @@ static struct held_record *record_new(struct held_records *h, struct bytes key, 
     return r;
 }
 
-static void record_free(struct held_records *h, struct held_record *r)
+static void free_held_record(struct held_records *h, struct held_record *r)
 {
     if (r == NULL) return;
     if (h->poisons) memset(r->bytes, POISON_BYTE, r->size - sizeof *r);
@@ -53,7 +54,7 @@ struct held_record *held_records_add(struct held_records *h, struct bytes key, s
     struct held_record *r = held_records_find(h, key);
 
     if (r != NULL) return r;
-    r = link_record(h, record_new(h, key, stored));
+    r = link_record(h, new_held_record(h, key, stored));
     (void)hmap_put(&h->by_hash, hash64(key), r);
     return r;
 }
@@ -61,9 +62,9 @@ struct held_record *held_records_add(struct held_records *h, struct bytes key, s
 struct held_record *held_records_add_transient(struct held_records *h, struct bytes key,
                                                struct bytes stored)
 {
-    struct held_record *r = record_new(h, key, stored);
+    struct held_record *r = new_held_record(h, key, stored);
 
-    record_free(h, h->transient);
+    free_held_record(h, h->transient);
     return h->transient = r;
 }
 
@@ -73,13 +74,13 @@ struct held_record *held_records_add_lost(struct held_records *h, struct bytes b
     const size_t len = before.len < KV_KEY_MAX ? before.len : KV_KEY_MAX - 1;
 
     if (len > 0) memcpy(key, before.at, len);
-    struct held_record *r = record_new(h, (struct bytes){key, len + 1}, BYTES_OF(""));
+    struct held_record *r = new_held_record(h, (struct bytes){key, len + 1}, BYTES_OF(""));
     r->check = KV_KEY_LOST;
     r->value = KV_CORRUPT_VALUE;
     return link_record(h, r);
 }
 
-static bool is_kept(const struct held_record *r, const void *const *keep, uint32_t n)
+static bool is_pinned(const struct held_record *r, const void *const *keep, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if ((uintptr_t)keep[i] - (uintptr_t)r < r->size) return true;
@@ -91,13 +92,13 @@ void held_records_release(struct held_records *h, const void *const *keep, uint3
     struct held_record *r = h->first;
 
     if (r == NULL && h->transient == NULL) return;
-    record_free(h, h->transient);
+    free_held_record(h, h->transient);
     hmap_free(&h->by_hash);
     *h = held_records_new(h->by_hash.mem, h->poisons);
     for (struct held_record *next; r != NULL; r = next) {
         next = r->next;
-        if (!is_kept(r, keep, n))
-            record_free(h, r);
+        if (!is_pinned(r, keep, n))
+            free_held_record(h, r);
         else if (link_record(h, r)->check != KV_KEY_LOST)
             (void)hmap_put(&h->by_hash, hash64(r->key), r);
     }

@@ -11,7 +11,7 @@ struct held_record {
     size_t size; /* Of the whole allocation. */
     /* The key and the verified value point into `bytes`. */
     struct bytes key, value;
-    enum kv_check check;
+    enum kv_check_result check;
     uint8_t bytes[];
 };
 

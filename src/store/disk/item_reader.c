@@ -9,11 +9,11 @@ struct item_reader {
     struct store *store;
     const struct kv_ops *ops;
     struct kv_reader *reader;
-    struct root root;
+    struct root_record root;
     uint64_t keys_read;
     /* The storage engine keys of the last user key or system item, and of the last page
      * after that item. Each is empty if there is none. */
-    struct ekey item, page;
+    struct engine_key item, page;
     uint64_t length; /* The length of the last value. */
     uint32_t piece;  /* The next piece of that value. */
 };
@@ -24,37 +24,37 @@ void item_reader_close(struct item_reader *r)
     const struct store_config *config = &r->store->config;
 
     r->ops->reader_close(config->kv.engine, r->reader);
-    root_free(&r->root, config->mem);
+    root_record_free(&r->root, config->mem);
     mem_free(config->mem, r, sizeof *r);
 }
 
 struct item_reader *item_reader_open(struct store *s)
 {
     const struct kv kv = s->config.kv;
-    struct ekey key;
+    struct engine_key key;
     struct bytes value;
 
-    if (store_checkpoint_is_tainted(s)) return NULL;
+    if (store_checkpoint_is_corrupt(s)) return NULL;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
 
-    struct item_reader *r = mem_zero(s->config.mem, sizeof *r);
+    struct item_reader *r = mem_alloc_zeroed(s->config.mem, sizeof *r);
     r->store = s;
     r->ops = kv.ops;
     r->reader = reader;
-    ekey_root(&key, s->config.group);
-    if (kv.ops->get(reader, ekey_bytes(&key), &value) &&
-        root_decode(value, s->config.mem, &r->root) && r->root.towards.v == 0)
+    engine_key_for_root(&key, s->config.group);
+    if (kv.ops->get(reader, engine_key_bytes(&key), &value) &&
+        root_record_decode(value, s->config.mem, &r->root) && r->root.partial_index.v == 0)
         return r;
     item_reader_close(r);
     return NULL;
 }
 
-struct log_index item_reader_index(const struct item_reader *r)
+struct log_index item_reader_log_index(const struct item_reader *r)
 {
     return r->root.index;
 }
 
-uint64_t item_reader_keys(const struct item_reader *r)
+uint64_t item_reader_key_count(const struct item_reader *r)
 {
     return r->root.keys;
 }
@@ -65,18 +65,18 @@ static enum item_read report_corrupt(const struct item_reader *r, struct bytes k
     return ITEM_READ_CORRUPT;
 }
 
-static enum item_read decode(struct item_reader *r, struct bytes key, struct bytes value,
-                             struct stored_item *out)
+static enum item_read decode_stored_item(struct item_reader *r, struct bytes key,
+                                         struct bytes value, struct stored_item *out)
 {
     struct data_key at;
-    struct record record;
+    struct item_record record;
 
     if (!data_key_decode(key, &at) || !record_decode(value, &record)) return report_corrupt(r, key);
     *out = (struct stored_item){
-        .place = {at.place},
+        .position = {at.position},
         .key = (record.flags & RECORD_LONG_KEY) != 0 ? record.key : at.suffix,
         .type = record.type,
-        .deadline_ms = record.deadline_ms,
+        .expires_at_ms = record.expires_at_ms,
         .value = {(record.flags & RECORD_PIECES) != 0 ? NULL : record.value.at, record.length},
     };
     r->length = record.length;
@@ -85,16 +85,17 @@ static enum item_read decode(struct item_reader *r, struct bytes key, struct byt
 }
 
 /* Moves the engine's cursor to the record after the last item. */
-static bool advance(struct item_reader *r, struct bytes *key, struct bytes *value)
+static bool seek_next_item(struct item_reader *r, struct bytes *key, struct bytes *value)
 {
     const bool has_read_pages = r->page.len > 0;
 
     r->page.len = 0;
     if (r->item.len == 0) {
-        ekey_kind(&r->item, 'D', r->root.gen);
-        return r->ops->seek(r->reader, ekey_bytes(&r->item), key, value);
+        engine_key_for_prefix(&r->item, 'D', r->root.gen);
+        return r->ops->seek(r->reader, engine_key_bytes(&r->item), key, value);
     }
-    if (has_read_pages && !r->ops->seek(r->reader, ekey_bytes(&r->item), key, value)) return false;
+    if (has_read_pages && !r->ops->seek(r->reader, engine_key_bytes(&r->item), key, value))
+        return false;
     return r->ops->next(r->reader, key, value);
 }
 
@@ -102,7 +103,8 @@ static bool is_page(struct bytes key)
 {
     struct data_key at;
 
-    return data_key_decode(key, &at) && key_place_kind((struct key_place){at.place}) == PLACE_PAGE;
+    return data_key_decode(key, &at) &&
+           key_position_kind((struct key_position){at.position}) == POSITION_PAGE;
 }
 
 enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
@@ -110,15 +112,16 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
     struct bytes key, value;
 
     r->ops->release(r->reader, NULL, 0);
-    if (advance(r, &key, &value) && ekey_is_of(key, 'D', r->root.gen) && !is_page(key)) {
-        ekey_set(&r->item, key);
-        const enum item_read result = decode(r, key, value, out);
-        r->keys_read += result == ITEM_READ_OK && key_place_kind(out->place) == PLACE_KEY;
+    if (seek_next_item(r, &key, &value) && engine_key_has_prefix(key, 'D', r->root.gen) &&
+        !is_page(key)) {
+        engine_key_set(&r->item, key);
+        const enum item_read result = decode_stored_item(r, key, value, out);
+        r->keys_read += result == ITEM_READ_OK && key_position_kind(out->position) == POSITION_KEY;
         return result;
     }
     if (r->keys_read >= r->root.keys) return ITEM_READ_END;
     /* Damage to the engine's own structure has hidden records. */
-    quarantine_note_missing(r->store);
+    quarantine_flag_missing_records(r->store);
     return ITEM_READ_CORRUPT;
 }
 
@@ -131,20 +134,20 @@ enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
     bool found;
 
     r->ops->release(r->reader, NULL, 0);
-    page_key(name, id, 0);
-    const uint64_t first = page_place_of((struct bytes){name, sizeof name}).v;
+    page_key_encode(name, id, 0);
+    const uint64_t first = page_position_of((struct bytes){name, sizeof name}).v;
     if (r->page.len == 0) {
-        ekey_data(&r->page, r->root.gen, first, (struct bytes){NULL, 0});
-        found = r->ops->seek(r->reader, ekey_bytes(&r->page), &key, &value);
+        engine_key_for_item(&r->page, r->root.gen, first, (struct bytes){NULL, 0});
+        found = r->ops->seek(r->reader, engine_key_bytes(&r->page), &key, &value);
     } else {
         found = r->ops->next(r->reader, &key, &value);
     }
-    for (; found && ekey_is_of(key, 'D', r->root.gen);
+    for (; found && engine_key_has_prefix(key, 'D', r->root.gen);
          found = r->ops->next(r->reader, &key, &value)) {
         if (!data_key_decode(key, &at)) return report_corrupt(r, key);
-        if (!page_place_is_same(at.place, first)) break;
-        ekey_set(&r->page, key);
-        if (decode(r, key, value, out) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
+        if (!page_positions_share_tree(at.position, first)) break;
+        engine_key_set(&r->page, key);
+        if (decode_stored_item(r, key, value, out) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
         /* After a hash collision, the pages of two collections are interleaved. */
         if (out->key.len == PAGE_KEY_BYTES &&
             memcmp(out->key.at, name, PAGE_KEY_BYTES - sizeof(uint64_t)) == 0)
@@ -153,15 +156,15 @@ enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
     return ITEM_READ_END;
 }
 
-enum item_read item_reader_piece(struct item_reader *r, struct bytes *out)
+enum item_read item_reader_next_piece(struct item_reader *r, struct bytes *out)
 {
     struct data_key of;
-    struct ekey key;
+    struct engine_key key;
 
-    if (r->piece == piece_count(r->length)) return ITEM_READ_END;
-    check(data_key_decode(ekey_bytes(r->page.len > 0 ? &r->page : &r->item), &of));
-    ekey_piece(&key, r->root.gen, of.place, of.suffix, r->piece);
-    if (!piece_read(r->ops, r->reader, &key, piece_len(r->length, r->piece++), out))
-        return report_corrupt(r, ekey_bytes(&key));
+    if (r->piece == value_piece_count(r->length)) return ITEM_READ_END;
+    check(data_key_decode(engine_key_bytes(r->page.len > 0 ? &r->page : &r->item), &of));
+    engine_key_for_piece(&key, r->root.gen, of.position, of.suffix, r->piece);
+    if (!value_piece_read(r->ops, r->reader, &key, value_piece_len(r->length, r->piece++), out))
+        return report_corrupt(r, engine_key_bytes(&key));
     return ITEM_READ_OK;
 }

@@ -22,11 +22,11 @@ enum item_read {
 
 /* The bytes are valid until the next call on the reader. */
 struct stored_item {
-    struct key_place place;
+    struct key_position position;
     struct bytes key;
     enum item_type type;
-    int64_t deadline_ms;
-    /* For a value above STORE_PIECE_BYTES, `at` is NULL. See item_reader_piece(). */
+    int64_t expires_at_ms;
+    /* For a value above STORE_PIECE_BYTES, `at` is NULL. See item_reader_next_piece(). */
     struct bytes value;
 };
 
@@ -36,9 +36,9 @@ struct item_reader *item_reader_open(struct store *s);
 /* Closes the reader. Accepts NULL. */
 void item_reader_close(struct item_reader *r);
 /* Returns the index of the last log entry that the checkpoint includes. */
-struct log_index item_reader_index(const struct item_reader *r);
+struct log_index item_reader_log_index(const struct item_reader *r);
 /* Returns the number of user keys in the checkpoint. */
-uint64_t item_reader_keys(const struct item_reader *r);
+uint64_t item_reader_key_count(const struct item_reader *r);
 
 /* Reads the next user key. The system items follow the last user key. */
 enum item_read item_reader_next(struct item_reader *r, struct stored_item *out);
@@ -48,4 +48,4 @@ enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
                                      struct stored_item *out);
 /* Reads the next piece of the large value that the last item or page has. Returns
  * ITEM_READ_END after the last piece. */
-enum item_read item_reader_piece(struct item_reader *r, struct bytes *out);
+enum item_read item_reader_next_piece(struct item_reader *r, struct bytes *out);

@@ -43,7 +43,7 @@ struct kv_reader;
 struct kv_txn; /* A write transaction. Each engine defines this struct. */
 
 /* The result of verifying a record. */
-enum kv_check {
+enum kv_check_result {
     KV_VALID = 0,
     KV_UNCHECKED, /* The record was written without checksums. */
     KV_RECOVERED, /* Stored bytes have changed, but the returned key and value are right. */
@@ -102,7 +102,7 @@ struct kv_ops {
                     struct bytes *key, struct bytes *value);
     bool (*next)(struct kv_reader *reader, struct bytes *key, struct bytes *value);
     /* Returns the state of the record that the cursor has returned last. */
-    enum kv_check (*last_check)(const struct kv_reader *reader);
+    enum kv_check_result (*last_check)(const struct kv_reader *reader);
 
     /* Writes a record. */
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);

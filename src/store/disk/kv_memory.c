@@ -22,26 +22,26 @@
  *      other key has exactly one version, which is not a deletion. */
 enum { LEVELS = 12, CACHE_SLOTS = 64 };
 
-struct version {
-    struct version *older;
+struct kv_version {
+    struct kv_version *older;
     uint64_t commit;
-    bool gone;
+    bool is_deleted;
     size_t len;
     uint8_t at[];
 };
 
-struct entry {
+struct skiplist_entry {
     /* The next entry in the queue of keys that may have versions to free, and the commit
      * that all readers must reach before this entry is examined. */
-    struct entry *stale;
+    struct skiplist_entry *next_stale;
     uint64_t stale_at;
     /* The next entry in the list of keys that the running transaction wrote. */
-    struct entry *touched;
-    struct version *newest;
-    bool on_stale, on_touched;
+    struct skiplist_entry *next_touched;
+    struct kv_version *newest;
+    bool is_in_stale_queue, is_touched;
     uint8_t height;
     uint16_t key_len;
-    struct entry *next[]; /* `height` skip list links, followed by the key's bytes. */
+    struct skiplist_entry *next[]; /* `height` skip list links, followed by the key's bytes. */
 };
 
 struct kv_reader {
@@ -49,10 +49,10 @@ struct kv_reader {
     struct kv_reader *next;
     uint64_t commit;
     /* The cursor: reader_next() returns the first key >= these bytes. */
-    uint8_t at[KV_KEY_MAX + 1];
-    size_t at_len; /* 0 if the iteration has ended. */
+    uint8_t cursor[KV_KEY_MAX + 1];
+    size_t cursor_len; /* 0 if the iteration has ended. */
     uint32_t prefix_len;
-    enum kv_check last_check;
+    enum kv_check_result last_check;
     struct held_records held;
 };
 
@@ -65,15 +65,15 @@ struct kv_memory {
     struct mem *mem;
     /* Chooses skip list heights. The seed is fixed, so runs are repeatable. */
     struct prng prng;
-    struct entry *head[LEVELS];
-    struct entry *stale, *stale_last, *touched;
+    struct skiplist_entry *head[LEVELS];
+    struct skiplist_entry *stale, *stale_last, *touched;
     struct kv_reader *readers;
     uint64_t commit;
     uint64_t bytes;
     struct kv_txn txn;
     bool has_checksums, bug_unverified;
     /* The data keys from `corrupt_from` to `corrupt_to` are unreadable, if those are not empty. */
-    struct ekey corrupt_from, corrupt_to;
+    struct engine_key corrupt_from, corrupt_to;
     bool has_corrupt_file; /* A read has met that range. */
     /* The simulated cache: the hashes of recently fetched keys, and the chance that another key
      * is not cached. */
@@ -82,23 +82,25 @@ struct kv_memory {
     struct prng misses;
 };
 
-static struct bytes entry_key(const struct entry *e)
+static struct bytes entry_key(const struct skiplist_entry *e)
 {
     return (struct bytes){(const uint8_t *)&e->next[e->height], e->key_len};
 }
 
 static size_t entry_size(uint32_t height, size_t key_len)
 {
-    return offsetof(struct entry, next) + height * sizeof(struct entry *) + key_len;
+    return offsetof(struct skiplist_entry, next) + height * sizeof(struct skiplist_entry *) +
+           key_len;
 }
 
 /* ---- the skip list ---- */
 
 /* Returns the first entry whose key is >= `key`, and fills `links` with the link to that
  * position on each level. */
-static struct entry *find_links(struct kv_memory *m, struct bytes key, struct entry **links[LEVELS])
+static struct skiplist_entry *find_links(struct kv_memory *m, struct bytes key,
+                                         struct skiplist_entry **links[LEVELS])
 {
-    struct entry **row = m->head;
+    struct skiplist_entry **row = m->head;
 
     for (uint32_t level = LEVELS; level-- > 0;) {
         while (row[level] != NULL && bytes_compare(entry_key(row[level]), key) < 0)
@@ -108,16 +110,16 @@ static struct entry *find_links(struct kv_memory *m, struct bytes key, struct en
     return *links[0];
 }
 
-static struct entry *entry_for(struct kv_memory *m, struct bytes key)
+static struct skiplist_entry *find_or_create_entry(struct kv_memory *m, struct bytes key)
 {
-    struct entry **links[LEVELS];
-    struct entry *e = find_links(m, key, links);
+    struct skiplist_entry **links[LEVELS];
+    struct skiplist_entry *e = find_links(m, key, links);
     if (e != NULL && bytes_equal(entry_key(e), key)) return e;
 
     uint32_t height = 1;
     while (height < LEVELS && prng_below(&m->prng, 4) == 0)
         height++;
-    e = mem_zero(m->mem, entry_size(height, key.len));
+    e = mem_alloc_zeroed(m->mem, entry_size(height, key.len));
     e->height = (uint8_t)height;
     e->key_len = (uint16_t)key.len;
     memcpy(&e->next[height], key.at, key.len);
@@ -129,9 +131,9 @@ static struct entry *entry_for(struct kv_memory *m, struct bytes key)
     return e;
 }
 
-static void entry_free(struct kv_memory *m, struct entry *e)
+static void entry_free(struct kv_memory *m, struct skiplist_entry *e)
 {
-    struct entry **links[LEVELS];
+    struct skiplist_entry **links[LEVELS];
     check(find_links(m, entry_key(e), links) == e);
 
     for (uint32_t level = 0; level < e->height; level++)
@@ -140,7 +142,7 @@ static void entry_free(struct kv_memory *m, struct entry *e)
     mem_free(m->mem, e, entry_size(e->height, e->key_len));
 }
 
-static void version_free(struct kv_memory *m, struct version *v)
+static void version_free(struct kv_memory *m, struct kv_version *v)
 {
     m->bytes -= v->len;
     mem_free(m->mem, v, sizeof *v + v->len);
@@ -148,28 +150,28 @@ static void version_free(struct kv_memory *m, struct version *v)
 
 /* Returns the version of a key that is visible at `commit`, or NULL if the key does not
  * exist then. */
-static struct version *seen_by(const struct entry *e, uint64_t commit)
+static struct kv_version *visible_version(const struct skiplist_entry *e, uint64_t commit)
 {
-    struct version *v = e->newest;
+    struct kv_version *v = e->newest;
 
     while (v != NULL && v->commit > commit)
         v = v->older;
-    return v == NULL || v->gone ? NULL : v;
+    return v == NULL || v->is_deleted ? NULL : v;
 }
 
-static struct bytes stored_bytes(const struct version *v)
+static struct bytes stored_bytes(const struct kv_version *v)
 {
     return (struct bytes){v->at, v->len};
 }
 
 /* Returns the version of the first key >= `from` that exists at `commit`, or NULL. */
-static const struct version *seek_at(struct kv_memory *m, uint64_t commit, struct bytes from,
-                                     struct bytes *key)
+static const struct kv_version *seek_at_commit(struct kv_memory *m, uint64_t commit,
+                                               struct bytes from, struct bytes *key)
 {
-    struct entry **links[LEVELS];
+    struct skiplist_entry **links[LEVELS];
 
-    for (const struct entry *e = find_links(m, from, links); e != NULL; e = e->next[0]) {
-        const struct version *v = seen_by(e, commit);
+    for (const struct skiplist_entry *e = find_links(m, from, links); e != NULL; e = e->next[0]) {
+        const struct kv_version *v = visible_version(e, commit);
         if (v == NULL) continue;
         *key = entry_key(e);
         return v;
@@ -177,19 +179,20 @@ static const struct version *seek_at(struct kv_memory *m, uint64_t commit, struc
     return NULL;
 }
 
-static struct version *get_at(struct kv_memory *m, uint64_t commit, struct bytes key)
+static struct kv_version *get_at_commit(struct kv_memory *m, uint64_t commit, struct bytes key)
 {
-    struct entry **links[LEVELS];
-    const struct entry *e = find_links(m, key, links);
+    struct skiplist_entry **links[LEVELS];
+    const struct skiplist_entry *e = find_links(m, key, links);
 
-    return e != NULL && bytes_equal(entry_key(e), key) ? seen_by(e, commit) : NULL;
+    return e != NULL && bytes_equal(entry_key(e), key) ? visible_version(e, commit) : NULL;
 }
 
 /* Returns whether a read of the keys from `from` to `to` meets the corrupt range. */
-static bool meets_corruption(struct kv_memory *m, struct bytes from, struct bytes to)
+static bool overlaps_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to)
 {
-    if (LIKELY(m->corrupt_to.len == 0) || bytes_compare(from, ekey_bytes(&m->corrupt_to)) > 0 ||
-        bytes_compare(to, ekey_bytes(&m->corrupt_from)) < 0)
+    if (LIKELY(m->corrupt_to.len == 0) ||
+        bytes_compare(from, engine_key_bytes(&m->corrupt_to)) > 0 ||
+        bytes_compare(to, engine_key_bytes(&m->corrupt_from)) < 0)
         return false;
     if (from.len > 0 && to.at[0] == from.at[0] && kv_is_control_key(from)) return false;
     m->has_corrupt_file = true;
@@ -198,7 +201,7 @@ static bool meets_corruption(struct kv_memory *m, struct bytes from, struct byte
 
 /* ---- old versions ---- */
 
-static uint64_t oldest_reader(const struct kv_memory *m)
+static uint64_t oldest_reader_commit(const struct kv_memory *m)
 {
     uint64_t oldest = m->commit;
 
@@ -208,45 +211,45 @@ static uint64_t oldest_reader(const struct kv_memory *m)
 }
 
 /* Adds the key to the queue `stale`, if M2 requires that. */
-static void queue_if_stale(struct kv_memory *m, struct entry *e)
+static void queue_if_stale(struct kv_memory *m, struct skiplist_entry *e)
 {
-    const struct version *v = e->newest;
+    const struct kv_version *v = e->newest;
 
-    if (e->on_stale || (v != NULL && v->older == NULL && !v->gone)) return;
-    e->on_stale = true;
+    if (e->is_in_stale_queue || (v != NULL && v->older == NULL && !v->is_deleted)) return;
+    e->is_in_stale_queue = true;
     e->stale_at = v != NULL ? v->commit : 0;
-    e->stale = NULL;
-    *(m->stale == NULL ? &m->stale : &m->stale_last->stale) = e;
+    e->next_stale = NULL;
+    *(m->stale == NULL ? &m->stale : &m->stale_last->next_stale) = e;
     m->stale_last = e;
 }
 
 /* Frees the versions of a key that no reader can see. */
-static void prune(struct kv_memory *m, struct entry *e, uint64_t oldest)
+static void prune_versions(struct kv_memory *m, struct skiplist_entry *e, uint64_t oldest)
 {
-    struct version *v = e->newest;
+    struct kv_version *v = e->newest;
 
     while (v != NULL && v->commit > oldest)
         v = v->older;
     while (v != NULL && v->older != NULL) {
-        struct version *dead = v->older;
+        struct kv_version *dead = v->older;
         v->older = dead->older;
         version_free(m, dead);
     }
-    if (v != NULL && v == e->newest && v->gone) {
+    if (v != NULL && v == e->newest && v->is_deleted) {
         version_free(m, v);
         e->newest = NULL;
     }
 }
 
-static void prune_all(struct kv_memory *m)
+static void prune_stale_entries(struct kv_memory *m)
 {
-    const uint64_t oldest = oldest_reader(m);
+    const uint64_t oldest = oldest_reader_commit(m);
 
     while (m->stale != NULL && m->stale->stale_at <= oldest) {
-        struct entry *e = m->stale;
-        m->stale = e->stale;
-        e->on_stale = false;
-        prune(m, e, oldest);
+        struct skiplist_entry *e = m->stale;
+        m->stale = e->next_stale;
+        e->is_in_stale_queue = false;
+        prune_versions(m, e, oldest);
         if (e->newest == NULL)
             entry_free(m, e);
         else
@@ -259,7 +262,7 @@ static void prune_all(struct kv_memory *m)
 static struct kv_reader *reader_open(void *engine)
 {
     struct kv_memory *m = engine;
-    struct kv_reader *r = mem_zero(m->mem, sizeof *r);
+    struct kv_reader *r = mem_alloc_zeroed(m->mem, sizeof *r);
 
     r->m = m;
     r->commit = m->commit;
@@ -275,14 +278,14 @@ static void reader_renew(void *engine, struct kv_reader *r)
     const uint64_t before = r->commit;
 
     held_records_release(&r->held, NULL, 0);
-    r->at_len = 0;
+    r->cursor_len = 0;
     if (before == m->commit) return;
     r->commit = m->commit;
     if (m->stale == NULL) return;
     /* No version becomes invisible while another reader is at least as old. */
     for (const struct kv_reader *other = m->readers; other != NULL; other = other->next)
         if (other->commit <= before) return;
-    prune_all(m);
+    prune_stale_entries(m);
 }
 
 static void reader_close(void *engine, struct kv_reader *r)
@@ -295,7 +298,7 @@ static void reader_close(void *engine, struct kv_reader *r)
     *link = r->next;
     held_records_release(&r->held, NULL, 0);
     mem_free(m->mem, r, sizeof *r);
-    prune_all(m);
+    prune_stale_entries(m);
 }
 
 static void reader_release(struct kv_reader *r, const void *const *keep, uint32_t n)
@@ -303,7 +306,7 @@ static void reader_release(struct kv_reader *r, const void *const *keep, uint32_
     held_records_release(&r->held, keep, n);
 }
 
-static struct bytes value_of(const struct kv_reader *r, const struct held_record *held)
+static struct bytes held_record_value(const struct kv_reader *r, const struct held_record *held)
 {
     const size_t head = held->key.len + CHECKSUM_HEADER_BYTES;
 
@@ -311,27 +314,28 @@ static struct bytes value_of(const struct kv_reader *r, const struct held_record
     return (struct bytes){held->bytes + head, held->size - sizeof *held - head - 1};
 }
 
-static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool is_transient)
+static bool get_record(struct kv_reader *r, struct bytes key, struct bytes *value,
+                       bool is_transient)
 {
-    if (meets_corruption(r->m, key, key)) {
+    if (overlaps_corrupt_range(r->m, key, key)) {
         *value = KV_CORRUPT_VALUE;
         return true;
     }
-    const struct version *v = get_at(r->m, r->commit, key);
+    const struct kv_version *v = get_at_commit(r->m, r->commit, key);
     if (v == NULL) return false;
-    *value = value_of(r, (is_transient ? held_records_add_transient
-                                       : held_records_add)(&r->held, key, stored_bytes(v)));
+    *value = held_record_value(r, (is_transient ? held_records_add_transient : held_records_add)(
+                                      &r->held, key, stored_bytes(v)));
     return true;
 }
 
 static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    return get(r, key, value, false);
+    return get_record(r, key, value, false);
 }
 
 static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    return get(r, key, value, true);
+    return get_record(r, key, value, true);
 }
 
 static bool reader_is_cached(struct kv_reader *r, struct bytes key)
@@ -349,15 +353,15 @@ static void set_cursor(struct kv_reader *r, struct bytes key)
 {
     check(key.len <= KV_KEY_MAX);
 
-    memcpy(r->at, key.at, key.len);
-    r->at[key.len] = 0;
-    r->at_len = key.len + 1;
+    memcpy(r->cursor, key.at, key.len);
+    r->cursor[key.len] = 0;
+    r->cursor_len = key.len + 1;
 }
 
 static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
                            struct bytes *key, struct bytes *value)
 {
-    const struct version *v = seek_at(r->m, r->commit, from, key);
+    const struct kv_version *v = seek_at_commit(r->m, r->commit, from, key);
     const struct held_record *held;
     uint8_t end[KV_KEY_MAX];
 
@@ -370,20 +374,20 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
         *key = (struct bytes){end, sizeof end};
     }
     r->prefix_len = prefix_len;
-    if (meets_corruption(r->m, from, *key)) {
+    if (overlaps_corrupt_range(r->m, from, *key)) {
         held = held_records_add_lost(&r->held, from);
-        r->at_len = 0;
+        r->cursor_len = 0;
     } else if (v != NULL) {
         held = held_records_add(&r->held, *key, stored_bytes(v));
         set_cursor(r, *key);
     } else {
         *key = (struct bytes){NULL, 0};
-        r->at_len = 0;
+        r->cursor_len = 0;
         return false;
     }
     r->last_check = held->check;
     *key = held->key;
-    *value = value_of(r, held);
+    *value = held_record_value(r, held);
     return true;
 }
 
@@ -395,40 +399,41 @@ static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *ke
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    return r->at_len > 0 &&
-           reader_seek_in(r, (struct bytes){r->at, r->at_len}, r->prefix_len, key, value);
+    return r->cursor_len > 0 &&
+           reader_seek_in(r, (struct bytes){r->cursor, r->cursor_len}, r->prefix_len, key, value);
 }
 
-static enum kv_check reader_last_check(const struct kv_reader *r)
+static enum kv_check_result reader_last_check(const struct kv_reader *r)
 {
     return r->last_check;
 }
 
 /* ---- writing ---- */
 
-static void write_version(struct kv_memory *m, struct bytes key, bool gone, struct bytes value)
+static void write_version(struct kv_memory *m, struct bytes key, bool is_deleted,
+                          struct bytes value)
 {
-    struct entry *e = entry_for(m, key);
-    const bool has_checksums = m->has_checksums && !gone;
+    struct skiplist_entry *e = find_or_create_entry(m, key);
+    const bool has_checksums = m->has_checksums && !is_deleted;
     const size_t len = has_checksums ? checksum_stored_bytes(key, value.len) : value.len;
-    struct version *v = mem_alloc(m->mem, sizeof *v + len);
+    struct kv_version *v = mem_alloc(m->mem, sizeof *v + len);
 
-    *v = (struct version){.commit = m->commit + 1, .gone = gone, .len = len};
+    *v = (struct kv_version){.commit = m->commit + 1, .is_deleted = is_deleted, .len = len};
     if (has_checksums)
         checksum_encode(key, value, v->at);
     else if (len > 0)
         memcpy(v->at, value.at, len);
     m->bytes += len;
     if (e->newest != NULL && e->newest->commit == v->commit) {
-        struct version *own = e->newest;
+        struct kv_version *own = e->newest;
         e->newest = own->older;
         version_free(m, own);
     }
     v->older = e->newest;
     e->newest = v;
-    if (!e->on_touched) {
-        e->on_touched = true;
-        e->touched = m->touched;
+    if (!e->is_touched) {
+        e->is_touched = true;
+        e->next_touched = m->touched;
         m->touched = e;
     }
 }
@@ -443,25 +448,25 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 
 static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
-    const struct version *v = get_at(txn->m, txn->m->commit + 1, key);
+    const struct kv_version *v = get_at_commit(txn->m, txn->m->commit + 1, key);
 
-    if (meets_corruption(txn->m, key, key)) txn->error = EILSEQ;
+    if (overlaps_corrupt_range(txn->m, key, key)) txn->error = EILSEQ;
     if (v != NULL) (void)checksum_decode(key, stored_bytes(v), value);
     return v != NULL;
 }
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
-    if (get_at(txn->m, txn->m->commit + 1, key) != NULL)
+    if (get_at_commit(txn->m, txn->m->commit + 1, key) != NULL)
         write_version(txn->m, key, true, (struct bytes){NULL, 0});
     return 0;
 }
 
 static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
 {
-    struct entry **links[LEVELS];
+    struct skiplist_entry **links[LEVELS];
 
-    for (const struct entry *e = find_links(txn->m, prefix, links);
+    for (const struct skiplist_entry *e = find_links(txn->m, prefix, links);
          e != NULL && e->key_len >= prefix.len &&
          memcmp(entry_key(e).at, prefix.at, prefix.len) == 0;
          e = e->next[0])
@@ -471,15 +476,15 @@ static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
 
 static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value)
 {
-    const struct version *v = seek_at(txn->m, txn->m->commit, from, key);
+    const struct kv_version *v = seek_at_commit(txn->m, txn->m->commit, from, key);
 
     if (v == NULL) return false;
-    if (meets_corruption(txn->m, from, *key)) txn->error = EILSEQ;
+    if (overlaps_corrupt_range(txn->m, from, *key)) txn->error = EILSEQ;
     (void)checksum_decode(*key, stored_bytes(v), value);
     return true;
 }
 
-static struct kv_status status(void *engine)
+static struct kv_status get_status(void *engine)
 {
     const struct kv_memory *m = engine;
 
@@ -505,12 +510,12 @@ static void enable_checksums(void *engine)
 static void end_txn(struct kv_memory *m, bool commit)
 {
     while (m->touched != NULL) {
-        struct entry *e = m->touched;
+        struct skiplist_entry *e = m->touched;
 
-        m->touched = e->touched;
-        e->on_touched = false;
+        m->touched = e->next_touched;
+        e->is_touched = false;
         if (!commit) {
-            struct version *own = e->newest;
+            struct kv_version *own = e->newest;
             e->newest = own->older;
             version_free(m, own);
         }
@@ -518,10 +523,10 @@ static void end_txn(struct kv_memory *m, bool commit)
     }
     if (commit) m->commit++;
     /* After a commit, the open readers still see the versions that they saw before. */
-    if (!commit || m->readers == NULL) prune_all(m);
+    if (!commit || m->readers == NULL) prune_stale_entries(m);
 }
 
-int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail)
+int kv_memory_run_job(struct kv_memory *m, struct kv_job *job, int fail)
 {
     check(m->touched == NULL);
 
@@ -536,7 +541,7 @@ int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail)
 
 struct kv_memory *kv_memory_new(struct mem *mem)
 {
-    struct kv_memory *m = mem_zero(mem, sizeof *m);
+    struct kv_memory *m = mem_alloc_zeroed(mem, sizeof *m);
 
     m->mem = mem;
     m->prng = prng_seed(1);
@@ -548,11 +553,11 @@ void kv_memory_free(struct kv_memory *m)
 {
     check(m->readers == NULL);
 
-    struct entry *e = m->head[0];
+    struct skiplist_entry *e = m->head[0];
     while (e != NULL) {
-        struct entry *next = e->next[0];
+        struct skiplist_entry *next = e->next[0];
         while (e->newest != NULL) {
-            struct version *v = e->newest;
+            struct kv_version *v = e->newest;
             e->newest = v->older;
             version_free(m, v);
         }
@@ -562,7 +567,7 @@ void kv_memory_free(struct kv_memory *m)
     mem_free(m->mem, m, sizeof *m);
 }
 
-struct kv kv_memory_kv(struct kv_memory *m)
+struct kv kv_memory_as_kv(struct kv_memory *m)
 {
     static const struct kv_ops ops = {
         .reader_open = reader_open,
@@ -583,7 +588,7 @@ struct kv kv_memory_kv(struct kv_memory *m)
         .txn_get = txn_get,
         .txn_seek = txn_seek,
         .enable_checksums = enable_checksums,
-        .status = status,
+        .status = get_status,
         .set_has_peers = set_has_peers,
         .discard_corrupt_files = discard_corrupt_files,
     };
@@ -595,9 +600,9 @@ uint64_t kv_memory_bytes(const struct kv_memory *m)
     return m->bytes;
 }
 
-uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len)
+uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len)
 {
-    struct version *v = get_at(m, m->commit, key);
+    struct kv_version *v = get_at_commit(m, m->commit, key);
 
     if (v == NULL) return NULL;
     *len = v->len;
@@ -606,8 +611,8 @@ uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len)
 
 void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to)
 {
-    ekey_set(&m->corrupt_from, from);
-    ekey_set(&m->corrupt_to, to);
+    engine_key_set(&m->corrupt_from, from);
+    engine_key_set(&m->corrupt_to, to);
 }
 
 bool kv_memory_has_readers(const struct kv_memory *m)
@@ -620,7 +625,7 @@ bool kv_memory_has_corrupt_range(const struct kv_memory *m)
     return m->corrupt_to.len > 0;
 }
 
-void kv_memory_set_misses(struct kv_memory *m, uint32_t per_mille, uint64_t seed)
+void kv_memory_set_miss_rate(struct kv_memory *m, uint32_t per_mille, uint64_t seed)
 {
     m->misses_per_mille = per_mille;
     m->misses = prng_seed(seed);

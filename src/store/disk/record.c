@@ -9,142 +9,148 @@
 #include "base/hash.h"
 #include "data/collection/field_ttl.h"
 
-static_assert(DUE_HEAD + SUFFIX_MAX + 1 <= KV_KEY_MAX, "a deadline's key and its successor fit");
-static_assert(DATA_HEAD + SUFFIX_MAX + 4 <= KV_KEY_MAX, "a piece's key fits");
+static_assert(EXPIRY_KEY_HEADER_BYTES + KEY_SUFFIX_MAX + 1 <= KV_KEY_MAX,
+              "a deadline's key and its successor fit");
+static_assert(DATA_KEY_HEADER_BYTES + KEY_SUFFIX_MAX + 4 <= KV_KEY_MAX, "a piece's key fits");
 
-enum { ROOT_FORMAT = 1, ROOT_FORMAT_TOWARDS = 2 };
+enum { ROOT_FORMAT = 1, ROOT_FORMAT_PARTIAL = 2 };
 
-struct bytes suffix_of(struct bytes key, uint8_t room[SUFFIX_MAX])
+struct bytes engine_key_suffix(struct bytes key, uint8_t scratch[KEY_SUFFIX_MAX])
 {
-    if (key.len <= STORE_KEY_INLINE) return key;
+    if (key.len <= STORE_INLINE_KEY_MAX) return key;
 
     const struct hash128 h = hash128(key);
-    memcpy(room, key.at, STORE_KEY_INLINE);
-    store_u64be(room + STORE_KEY_INLINE, h.hi);
-    store_u64be(room + STORE_KEY_INLINE + 8, h.lo);
-    return (struct bytes){room, SUFFIX_MAX};
+    memcpy(scratch, key.at, STORE_INLINE_KEY_MAX);
+    store_u64be(scratch + STORE_INLINE_KEY_MAX, h.hi);
+    store_u64be(scratch + STORE_INLINE_KEY_MAX + 8, h.lo);
+    return (struct bytes){scratch, KEY_SUFFIX_MAX};
 }
 
-void ekey_root(struct ekey *k, struct group_id group)
+void engine_key_for_root(struct engine_key *k, struct group_id group)
 {
     k->at[0] = 'R';
     store_u32be(k->at + 1, group.v);
     k->len = 5;
 }
 
-void ekey_next_gen(struct ekey *k)
+void engine_key_for_gen_counter(struct engine_key *k)
 {
     k->at[0] = 'G';
     k->len = 1;
 }
 
-void ekey_dead_gen(struct ekey *k, uint32_t gen)
+void engine_key_for_obsolete_gen(struct engine_key *k, uint32_t gen)
 {
-    ekey_kind(k, 'G', gen);
+    engine_key_for_prefix(k, 'G', gen);
 }
 
-void ekey_kind(struct ekey *k, char kind, uint32_t gen)
+void engine_key_for_prefix(struct engine_key *k, char kind, uint32_t gen)
 {
     k->at[0] = (uint8_t)kind;
     store_u32be(k->at + 1, gen);
     k->len = 5;
 }
 
-static void put_suffix(struct ekey *k, struct bytes suffix)
+static void put_suffix(struct engine_key *k, struct bytes suffix)
 {
-    check(suffix.len <= SUFFIX_MAX);
+    check(suffix.len <= KEY_SUFFIX_MAX);
 
     if (suffix.len > 0) memcpy(k->at + k->len, suffix.at, suffix.len);
     k->len += (uint32_t)suffix.len;
 }
 
-void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix)
+void engine_key_for_item(struct engine_key *k, uint32_t gen, uint64_t position, struct bytes suffix)
 {
-    ekey_kind(k, 'D', gen);
-    store_u64be(k->at + 5, place);
-    k->len = DATA_HEAD;
+    engine_key_for_prefix(k, 'D', gen);
+    store_u64be(k->at + 5, position);
+    k->len = DATA_KEY_HEADER_BYTES;
     put_suffix(k, suffix);
 }
 
-void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix, uint32_t n)
+void engine_key_for_piece(struct engine_key *k, uint32_t gen, uint64_t position,
+                          struct bytes suffix, uint32_t n)
 {
-    ekey_data(k, gen, place, suffix);
+    engine_key_for_item(k, gen, position, suffix);
     k->at[0] = 'P';
     store_u32be(k->at + k->len, n);
     k->len += 4;
 }
 
-void ekey_due(struct ekey *k, uint32_t gen, int64_t deadline_ms, uint64_t place,
-              struct bytes suffix)
+void engine_key_for_expiry(struct engine_key *k, uint32_t gen, int64_t expires_at_ms,
+                           uint64_t position, struct bytes suffix)
 {
-    check(deadline_ms > 0);
+    check(expires_at_ms > 0);
 
-    ekey_kind(k, 'T', gen);
-    store_u64be(k->at + 5, (uint64_t)deadline_ms);
-    store_u64be(k->at + 13, place);
-    k->len = DUE_HEAD;
+    engine_key_for_prefix(k, 'T', gen);
+    store_u64be(k->at + 5, (uint64_t)expires_at_ms);
+    store_u64be(k->at + 13, position);
+    k->len = EXPIRY_KEY_HEADER_BYTES;
     put_suffix(k, suffix);
 }
 
-bool ekey_is_of(struct bytes key, char kind, uint32_t gen)
+bool engine_key_has_prefix(struct bytes key, char kind, uint32_t gen)
 {
     return key.len >= 5 && key.at[0] == (uint8_t)kind && load_u32be(key.at + 1) == gen;
 }
 
 bool data_key_decode(struct bytes key, struct data_key *out)
 {
-    if (key.len < DATA_HEAD || key.len >= KV_KEY_MAX) return false;
+    if (key.len < DATA_KEY_HEADER_BYTES || key.len >= KV_KEY_MAX) return false;
 
-    out->place = load_u64be(key.at + 5);
-    out->suffix = (struct bytes){key.at + DATA_HEAD, key.len - DATA_HEAD};
+    out->position = load_u64be(key.at + 5);
+    out->suffix = (struct bytes){key.at + DATA_KEY_HEADER_BYTES, key.len - DATA_KEY_HEADER_BYTES};
     return true;
 }
 
-bool due_key_decode(struct bytes key, int64_t *deadline_ms, struct data_key *out)
+bool expiry_key_decode(struct bytes key, int64_t *expires_at_ms, struct data_key *out)
 {
-    if (key.len < DUE_HEAD || key.len > DUE_HEAD + SUFFIX_MAX) return false;
+    if (key.len < EXPIRY_KEY_HEADER_BYTES || key.len > EXPIRY_KEY_HEADER_BYTES + KEY_SUFFIX_MAX)
+        return false;
 
-    *deadline_ms = (int64_t)load_u64be(key.at + 5);
-    out->place = load_u64be(key.at + 13);
-    out->suffix = (struct bytes){key.at + DUE_HEAD, key.len - DUE_HEAD};
+    *expires_at_ms = (int64_t)load_u64be(key.at + 5);
+    out->position = load_u64be(key.at + 13);
+    out->suffix = (struct bytes){key.at + EXPIRY_KEY_HEADER_BYTES,
+                                 key.len - EXPIRY_KEY_HEADER_BYTES};
     return true;
 }
 
-bool record_decode(struct bytes in, struct record *out)
+bool record_decode(struct bytes in, struct item_record *out)
 {
-    if (in.len < RECORD_HEAD) return false;
+    if (in.len < RECORD_HEADER_BYTES) return false;
 
     const uint8_t type = in.at[0];
     const uint8_t flags = in.at[1];
-    if (type == ITEM_NONE || (type >= ITEM_TYPE_END && type != ITEM_PAGE && type != ITEM_APART))
+    if (type == ITEM_NONE ||
+        (type >= ITEM_TYPE_END && type != ITEM_PAGE && type != ITEM_EXTERNAL_VALUE))
         return false;
     if ((flags & ~RECORD_FLAG_ALL) != 0) return false;
 
-    struct cursor c = cursor_of((struct bytes){in.at + RECORD_HEAD, in.len - RECORD_HEAD});
+    struct cursor c = cursor_of(
+        (struct bytes){in.at + RECORD_HEADER_BYTES, in.len - RECORD_HEADER_BYTES});
     struct bytes key = {NULL, 0};
     if ((flags & RECORD_LONG_KEY) != 0) {
         if (!get_blob(&c, &key)) return false;
-        if (key.len <= STORE_KEY_INLINE || key.len > KEY_MAX) return false;
+        if (key.len <= STORE_INLINE_KEY_MAX || key.len > KEY_MAX) return false;
     }
     struct bytes meta = {NULL, 0};
     if ((flags & RECORD_META) != 0) {
         if (!get_blob(&c, &meta)) return false;
         if (meta.len == 0 || meta.len > ITEM_META_MAX) return false;
     }
-    struct bytes value = {c.at, cursor_left(&c)};
+    struct bytes value = {c.at, cursor_remaining(&c)};
     uint64_t length = value.len;
     if ((flags & RECORD_PIECES) != 0) {
-        if (!get_u64(&c, &length) || cursor_left(&c) != 0) return false;
+        if (!get_u64(&c, &length) || cursor_remaining(&c) != 0) return false;
         if (length > VALUE_MAX) return false;
         value = (struct bytes){NULL, 0};
     }
     if ((length > STORE_PIECE_BYTES) != ((flags & RECORD_PIECES) != 0)) return false;
 
-    *out = (struct record){
+    *out = (struct item_record){
         .type = (enum item_type)type,
         .flags = flags,
-        .deadline_ms = (int64_t)load_u64le(in.at + 2),
-        .change = {load_u64le(in.at + 10)},
+        .expires_at_ms = (int64_t)load_u64le(in.at + 2),
+        .changed_at_index = {load_u64le(in.at + 10)},
         .key = key,
         .meta = meta,
         .value = value,
@@ -153,56 +159,57 @@ bool record_decode(struct bytes in, struct record *out)
     return true;
 }
 
-int64_t record_due_ms(const struct record *r)
+int64_t record_earliest_expiry_ms(const struct item_record *r)
 {
-    return r->type == ITEM_HASH ? field_ttl_due_ms(r->value, r->deadline_ms) : r->deadline_ms;
+    return r->type == ITEM_HASH ? hash_first_expiry_ms(r->value, r->expires_at_ms)
+                                : r->expires_at_ms;
 }
 
 /* A reference-counted copy of store_base.extra, the opaque metadata that a shard saves
  * with each checkpoint. The bytes never change, so the background job thread may read
- * them. Only the event loop changes the reference count, `roots`. */
-struct extra {
-    uint32_t roots;
+ * them. Only the event loop changes the reference count, `refs`. */
+struct root_extra {
+    uint32_t refs;
     uint32_t len;
     uint8_t at[];
 };
 
-static void extra_release(struct extra *extra, struct mem *mem)
+static void release_root_extra(struct root_extra *extra, struct mem *mem)
 {
-    if (extra != NULL && --extra->roots == 0) mem_free(mem, extra, sizeof *extra + extra->len);
+    if (extra != NULL && --extra->refs == 0) mem_free(mem, extra, sizeof *extra + extra->len);
 }
 
-void root_set_base(struct root *root, struct mem *mem, const struct store_base *base)
+void root_record_set_base(struct root_record *root, struct mem *mem, const struct store_base *base)
 {
-    struct extra *extra = NULL;
+    struct root_extra *extra = NULL;
 
-    check(base->extra.len <= EXTRA_MAX);
+    check(base->extra.len <= ROOT_EXTRA_BYTES_MAX);
     if (base->extra.len > 0) {
         extra = mem_alloc(mem, sizeof *extra + base->extra.len);
-        extra->roots = 1;
+        extra->refs = 1;
         extra->len = (uint32_t)base->extra.len;
         memcpy(extra->at, base->extra.at, base->extra.len);
     }
-    extra_release(root->extra, mem);
+    release_root_extra(root->extra, mem);
     root->index = base->index;
     root->term = base->term;
     root->extra = extra;
 }
 
-void root_copy(struct root *to, struct mem *mem, const struct root *from)
+void root_record_copy(struct root_record *to, struct mem *mem, const struct root_record *from)
 {
-    if (from->extra != NULL) from->extra->roots++;
-    extra_release(to->extra, mem);
+    if (from->extra != NULL) from->extra->refs++;
+    release_root_extra(to->extra, mem);
     *to = *from;
 }
 
-void root_free(struct root *root, struct mem *mem)
+void root_record_free(struct root_record *root, struct mem *mem)
 {
-    extra_release(root->extra, mem);
-    *root = (struct root){0};
+    release_root_extra(root->extra, mem);
+    *root = (struct root_record){0};
 }
 
-struct store_base root_base(const struct root *root)
+struct store_base root_record_base(const struct root_record *root)
 {
     struct store_base base = {root->index, root->term, {NULL, 0}};
 
@@ -210,60 +217,60 @@ struct store_base root_base(const struct root *root)
     return base;
 }
 
-size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX])
+size_t root_record_encode(const struct root_record *root, uint8_t out[ROOT_RECORD_BYTES_MAX])
 {
-    out[0] = root->towards.v == 0 ? ROOT_FORMAT : ROOT_FORMAT_TOWARDS;
+    out[0] = root->partial_index.v == 0 ? ROOT_FORMAT : ROOT_FORMAT_PARTIAL;
     store_u64le(out + 1, root->index.v);
     store_u64le(out + 9, root->term.v);
     store_u32le(out + 17, root->gen);
     store_u64le(out + 21, root->keys);
-    store_u64le(out + 29, root->system);
+    store_u64le(out + 29, root->system_items);
 
-    const struct bytes extra = root_base(root).extra;
+    const struct bytes extra = root_record_base(root).extra;
     size_t len = 37 + store_varint(out + 37, extra.len);
     if (extra.len > 0) memcpy(out + len, extra.at, extra.len);
     len += extra.len;
-    if (root->towards.v == 0) return len;
-    store_u64le(out + len, root->towards.v);
-    store_u64le(out + len + 8, root->towards_term.v);
+    if (root->partial_index.v == 0) return len;
+    store_u64le(out + len, root->partial_index.v);
+    store_u64le(out + len + 8, root->partial_term.v);
     return len + 16;
 }
 
-bool root_decode(struct bytes in, struct mem *mem, struct root *out)
+bool root_record_decode(struct bytes in, struct mem *mem, struct root_record *out)
 {
     if (kv_is_corrupt(in)) return false;
 
     struct cursor c = cursor_of(in);
     uint8_t format;
-    uint64_t index, term, keys, system, towards = 0, towards_term = 0;
+    uint64_t index, term, keys, system, partial_index = 0, partial_term = 0;
     uint32_t gen;
     struct bytes extra;
 
     if (!get_u8(&c, &format)) return false;
-    if (format != ROOT_FORMAT && format != ROOT_FORMAT_TOWARDS) return false;
+    if (format != ROOT_FORMAT && format != ROOT_FORMAT_PARTIAL) return false;
     if (!get_u64(&c, &index) || !get_u64(&c, &term)) return false;
     if (!get_u32(&c, &gen) || !get_u64(&c, &keys) || !get_u64(&c, &system)) return false;
     if (!get_blob(&c, &extra)) return false;
-    if (format == ROOT_FORMAT_TOWARDS &&
-        (!get_u64(&c, &towards) || !get_u64(&c, &towards_term) || towards <= index))
+    if (format == ROOT_FORMAT_PARTIAL &&
+        (!get_u64(&c, &partial_index) || !get_u64(&c, &partial_term) || partial_index <= index))
         return false;
-    if (cursor_left(&c) != 0) return false;
-    if (gen == 0 || extra.len > EXTRA_MAX) return false;
+    if (cursor_remaining(&c) != 0) return false;
+    if (gen == 0 || extra.len > ROOT_EXTRA_BYTES_MAX) return false;
 
     out->gen = gen;
     out->keys = keys;
-    out->system = system;
-    out->towards.v = towards;
-    out->towards_term.v = towards_term;
+    out->system_items = system;
+    out->partial_index.v = partial_index;
+    out->partial_term.v = partial_term;
     const struct store_base base = {{index}, {term}, extra};
-    root_set_base(out, mem, &base);
+    root_record_set_base(out, mem, &base);
     return true;
 }
 
-bool gen_decode(struct bytes in, enum gen_state *state, struct group_id *group)
+bool gen_entry_decode(struct bytes in, enum gen_state *state, struct group_id *group)
 {
-    if (in.len != GEN_VALUE) return false;
-    if (in.at[0] != GEN_DEAD && in.at[0] != GEN_HALF) return false;
+    if (in.len != GEN_ENTRY_BYTES) return false;
+    if (in.at[0] != GEN_OBSOLETE && in.at[0] != GEN_PARTIAL_SNAPSHOT) return false;
 
     *state = (enum gen_state)in.at[0];
     group->v = load_u32le(in.at + 1);

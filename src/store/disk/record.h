@@ -28,32 +28,32 @@
 
 enum {
     /* Maximum length of a user key inside a storage engine key. A key longer than
-     * STORE_KEY_INLINE is truncated and followed by its 16-byte hash. */
-    SUFFIX_MAX = STORE_KEY_INLINE + 16,
+     * STORE_INLINE_KEY_MAX is truncated and followed by its 16-byte hash. */
+    KEY_SUFFIX_MAX = STORE_INLINE_KEY_MAX + 16,
     /* Size limit for store_base.extra, the metadata that a shard saves with each
      * checkpoint. A member list of 512 servers takes 2.6 KB. A MODE multi replica's state
      * about 32 other replicas takes about 16 KB. */
-    EXTRA_MAX = 65536,
-    ROOT_MAX = 1 + 8 + 8 + 4 + 8 + 8 + 3 + EXTRA_MAX + 8 + 8,
-    RECORD_HEAD = 18,
-    GEN_PREFIX_BYTES = 1 + 4, /* The length of the result of ekey_kind(). */
-    DATA_HEAD = 1 + 4 + 8,
-    DUE_HEAD = 1 + 4 + 8 + 8,
+    ROOT_EXTRA_BYTES_MAX = 65536,
+    ROOT_RECORD_BYTES_MAX = 1 + 8 + 8 + 4 + 8 + 8 + 3 + ROOT_EXTRA_BYTES_MAX + 8 + 8,
+    RECORD_HEADER_BYTES = 18,
+    GEN_PREFIX_BYTES = 1 + 4, /* The length of the result of engine_key_for_prefix(). */
+    DATA_KEY_HEADER_BYTES = 1 + 4 + 8,
+    EXPIRY_KEY_HEADER_BYTES = 1 + 4 + 8 + 8,
 };
 
-struct ekey {
+struct engine_key {
     uint32_t len;
     uint8_t at[KV_KEY_MAX];
 };
 
 /* Returns the storage engine key `k` as bytes. */
-static inline struct bytes ekey_bytes(const struct ekey *k)
+static inline struct bytes engine_key_bytes(const struct engine_key *k)
 {
     return (struct bytes){k->at, k->len};
 }
 
 /* Copies the storage engine key `key`, or as much of it as fits, to *k. */
-static inline void ekey_set(struct ekey *k, struct bytes key)
+static inline void engine_key_set(struct engine_key *k, struct bytes key)
 {
     k->len = (uint32_t)(key.len < KV_KEY_MAX ? key.len : KV_KEY_MAX);
     if (k->len > 0) memmove(k->at, key.at, k->len);
@@ -61,34 +61,36 @@ static inline void ekey_set(struct ekey *k, struct bytes key)
 
 /* Returns the form in which the user key `key` appears at the end of a storage engine
  * key. A short key is returned unchanged. A long key is truncated and followed by its
- * hash, in the buffer `room`. */
-struct bytes suffix_of(struct bytes key, uint8_t room[SUFFIX_MAX]);
+ * hash, in the buffer `scratch`. */
+struct bytes engine_key_suffix(struct bytes key, uint8_t scratch[KEY_SUFFIX_MAX]);
 
 /* Builds the storage engine key of a shard's root record, which describes the shard's
  * last checkpoint. */
-void ekey_root(struct ekey *k, struct group_id group);
+void engine_key_for_root(struct engine_key *k, struct group_id group);
 /* Builds the storage engine key of the counter from which generations (per-shard key
  * prefixes) are allocated. */
-void ekey_next_gen(struct ekey *k);
+void engine_key_for_gen_counter(struct engine_key *k);
 /* Builds the storage engine key that lists the generation (key prefix) `gen` for
  * deletion. */
-void ekey_dead_gen(struct ekey *k, uint32_t gen);
+void engine_key_for_obsolete_gen(struct engine_key *k, uint32_t gen);
 /* Builds the common prefix of a generation's storage engine keys of one kind: 'D'
  * (records), 'P' (pieces of large values) or 'T' (expiry index). */
-void ekey_kind(struct ekey *k, char kind, uint32_t gen);
+void engine_key_for_prefix(struct engine_key *k, char kind, uint32_t gen);
 /* Builds the storage engine key (kind 'D') of an item's record. */
-void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix);
+void engine_key_for_item(struct engine_key *k, uint32_t gen, uint64_t position,
+                         struct bytes suffix);
 /* Builds the storage engine key (kind 'P') of the 1 MB piece `n` of a large value. */
-void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix, uint32_t n);
+void engine_key_for_piece(struct engine_key *k, uint32_t gen, uint64_t position,
+                          struct bytes suffix, uint32_t n);
 /* Builds the storage engine key (kind 'T') of an item's entry in the expiry index. */
-void ekey_due(struct ekey *k, uint32_t gen, int64_t deadline_ms, uint64_t place,
-              struct bytes suffix);
+void engine_key_for_expiry(struct engine_key *k, uint32_t gen, int64_t expires_at_ms,
+                           uint64_t position, struct bytes suffix);
 /* Returns true if a storage engine key starts with the letter `kind` and the generation
  * number `gen`. */
-bool ekey_is_of(struct bytes key, char kind, uint32_t gen);
+bool engine_key_has_prefix(struct bytes key, char kind, uint32_t gen);
 
 struct data_key {
-    uint64_t place;
+    uint64_t position;
     struct bytes suffix;
 };
 /* Decodes the storage engine key of an item's record. Returns false if `key` is too
@@ -96,15 +98,15 @@ struct data_key {
 MUST_USE bool data_key_decode(struct bytes key, struct data_key *out);
 /* Decodes the storage engine key of an expiry index entry. Returns false if `key` is too
  * short. */
-MUST_USE bool due_key_decode(struct bytes key, int64_t *deadline_ms, struct data_key *out);
+MUST_USE bool expiry_key_decode(struct bytes key, int64_t *expires_at_ms, struct data_key *out);
 
 enum record_flag { RECORD_PIECES = 1, RECORD_LONG_KEY = 2, RECORD_META = 4, RECORD_FLAG_ALL = 7 };
 
-struct record {
+struct item_record {
     enum item_type type;
     uint8_t flags;
-    int64_t deadline_ms;
-    struct log_index change;
+    int64_t expires_at_ms;
+    struct log_index changed_at_index;
     struct bytes key;  /* The whole key, if RECORD_LONG_KEY is set. */
     struct bytes meta; /* The replication metadata, if RECORD_META is set. */
     /* The value. Empty if RECORD_PIECES is set, which means that the value is above 1 MB
@@ -115,21 +117,21 @@ struct record {
 };
 
 /* Decodes an item's record. Returns false if the record is malformed. */
-MUST_USE bool record_decode(struct bytes in, struct record *out);
+MUST_USE bool record_decode(struct bytes in, struct item_record *out);
 /* Returns the record's time in the expiry index: the earliest expiry time of the key and
  * its hash fields, or 0 if there is none. */
-int64_t record_due_ms(const struct record *r);
+int64_t record_earliest_expiry_ms(const struct item_record *r);
 
 /* Returns the number of 1 MB pieces in which the storage engine holds a large value of
  * `length` bytes. */
-static inline uint32_t piece_count(uint64_t length)
+static inline uint32_t value_piece_count(uint64_t length)
 {
     return (uint32_t)((length + STORE_PIECE_BYTES - 1) / STORE_PIECE_BYTES);
 }
 
 /* Returns the size of piece `n` of a large value of `length` bytes. All pieces but the
  * last have 1 MB. */
-static inline size_t piece_len(uint64_t length, uint32_t n)
+static inline size_t value_piece_len(uint64_t length, uint32_t n)
 {
     const uint64_t left = length - (uint64_t)n * STORE_PIECE_BYTES;
     return left < STORE_PIECE_BYTES ? (size_t)left : STORE_PIECE_BYTES;
@@ -137,57 +139,57 @@ static inline size_t piece_len(uint64_t length, uint32_t n)
 
 /* Reads the piece with the storage engine key `key`, which must have `len` bytes. Returns
  * false if the piece is corrupt or missing. The next call frees the piece. */
-static inline bool piece_read(const struct kv_ops *ops, struct kv_reader *reader,
-                              const struct ekey *key, size_t len, struct bytes *out)
+static inline bool value_piece_read(const struct kv_ops *ops, struct kv_reader *reader,
+                                    const struct engine_key *key, size_t len, struct bytes *out)
 {
-    return ops->get_transient(reader, ekey_bytes(key), out) && out->len == len;
+    return ops->get_transient(reader, engine_key_bytes(key), out) && out->len == len;
 }
 
 /* A shard's root record, which describes the shard's last complete checkpoint. */
-struct root {
+struct root_record {
     struct log_index index;
     struct term term;
     /* The shard's generation, a number that prefixes all its keys in the storage engine.
      * 0 if the engine holds nothing of the shard. */
     uint32_t gen;
     /* Number of user keys and of system items (internal records such as locks). */
-    uint64_t keys, system;
+    uint64_t keys, system_items;
     /* Log index and term of a multi-part checkpoint that is only partly written, or 0. If
      * set, the stored values of some keys are already newer than `index`. */
-    struct log_index towards;
-    struct term towards_term;
+    struct log_index partial_index;
+    struct term partial_term;
     /* Opaque metadata that the shard saves with the checkpoint (store_base.extra). Copies
      * of this struct share the bytes by reference count. */
-    struct extra *extra;
+    struct root_extra *extra;
 };
 
 /* Copies a checkpoint's log index, term and opaque metadata (`extra`) from `base` into
  * the root record. */
-void root_set_base(struct root *root, struct mem *mem, const struct store_base *base);
+void root_record_set_base(struct root_record *root, struct mem *mem, const struct store_base *base);
 /* Replaces *to with a copy of *from. */
-void root_copy(struct root *to, struct mem *mem, const struct root *from);
+void root_record_copy(struct root_record *to, struct mem *mem, const struct root_record *from);
 /* Releases the root record's reference to its opaque metadata (`extra`), and zeroes the
  * struct. */
-void root_free(struct root *root, struct mem *mem);
+void root_record_free(struct root_record *root, struct mem *mem);
 /* Returns the log index, term and opaque metadata (`extra`) of the checkpoint that `root`
  * describes. */
-struct store_base root_base(const struct root *root);
+struct store_base root_record_base(const struct root_record *root);
 /* Encodes a root record (a shard's checkpoint metadata) and returns its length. */
-size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX]);
+size_t root_record_encode(const struct root_record *root, uint8_t out[ROOT_RECORD_BYTES_MAX]);
 /* Decodes a root record (a shard's checkpoint metadata), and returns false if it is
  * malformed. *out must be valid or all zeros on entry, because the old out->extra is
  * released. */
-MUST_USE bool root_decode(struct bytes in, struct mem *mem, struct root *out);
+MUST_USE bool root_record_decode(struct bytes in, struct mem *mem, struct root_record *out);
 
 enum gen_state {
     /* No shard uses this generation (key prefix), so any store may delete its data. */
-    GEN_DEAD = 1,
+    GEN_OBSOLETE = 1,
     /* The generation holds a partly received snapshot. Only the receiving group's store
      * may delete the data, because only that store knows whether the transfer is still
      * running. */
-    GEN_HALF,
+    GEN_PARTIAL_SNAPSHOT,
 };
-enum { GEN_VALUE = 5 };
+enum { GEN_ENTRY_BYTES = 5 };
 /* Decodes an entry of the list of generations (key prefixes) to delete. Returns false if
  * the entry is malformed. */
-MUST_USE bool gen_decode(struct bytes in, enum gen_state *state, struct group_id *group);
+MUST_USE bool gen_entry_decode(struct bytes in, enum gen_state *state, struct group_id *group);

@@ -32,23 +32,23 @@ void scrub_step_close(struct scrub_step *step, struct kv kv)
     step->reader = NULL;
 }
 
-static void note_record(struct scrub_step *step, enum kv_check result, struct bytes key,
-                        struct bytes value)
+static void handle_check_result(struct scrub_step *step, enum kv_check_result result,
+                                struct bytes key, struct bytes value)
 {
-    struct record r;
+    struct item_record r;
 
-    step->records++;
+    step->n_records++;
     /* An item without checksums must at least be well-formed before it gets them. */
     if (result == KV_UNCHECKED && key.at[0] == 'D' && !record_decode(value, &r))
         result = KV_CORRUPT;
     switch (result) {
     case KV_VALID: break;
     case KV_UNCHECKED:
-        step->unchecked++;
+        step->n_unchecked++;
         if (step->adds_checksums) buf_put_blob(&step->rewrites, key);
         break;
     case KV_RECOVERED:
-        step->recovered++;
+        step->n_recovered++;
         buf_put_blob(&step->rewrites, key);
         break;
     case KV_CORRUPT:
@@ -65,22 +65,22 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
 {
     struct bytes key, value;
     uint64_t bytes = 0;
-    bool more = ops->seek(step->reader, ekey_bytes(&step->next), &key, &value);
+    bool more = ops->seek(step->reader, engine_key_bytes(&step->next), &key, &value);
 
-    step->records = step->unchecked = step->recovered = 0;
+    step->n_records = step->n_unchecked = step->n_recovered = 0;
     step->corrupt.len = step->rewrites.len = 0;
     step->is_last = false;
     for (; more && is_in_range(step, key); more = ops->next(step->reader, &key, &value)) {
-        const enum kv_check result = ops->last_check(step->reader);
-        const bool is_full = step->records >= step->records_max || bytes >= STEP_BYTES;
+        const enum kv_check_result result = ops->last_check(step->reader);
+        const bool is_full = step->n_records >= step->records_max || bytes >= STEP_BYTES;
 
         /* The next step could not find a record whose key is lost. */
         if (is_full && result != KV_KEY_LOST) {
-            ekey_set(&step->next, key);
+            engine_key_set(&step->next, key);
             return;
         }
-        note_record(step, step->bug_skips && step->records % 2 == 1 ? KV_VALID : result, key,
-                    value);
+        handle_check_result(step, step->bug_skips && step->n_records % 2 == 1 ? KV_VALID : result,
+                            key, value);
         bytes += value.len;
         ops->release(step->reader, NULL, 0);
     }

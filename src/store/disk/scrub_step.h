@@ -17,7 +17,7 @@
 #include "store/disk/record.h"
 
 struct scrub_step {
-    struct ekey next; /* The key at which the step starts, and then the next step. */
+    struct engine_key next; /* The key at which the step starts, and then the next step. */
     /* The scrub ends at the first key that does not start with the first `prefix_len` bytes
      * of `next`. */
     uint32_t prefix_len;
@@ -27,7 +27,7 @@ struct scrub_step {
 
     /* The results of the last step. */
     bool is_last;
-    uint32_t records, unchecked, recovered;
+    uint32_t n_records, n_unchecked, n_recovered;
     struct buf corrupt, rewrites; /* Each holds storage engine keys as blobs. */
 
     struct kv_reader *reader;

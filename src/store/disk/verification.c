@@ -6,7 +6,7 @@
 
 enum { PIECES_PER_ITERATION = 8 };
 
-static struct bytes key_of(const struct value_verification *v)
+static struct bytes verification_key(const struct value_verification *v)
 {
     return (struct bytes){v->key, v->key_len};
 }
@@ -14,9 +14,9 @@ static struct bytes key_of(const struct value_verification *v)
 struct value_verification *value_verification_new(struct mem *mem, struct bytes key,
                                                   const struct item *item)
 {
-    struct value_verification *v = mem_zero(mem, sizeof *v + key.len);
+    struct value_verification *v = mem_alloc_zeroed(mem, sizeof *v + key.len);
 
-    v->change = item->change;
+    v->changed_at_index = item->changed_at_index;
     v->key_len = (uint32_t)key.len;
     if (key.len > 0) memcpy(v->key, key.at, key.len);
     return v;
@@ -30,29 +30,29 @@ void value_verification_free(struct mem *mem, struct value_verification *v)
 bool value_verification_covers(const struct value_verification *v, struct bytes key,
                                const struct item *item)
 {
-    return v != NULL && v->has_ended && v->change.v == item->change.v &&
-           bytes_equal(key_of(v), key);
+    return v != NULL && v->has_ended && v->changed_at_index.v == item->changed_at_index.v &&
+           bytes_equal(verification_key(v), key);
 }
 
 /* Verifies the next piece. Returns false if the verification has ended. */
 static bool verify_piece(struct store *s, struct value_verification *v)
 {
-    uint8_t suffix[SUFFIX_MAX];
+    uint8_t suffix[KEY_SUFFIX_MAX];
     struct item item;
-    struct ekey at;
+    struct engine_key at;
     struct bytes piece;
 
     /* A checkpoint may be replacing the pieces of a key that has changed. */
-    if (store_corruption(s).halted || !store_find(s, key_of(v), &item) ||
-        item.change.v != v->change.v || item.value.at != NULL ||
-        v->next_piece >= piece_count(item.value.len))
+    if (store_corruption_status(s).is_halted || !store_find(s, verification_key(v), &item) ||
+        item.changed_at_index.v != v->changed_at_index.v || item.value.at != NULL ||
+        v->next_piece >= value_piece_count(item.value.len))
         return false;
-    ekey_piece(&at, s->root.gen, key_place_of(key_of(v)).v, suffix_of(key_of(v), suffix),
-               v->next_piece);
-    if (piece_read(s->config.kv.ops, s->reader, &at, piece_len(item.value.len, v->next_piece),
-                   &piece))
-        return ++v->next_piece < piece_count(item.value.len);
-    (void)store_report_corrupt(s, ekey_bytes(&at));
+    engine_key_for_piece(&at, s->root.gen, key_position_of(verification_key(v)).v,
+                         engine_key_suffix(verification_key(v), suffix), v->next_piece);
+    if (value_piece_read(s->config.kv.ops, s->reader, &at,
+                         value_piece_len(item.value.len, v->next_piece), &piece))
+        return ++v->next_piece < value_piece_count(item.value.len);
+    (void)store_report_corrupt(s, engine_key_bytes(&at));
     return false;
 }
 

@@ -10,7 +10,7 @@
 #include "store/store.h"
 
 struct value_verification {
-    struct log_index change; /* The version of the value. */
+    struct log_index changed_at_index; /* The version of the value. */
     uint32_t next_piece;
     /* The value is intact, is in quarantine, or is no longer the key's newest version. */
     bool has_ended;

@@ -6,14 +6,14 @@
 
 #include "base/check.h"
 
-struct chunk {
+struct arena_chunk {
     bool sealed; /* The chunk takes no more allocations. */
     /* Capacity and used bytes. The largest allocation, a value with its key, is below 1
      * GB. */
     uint32_t cap, used;
     /* Neighbours in the arena's list of chunks. In the pool of free chunks, only `next`
      * is used. */
-    struct chunk *next, *prev;
+    struct arena_chunk *next, *prev;
     /* The numbers that the caller passed to arena_alloc() for the first and the last
      * allocation in this chunk. `last` is 0 in an empty chunk. */
     uint64_t first, last;
@@ -28,29 +28,29 @@ enum {
     CHUNK_MAX = 256 << 10,
     /* One huge page, which costs one page fault. Used once the arena holds eight times
      * this size. */
-    CHUNK_HUGE = MEM_HUGE,
+    CHUNK_HUGE = MEM_HUGE_PAGE_BYTES,
 };
 
-static void bury(struct grave *g, struct chunk *chunk)
+static void push_free_chunk(struct chunk_pool *g, struct arena_chunk *chunk)
 {
     chunk->next = g->chunks;
     g->chunks = chunk;
     g->bytes += chunk->cap;
 }
 
-static struct chunk *dig_up(struct grave *g)
+static struct arena_chunk *pop_free_chunk(struct chunk_pool *g)
 {
-    struct chunk *chunk = g->chunks;
+    struct arena_chunk *chunk = g->chunks;
 
     g->chunks = chunk->next;
     g->bytes -= chunk->cap;
     return chunk;
 }
 
-void grave_empty(struct grave *g, uint32_t chunks_max)
+void chunk_pool_shrink(struct chunk_pool *g, uint32_t chunks_max)
 {
     while (g->chunks != NULL && chunks_max-- > 0) {
-        struct chunk *chunk = dig_up(g);
+        struct arena_chunk *chunk = pop_free_chunk(g);
         mem_free(g->mem, chunk, sizeof *chunk + chunk->cap);
     }
 }
@@ -58,12 +58,12 @@ void grave_empty(struct grave *g, uint32_t chunks_max)
 /* Returns a memory chunk with at least `need` bytes. A chunk from the free pool is reused
  * only if it is no larger than a new chunk would be. The reason is that a memtable's size
  * includes its chunks: with a large chunk, an empty memtable would look big and keep
- * triggering checkpoints. An arena that is emptied frequently (a->passing) may reuse
+ * triggering checkpoints. An arena that is emptied frequently (a->is_short_lived) may reuse
  * larger chunks. */
-static struct chunk *chunk_new(struct arena *a, size_t need)
+static struct arena_chunk *chunk_new(struct arena *a, size_t need)
 {
-    struct grave *g = a->grave;
-    struct chunk *chunk;
+    struct chunk_pool *g = a->pool;
+    struct arena_chunk *chunk;
 
     size_t cap = a->bytes == 0 ? CHUNK_FIRST : CHUNK_MIN;
     while (cap < CHUNK_MAX && cap * 8 <= a->bytes)
@@ -71,14 +71,14 @@ static struct chunk *chunk_new(struct arena *a, size_t need)
     if (a->bytes / 8 >= CHUNK_HUGE) cap = CHUNK_HUGE;
     cap -= sizeof *chunk;
     if (cap < need) cap = need;
-    const size_t most = a->passing && cap < CHUNK_HUGE ? CHUNK_HUGE : cap;
-    if (a->passing && g->chunks != NULL && g->chunks->cap < need)
+    const size_t reuse_cap_max = a->is_short_lived && cap < CHUNK_HUGE ? CHUNK_HUGE : cap;
+    if (a->is_short_lived && g->chunks != NULL && g->chunks->cap < need)
         /* The pool of free chunks is a stack, and only its top chunk is considered. Free
          * a top chunk that is too small, or it would block reuse of the chunks under
          * it. */
-        grave_empty(g, 1);
-    if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= most) {
-        chunk = dig_up(g);
+        chunk_pool_shrink(g, 1);
+    if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= reuse_cap_max) {
+        chunk = pop_free_chunk(g);
     } else {
         check(cap <= UINT32_MAX);
         chunk = mem_alloc(g->mem, sizeof *chunk + cap);
@@ -94,7 +94,7 @@ static struct chunk *chunk_new(struct arena *a, size_t need)
     return chunk;
 }
 
-static void append(struct arena *a, struct chunk *chunk)
+static void append_chunk(struct arena *a, struct arena_chunk *chunk)
 {
     if (a->tail != NULL)
         a->tail->next = chunk;
@@ -105,12 +105,12 @@ static void append(struct arena *a, struct chunk *chunk)
 
 void *arena_alloc(struct arena *a, size_t size, uint64_t number)
 {
-    size = arena_round(size);
+    size = arena_aligned_size(size);
 
-    struct chunk *chunk = a->tail;
+    struct arena_chunk *chunk = a->tail;
     if (chunk == NULL || chunk->sealed || chunk->cap - chunk->used < size) {
         chunk = chunk_new(a, size);
-        append(a, chunk);
+        append_chunk(a, chunk);
     }
     check(number >= chunk->last);
     if (chunk->used == 0) chunk->first = number;
@@ -120,67 +120,67 @@ void *arena_alloc(struct arena *a, size_t size, uint64_t number)
     return at;
 }
 
-static void held_append(struct arena *a, struct held *held)
+static void append_block_ref(struct arena *a, struct arena_block_ref *ref)
 {
-    held->next = NULL;
-    held->prev = a->held_last;
-    if (a->held_last != NULL)
-        a->held_last->next = held;
+    ref->next = NULL;
+    ref->prev = a->last_ref;
+    if (a->last_ref != NULL)
+        a->last_ref->next = ref;
     else
-        a->held = held;
-    a->held_last = held;
-    a->bytes += held->bytes;
+        a->first_ref = ref;
+    a->last_ref = ref;
+    a->bytes += ref->bytes;
 }
 
-static void held_unlink(struct arena *a, struct held *held)
+static void unlink_block_ref(struct arena *a, struct arena_block_ref *ref)
 {
-    if (held->prev != NULL)
-        held->prev->next = held->next;
+    if (ref->prev != NULL)
+        ref->prev->next = ref->next;
     else
-        a->held = held->next;
-    if (held->next != NULL)
-        held->next->prev = held->prev;
+        a->first_ref = ref->next;
+    if (ref->next != NULL)
+        ref->next->prev = ref->prev;
     else
-        a->held_last = held->prev;
-    a->bytes -= held->bytes;
+        a->last_ref = ref->prev;
+    a->bytes -= ref->bytes;
 }
 
-struct held *arena_hold(struct arena *a, struct block *block, uint64_t number)
+struct arena_block_ref *arena_ref_block(struct arena *a, struct block *block, uint64_t number)
 {
-    struct held *held = mem_alloc(a->grave->mem, sizeof *held);
+    struct arena_block_ref *ref = mem_alloc(a->pool->mem, sizeof *ref);
 
-    *held = (struct held){NULL, NULL, block_ref(block), number, block->bytes.len};
-    held_append(a, held);
-    return held;
+    *ref = (struct arena_block_ref){NULL, NULL, block_ref(block), number, block->bytes.len};
+    append_block_ref(a, ref);
+    return ref;
 }
 
-void arena_let_go(struct arena *a, struct held *held)
+void arena_unref_block(struct arena *a, struct arena_block_ref *ref)
 {
-    held_unlink(a, held);
-    block_unref(held->block);
-    mem_free(a->grave->mem, held, sizeof *held);
+    unlink_block_ref(a, ref);
+    block_unref(ref->block);
+    mem_free(a->pool->mem, ref, sizeof *ref);
 }
 
-void arena_give_held(struct arena *a, struct held *held, struct arena *to)
+void arena_move_block_ref(struct arena *a, struct arena_block_ref *ref, struct arena *to)
 {
-    held_unlink(a, held);
-    held_append(to, held);
+    unlink_block_ref(a, ref);
+    append_block_ref(to, ref);
 }
 
-void arena_seal(struct arena *a)
+void arena_seal_chunk(struct arena *a)
 {
     if (a->tail != NULL) a->tail->sealed = true;
 }
 
-struct bytes arena_oldest(const struct arena *a)
+struct bytes arena_oldest_chunk(const struct arena *a)
 {
     if (a->head == NULL) return (struct bytes){NULL, 0};
     return (struct bytes){a->head->at, a->head->used};
 }
 
-static struct chunk *take_oldest(struct arena *a)
+static struct arena_chunk *unlink_oldest_chunk(struct arena *a)
 {
-    struct chunk *chunk = a->head;
+    struct arena_chunk *chunk = a->head;
 
     a->head = chunk->next;
     if (a->head != NULL)
@@ -191,41 +191,41 @@ static struct chunk *take_oldest(struct arena *a)
     return chunk;
 }
 
-void arena_give_oldest(struct arena *a, struct arena *to)
+void arena_move_oldest_chunk(struct arena *a, struct arena *to)
 {
-    struct chunk *chunk = take_oldest(a);
+    struct arena_chunk *chunk = unlink_oldest_chunk(a);
 
     chunk->next = NULL;
     chunk->prev = to->tail;
     /* The numbers that label this chunk's allocations (see arena_alloc()) have no meaning
      * in the arena `to`, so reset the highest one. */
     chunk->last = 0;
-    append(to, chunk);
+    append_chunk(to, chunk);
     to->bytes += chunk->cap;
 }
 
-void arena_give_all(struct arena *a, struct arena *to)
+void arena_move_all(struct arena *a, struct arena *to)
 {
-    while (a->held != NULL)
-        arena_give_held(a, a->held, to);
+    while (a->first_ref != NULL)
+        arena_move_block_ref(a, a->first_ref, to);
     while (a->head != NULL)
-        arena_give_oldest(a, to);
+        arena_move_oldest_chunk(a, to);
 }
 
-void arena_release(struct arena *a, uint64_t upto)
+void arena_release_upto(struct arena *a, uint64_t upto)
 {
-    while (a->held != NULL && a->held->number <= upto)
-        arena_let_go(a, a->held);
+    while (a->first_ref != NULL && a->first_ref->number <= upto)
+        arena_unref_block(a, a->first_ref);
     while (a->head != NULL && a->head->last <= upto)
-        bury(a->grave, take_oldest(a));
+        push_free_chunk(a->pool, unlink_oldest_chunk(a));
 }
 
-void arena_rewind(struct arena *a)
+void arena_reset(struct arena *a)
 {
-    while (a->held != NULL)
-        arena_let_go(a, a->held);
+    while (a->first_ref != NULL)
+        arena_unref_block(a, a->first_ref);
     while (a->head != a->tail)
-        bury(a->grave, take_oldest(a));
+        push_free_chunk(a->pool, unlink_oldest_chunk(a));
     if (a->head == NULL) return;
     a->head->used = 0;
     a->head->first = a->head->last = 0;
@@ -234,15 +234,15 @@ void arena_rewind(struct arena *a)
 
 void arena_release_all(struct arena *a)
 {
-    arena_release(a, UINT64_MAX);
+    arena_release_upto(a, UINT64_MAX);
 }
 
 void arena_rollback(struct arena *a, const void *from, uint64_t last)
 {
-    while (a->held_last != NULL && a->held_last->number > last)
-        arena_let_go(a, a->held_last);
+    while (a->last_ref != NULL && a->last_ref->number > last)
+        arena_unref_block(a, a->last_ref);
     while (a->tail != NULL && a->tail->first > last) {
-        struct chunk *chunk = a->tail;
+        struct arena_chunk *chunk = a->tail;
 
         a->tail = chunk->prev;
         if (a->tail != NULL)
@@ -250,7 +250,7 @@ void arena_rollback(struct arena *a, const void *from, uint64_t last)
         else
             a->head = NULL;
         a->bytes -= chunk->cap;
-        bury(a->grave, chunk);
+        push_free_chunk(a->pool, chunk);
     }
     if (a->tail == NULL || a->tail->last <= last) return;
     a->tail->used = (uint32_t)((const uint8_t *)from - a->tail->at);
@@ -258,29 +258,29 @@ void arena_rollback(struct arena *a, const void *from, uint64_t last)
     check(a->tail->used <= a->tail->cap);
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_in_arena(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     struct arena_mem *m = ctx;
-    void *fresh = NULL;
+    void *ptr = NULL;
 
-    if (size_new == ARENA_CELL && m->free != NULL) {
-        fresh = m->free;
-        memcpy(&m->free, fresh, sizeof m->free);
+    if (size_new == ARENA_MAP_NODE_BYTES && m->free_list != NULL) {
+        ptr = m->free_list;
+        memcpy(&m->free_list, ptr, sizeof m->free_list);
     } else if (size_new > 0) {
-        fresh = arena_alloc(&m->arena, size_new, 0);
+        ptr = arena_alloc(&m->arena, size_new, 0);
     }
-    if (size_old > 0 && size_new > 0) memcpy(fresh, old, size_old < size_new ? size_old : size_new);
-    if (size_old == ARENA_CELL) {
-        memcpy(old, &m->free, sizeof m->free);
-        m->free = old;
+    if (size_old > 0 && size_new > 0) memcpy(ptr, old, size_old < size_new ? size_old : size_new);
+    if (size_old == ARENA_MAP_NODE_BYTES) {
+        memcpy(old, &m->free_list, sizeof m->free_list);
+        m->free_list = old;
     }
-    return fresh;
+    return ptr;
 }
 
-void arena_mem_init(struct arena_mem *m, struct grave *grave)
+void arena_mem_init(struct arena_mem *m, struct chunk_pool *pool)
 {
     *m = (struct arena_mem){
-        .mem = {.resize = resize, .ctx = m},
-        .arena = {.grave = grave},
+        .mem = {.resize = resize_in_arena, .ctx = m},
+        .arena = {.pool = pool},
     };
 }

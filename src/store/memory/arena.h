@@ -17,18 +17,18 @@
 
 #include "base/block.h"
 
-struct chunk;
+struct arena_chunk;
 
-struct grave {
+struct chunk_pool {
     struct mem *mem;
-    struct chunk *chunks;
+    struct arena_chunk *chunks;
     uint64_t bytes;
 };
 
 /* A reference to a block (a reference-counted buffer), which an arena holds on behalf of
  * one of its allocations. */
-struct held {
-    struct held *next, *prev;
+struct arena_block_ref {
+    struct arena_block_ref *next, *prev;
     struct block *block;
     uint64_t number;
     /* The size of `block` when the reference was taken, which is the amount counted in
@@ -37,54 +37,54 @@ struct held {
 };
 
 struct arena {
-    struct grave *grave;
-    struct chunk *head, *tail;
+    struct chunk_pool *pool;
+    struct arena_chunk *head, *tail;
     /* The references to shared buffers (blocks) that this arena holds, in the order of
      * the allocations that they belong to. */
-    struct held *held, *held_last;
+    struct arena_block_ref *first_ref, *last_ref;
     /* Total size of the arena's chunks, used or not, and of the shared buffers (blocks)
      * that the arena references. */
     uint64_t bytes;
     /* The arena is emptied frequently, so it may reuse free chunks that are larger than
      * it needs. */
-    bool passing;
+    bool is_short_lived;
 };
 
 /* Returns the space that an allocation of `size` bytes takes. Allocations in a chunk are
  * contiguous. */
-static inline size_t arena_round(size_t size)
+static inline size_t arena_aligned_size(size_t size)
 {
     return (size + 7) & ~(size_t)7;
 }
 
 /* Allocates `size` bytes and labels the allocation with `number`, by which
- * arena_release() later selects what to free. `number` must not be lower than in the
+ * arena_release_upto() later selects what to free. `number` must not be lower than in the
  * previous call. */
 void *arena_alloc(struct arena *a, size_t size, uint64_t number);
 /* Takes a reference to the buffer `block` on behalf of the latest allocation, which was
  * labelled `number`. The arena drops the reference when it releases that allocation. If
- * `number` is ARENA_HELD, the reference stays until it is released explicitly. */
-struct held *arena_hold(struct arena *a, struct block *block, uint64_t number);
-#define ARENA_HELD UINT64_MAX
-/* Drops a block reference that arena_hold() returned, and frees `held`. */
-void arena_let_go(struct arena *a, struct held *held);
+ * `number` is ARENA_RELEASE_MANUALLY, the reference stays until it is released explicitly. */
+struct arena_block_ref *arena_ref_block(struct arena *a, struct block *block, uint64_t number);
+#define ARENA_RELEASE_MANUALLY UINT64_MAX
+/* Drops a block reference that arena_ref_block() returned, and frees `ref`. */
+void arena_unref_block(struct arena *a, struct arena_block_ref *ref);
 /* Closes the newest chunk, so that the next allocation starts a new chunk. */
-void arena_seal(struct arena *a);
+void arena_seal_chunk(struct arena *a);
 /* Returns the allocated bytes of the oldest chunk, or empty bytes if there is no
  * chunk. */
-struct bytes arena_oldest(const struct arena *a);
+struct bytes arena_oldest_chunk(const struct arena *a);
 /* Moves the oldest chunk to the arena `to`. */
-void arena_give_oldest(struct arena *a, struct arena *to);
-/* Moves `held`, the arena's reference to a shared buffer (block), to the arena `to`. */
-void arena_give_held(struct arena *a, struct held *held, struct arena *to);
+void arena_move_oldest_chunk(struct arena *a, struct arena *to);
+/* Moves `ref`, the arena's reference to a shared buffer (block), to the arena `to`. */
+void arena_move_block_ref(struct arena *a, struct arena_block_ref *ref, struct arena *to);
 /* Moves all memory chunks, and all references to shared buffers (blocks), to the arena
  * `to`. */
-void arena_give_all(struct arena *a, struct arena *to);
+void arena_move_all(struct arena *a, struct arena *to);
 /* Releases all allocations, but keeps one chunk for future ones. */
-void arena_rewind(struct arena *a);
+void arena_reset(struct arena *a);
 /* Releases the allocations for which the `number` passed to arena_alloc() was <=
  * `upto`. */
-void arena_release(struct arena *a, uint64_t upto);
+void arena_release_upto(struct arena *a, uint64_t upto);
 /* Releases the allocation at `from` and all later ones, so that their space is reused.
  * `last` is the `number` that was passed to arena_alloc() for the last allocation to
  * keep. The cost is proportional to what is released. */
@@ -93,18 +93,18 @@ void arena_rollback(struct arena *a, const void *from, uint64_t last);
 void arena_release_all(struct arena *a);
 
 /* Frees at most `chunks_max` chunks from `g`, the pool of free chunks. */
-void grave_empty(struct grave *g, uint32_t chunks_max);
+void chunk_pool_shrink(struct chunk_pool *g, uint32_t chunks_max);
 
 /* An arena with the struct mem interface, for maps that are discarded as a whole. Memory
- * freed before then is reused only if its size is ARENA_CELL. */
+ * freed before then is reused only if its size is ARENA_MAP_NODE_BYTES. */
 struct arena_mem {
     struct mem mem;
     struct arena arena;
-    void *free; /* Free list of ARENA_CELL-sized allocations. */
+    void *free_list; /* Free list of ARENA_MAP_NODE_BYTES-sized allocations. */
 };
 /* The size of one B+tree node of an ordered map (base/omap.h). struct arena_mem reuses
  * freed allocations of this size. */
-enum { ARENA_CELL = 512 };
+enum { ARENA_MAP_NODE_BYTES = 512 };
 
 /* Initializes an arena allocator. `m` must not move afterwards. */
-void arena_mem_init(struct arena_mem *m, struct grave *grave);
+void arena_mem_init(struct arena_mem *m, struct chunk_pool *pool);

@@ -11,43 +11,43 @@
 
 #include "store/memory/node.h"
 
-enum { INDEX_PIECES = 32 };
+enum { HASH_INDEX_ARRAYS = 32 };
 
-struct index {
+struct hash_index {
     struct mem *mem;
     /* Arrays of hash buckets (sets). piece[0] has one bucket, and each further array
-     * doubles the total. An array of at least MEM_HUGE bytes is divided into huge pages,
+     * doubles the total. An array of at least MEM_HUGE_PAGE_BYTES bytes is divided into huge pages,
      * and piece[i] then points to the list of those pages. */
-    void *piece[INDEX_PIECES];
-    uint64_t sets, used;
+    void *arrays[HASH_INDEX_ARRAYS];
+    uint64_t n_buckets, n_entries;
 };
 
 /* Removes all entries and frees the index's memory. */
-void index_clear(struct index *x);
-/* Frees up to `most` hash buckets of an index that is no longer used for lookups. Returns
- * the bytes of the remaining buckets. At 0, the index is as after index_clear(). */
-uint64_t index_free_some(struct index *x, uint64_t most);
-/* Returns the key's hash index entry, or NULL. `place` is the key's sort position. The
+void hash_index_clear(struct hash_index *x);
+/* Frees up to `n_max` hash buckets of an index that is no longer used for lookups. Returns
+ * the bytes of the remaining buckets. At 0, the index is as after hash_index_clear(). */
+uint64_t hash_index_free_buckets(struct hash_index *x, uint64_t n_max);
+/* Returns the key's hash index entry, or NULL. `position` is the key's sort position. The
  * pointer is valid until the index changes. */
-uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key);
+uint64_t *hash_index_find(const struct hash_index *x, uint64_t position, struct bytes key);
 /* Returns the key version (node) that a hash index entry points to. */
-struct node *index_node(const uint64_t *entry);
+struct node *hash_index_entry_node(const uint64_t *entry);
 /* Points a hash index entry to `n`, another version or copy of the same key. */
-void index_replace(uint64_t *entry, struct node *n);
+void hash_index_replace(uint64_t *entry, struct node *n);
 /* Adds a hash index entry that points to the key version `n`. The key must have no entry
  * yet. */
-void index_add(struct index *x, struct node *n);
+void hash_index_add(struct hash_index *x, struct node *n);
 /* Returns the hash index entry that points to exactly the key version `n`, or NULL. */
-uint64_t *index_entry(const struct index *x, const struct node *n);
+uint64_t *hash_index_find_node(const struct hash_index *x, const struct node *n);
 /* Removes an entry from the hash index. Does not free the data that the entry points
  * to. */
-void index_remove(struct index *x, uint64_t *entry);
-/* Prefetches the hash bucket of the key with the sort position `place`. The bucket is the
+void hash_index_remove(struct hash_index *x, uint64_t *entry);
+/* Prefetches the hash bucket of the key with the sort position `position`. The bucket is the
  * first cache line that a lookup reads. */
-void index_prefetch(const struct index *x, uint64_t place);
-/* Prefetches the whole collection page with the sort position `place`. Call
- * index_prefetch() for that position first. */
-void index_prefetch_page(const struct index *x, uint64_t place);
-enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
-/* Prefetches the data of the `n` keys whose sort positions are in `places`. */
-void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);
+void hash_index_prefetch_bucket(const struct hash_index *x, uint64_t position);
+/* Prefetches the whole collection page with the sort position `position`. Call
+ * hash_index_prefetch_bucket() for that position first. */
+void hash_index_prefetch_page(const struct hash_index *x, uint64_t position);
+enum { HASH_INDEX_PREFETCH_MAX = 16 }; /* Maximum `n` for hash_index_prefetch_nodes(). */
+/* Prefetches the data of the `n` keys whose sort positions are in `positions`. */
+void hash_index_prefetch_nodes(const struct hash_index *x, const uint64_t *positions, uint32_t n);

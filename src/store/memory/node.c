@@ -32,18 +32,18 @@ static uint8_t *put_blob(uint8_t *at, struct bytes b)
 
 static bool key_is_long(size_t key_len)
 {
-    return key_len > STORE_KEY_INLINE;
+    return key_len > STORE_INLINE_KEY_MAX;
 }
 
-static size_t record_at(const struct node *n)
+static size_t record_offset(const struct node *n)
 {
     return key_is_long(n->key_len) ? 0 : n->key_len;
 }
 
 /* Returns the number of bytes in a record before the value. */
-static size_t record_head(size_t key_len, size_t meta_len, size_t value_len)
+static size_t record_header_bytes(size_t key_len, size_t meta_len, size_t value_len)
 {
-    size_t head = RECORD_HEAD;
+    size_t head = RECORD_HEADER_BYTES;
 
     if (key_is_long(key_len)) head += blob_len(key_len);
     if (UNLIKELY(meta_len > 0)) head += blob_len(meta_len);
@@ -51,66 +51,68 @@ static size_t record_head(size_t key_len, size_t meta_len, size_t value_len)
     return head;
 }
 
-static size_t head_of(const struct node *n)
+static size_t node_record_header_bytes(const struct node *n)
 {
-    return record_head(n->key_len, n->meta_len, n->value_len);
+    return record_header_bytes(n->key_len, n->meta_len, n->value_len);
 }
 
-static size_t value_at(const struct node *n)
+static size_t value_offset(const struct node *n)
 {
-    return record_at(n) + head_of(n);
+    return record_offset(n) + node_record_header_bytes(n);
 }
 
-static size_t size_of(size_t key_len, size_t meta_len, size_t value_len, bool in_block)
+static size_t unrounded_node_size(size_t key_len, size_t meta_len, size_t value_len, bool in_block)
 {
     return offsetof(struct node, data) + (key_is_long(key_len) ? 0 : key_len) +
-           record_head(key_len, meta_len, value_len) +
-           (in_block ? sizeof(struct outside) : value_len);
+           record_header_bytes(key_len, meta_len, value_len) +
+           (in_block ? sizeof(struct block_value) : value_len);
 }
 
 /* Rounds up the allocation size of a node (an in-memory key version). B+tree pages and
  * collection records grow and shrink by one element at a time, so coarse sizes let a new
  * version usually overwrite the old one. spare.c selects a free list by size / 8 modulo
  * 16, so STEP is 17 * 8 to spread these sizes over all lists. */
-static size_t size_class(size_t size, enum item_type type)
+static size_t round_to_size_class(size_t size, enum item_type type)
 {
     enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };
 
-    if (LIKELY(size <= EXACT_MAX) || (type != ITEM_PAGE && !item_has_fields(type)))
-        return arena_round(size);
+    if (LIKELY(size <= EXACT_MAX) || (type != ITEM_PAGE && !item_is_tree_type(type)))
+        return arena_aligned_size(size);
     return (size + STEP - 1) / STEP * STEP;
 }
 
 enum item_type node_type(const struct node *n)
 {
-    return (enum item_type)n->data[record_at(n)];
+    return (enum item_type)n->data[record_offset(n)];
 }
 
-bool node_is_of_tree(const struct node *n)
+bool node_is_collection_data(const struct node *n)
 {
     const enum item_type type = node_type(n);
 
-    return type == ITEM_PAGE || item_has_fields(type);
+    return type == ITEM_PAGE || item_is_tree_type(type);
 }
 
 size_t node_size(const struct node *n)
 {
-    return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block), node_type(n));
+    return round_to_size_class(
+        unrounded_node_size(n->key_len, n->meta_len, n->value_len, n->in_block), node_type(n));
 }
 
-static bool stays_in_block(const struct node_content *of)
+static bool stays_in_block(const struct node_content *content)
 {
-    return of->value.len > STORE_PIECE_BYTES && of->block != NULL;
+    return content->value.len > STORE_PIECE_BYTES && content->block != NULL;
 }
 
-static size_t size_for(const struct node_content *of)
+static size_t allocation_size_for(const struct node_content *content)
 {
-    check(of->key.len <= KEY_MAX);
-    check(of->meta.len <= ITEM_META_MAX);
-    check(of->value.len <= VALUE_MAX);
+    check(content->key.len <= KEY_MAX);
+    check(content->meta.len <= ITEM_META_MAX);
+    check(content->value.len <= VALUE_MAX);
 
-    const size_t size = size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of));
-    return size_class(size + of->spare, of->type);
+    const size_t size = unrounded_node_size(content->key.len, content->meta.len, content->value.len,
+                                            stays_in_block(content));
+    return round_to_size_class(size + content->extra_bytes, content->type);
 }
 
 /* Returns true if an item is not worth keeping in memory after a checkpoint has written
@@ -118,109 +120,116 @@ static size_t size_for(const struct node_content *of)
  * data. B+tree pages of lists and streams would push frequently read data out of the
  * cache when a backlog builds up. For large collection elements, a storage engine lookup
  * costs little compared with copying the bytes. */
-static bool is_fleeting(const struct node_content *of)
+static bool should_evict_first(const struct node_content *content)
 {
-    if (LIKELY(of->type != ITEM_PAGE))
-        return of->what == NODE_GONE || (of->type == ITEM_APART && !stays_in_block(of));
-    return collection_page_is_of_queue(of->value);
+    if (LIKELY(content->type != ITEM_PAGE))
+        return content->kind == NODE_DELETED ||
+               (content->type == ITEM_EXTERNAL_VALUE && !stays_in_block(content));
+    return collection_is_queue_page(content->value);
 }
 
-static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
-                         const struct node_content *of)
+static struct node *init_node(struct node *n, struct arena *arena, uint64_t number,
+                              const struct node_content *content)
 {
-    const bool is_long = key_is_long(of->key.len);
-    const bool pieces = of->value.len > STORE_PIECE_BYTES;
-    const bool in_block = stays_in_block(of);
+    const bool is_long = key_is_long(content->key.len);
+    const bool pieces = content->value.len > STORE_PIECE_BYTES;
+    const bool in_block = stays_in_block(content);
 
-    n->place = of->place;
-    n->key_len = of->key.len & ((1 << NODE_KEY_BITS) - 1);
-    n->meta_len = of->meta.len & ((1 << NODE_META_BITS) - 1);
-    n->value_len = (uint32_t)of->value.len;
-    n->what = (uint8_t)of->what;
-    n->more = of->more;
+    n->position = content->position;
+    n->key_len = content->key.len & ((1 << NODE_KEY_BITS) - 1);
+    n->meta_len = content->meta.len & ((1 << NODE_META_BITS) - 1);
+    n->value_len = (uint32_t)content->value.len;
+    n->kind = (uint8_t)content->kind;
+    n->key_delta = content->key_delta;
     n->in_block = in_block;
-    n->evict_first = is_fleeting(of);
-    n->hides = false;
-    n->dead = false;
-    n->found = false;
-    n->late = of->late || (of->what == NODE_RECORD && item_has_fields(of->type));
+    n->evict_first = should_evict_first(content);
+    n->replaces_staged = false;
+    n->is_dead = false;
+    n->is_recently_used = false;
+    n->needs_last_part = content->needs_last_part ||
+                         (content->kind == NODE_RECORD && item_is_tree_type(content->type));
 
     uint8_t *at = n->data;
-    if (!is_long && of->key.len > 0) memcpy(at, of->key.at, of->key.len);
-    at += record_at(n);
-    at[0] = (uint8_t)of->type;
+    if (!is_long && content->key.len > 0) memcpy(at, content->key.at, content->key.len);
+    at += record_offset(n);
+    at[0] = (uint8_t)content->type;
     at[1] = (uint8_t)((pieces ? RECORD_PIECES : 0) | (is_long ? RECORD_LONG_KEY : 0) |
-                      (of->meta.len > 0 ? RECORD_META : 0));
-    store_u64le(at + 2, (uint64_t)of->deadline_ms);
-    store_u64le(at + 10, of->change.v);
-    at += RECORD_HEAD;
-    if (is_long) at = put_blob(at, of->key);
-    if (UNLIKELY(of->meta.len > 0)) at = put_blob(at, of->meta);
+                      (content->meta.len > 0 ? RECORD_META : 0));
+    store_u64le(at + 2, (uint64_t)content->expires_at_ms);
+    store_u64le(at + 10, content->changed_at_index.v);
+    at += RECORD_HEADER_BYTES;
+    if (is_long) at = put_blob(at, content->key);
+    if (UNLIKELY(content->meta.len > 0)) at = put_blob(at, content->meta);
     if (pieces) {
-        store_u64le(at, of->value.len);
+        store_u64le(at, content->value.len);
         at += sizeof(uint64_t);
     }
     if (in_block) {
-        const struct outside outside = {arena_hold(arena, of->block, number),
-                                        (size_t)(of->value.at - of->block->bytes.at)};
-        memcpy(at, &outside, sizeof outside);
-    } else if (of->value.len > 0) {
-        memcpy(at, of->value.at, of->value.len);
+        const struct block_value external = {
+            arena_ref_block(arena, content->block, number),
+            (size_t)(content->value.at - content->block->bytes.at)};
+        memcpy(at, &external, sizeof external);
+    } else if (content->value.len > 0) {
+        memcpy(at, content->value.at, content->value.len);
     }
     return n;
 }
 
-struct node *node_new(struct arena *arena, uint64_t number, const struct node_content *of)
+struct node *node_new(struct arena *arena, uint64_t number, const struct node_content *content)
 {
-    return fill(arena_alloc(arena, size_for(of), number), arena, number, of);
+    return init_node(arena_alloc(arena, allocation_size_for(content), number), arena, number,
+                     content);
 }
 
-static struct node *with_links(struct arena *arena, uint64_t number, size_t room)
+static struct node *alloc_staged_node(struct arena *arena, uint64_t number, size_t capacity)
 {
-    struct node_links *links = arena_alloc(arena, sizeof *links + room, number);
+    struct node_links *links = arena_alloc(arena, sizeof *links + capacity, number);
     struct node *n = (void *)(links + 1);
 
     *links = (struct node_links){0};
-    n->room = (uint32_t)room;
+    n->capacity = (uint32_t)capacity;
     return n;
 }
 
-struct node *node_stage(struct arena *arena, uint64_t number, const struct node_content *of)
+struct node *node_new_staged(struct arena *arena, uint64_t number,
+                             const struct node_content *content)
 {
-    return fill(with_links(arena, number, size_for(of)), arena, number, of);
+    return init_node(alloc_staged_node(arena, number, allocation_size_for(content)), arena, number,
+                     content);
 }
 
-static bool lies_in(const struct node *n, struct bytes b)
+static bool points_into_node(const struct node *n, struct bytes b)
 {
-    return (uintptr_t)b.at - (uintptr_t)n < n->room;
+    return (uintptr_t)b.at - (uintptr_t)n < n->capacity;
 }
 
-struct node *node_stage_over(struct arena *arena, uint64_t number, const struct node_content *of,
-                             struct node *old)
+struct node *node_overwrite_staged(struct arena *arena, uint64_t number,
+                                   const struct node_content *content, struct node *old)
 {
-    const size_t size = size_for(of);
-    const int8_t more = old->more;
-    const bool hides = old->hides;
+    const size_t size = allocation_size_for(content);
+    const int8_t key_delta = old->key_delta;
+    const bool replaces_staged = old->replaces_staged;
 
-    check(of->more == 0 && !stays_in_block(of));
-    if (size > old->room || lies_in(old, of->key) || lies_in(old, of->meta) ||
-        lies_in(old, of->value))
-        return fill(with_links(arena, number, 2 * size), arena, number, of);
-    fill(old, arena, number, of)->more = more;
-    old->hides = hides;
+    check(content->key_delta == 0 && !stays_in_block(content));
+    if (size > old->capacity || points_into_node(old, content->key) ||
+        points_into_node(old, content->meta) || points_into_node(old, content->value))
+        return init_node(alloc_staged_node(arena, number, 2 * size), arena, number, content);
+    init_node(old, arena, number, content)->key_delta = key_delta;
+    old->replaces_staged = replaces_staged;
     return old;
 }
 
-bool node_has_room(const struct node *n, size_t len)
+bool node_value_fits(const struct node *n, size_t len)
 {
     if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
-    return size_class(offsetof(struct node, data) + value_at(n) + len, node_type(n)) <= n->room;
+    return round_to_size_class(offsetof(struct node, data) + value_offset(n) + len, node_type(n)) <=
+           n->capacity;
 }
 
 bool node_set_value(struct node *n, struct bytes value)
 {
-    if (!node_has_room(n, value.len)) return false;
-    memmove(n->data + value_at(n), value.at, value.len);
+    if (!node_value_fits(n, value.len)) return false;
+    memmove(n->data + value_offset(n), value.at, value.len);
     n->value_len = (uint32_t)value.len;
     return true;
 }
@@ -229,8 +238,8 @@ bool node_page_fits(const struct node *n, size_t len)
 {
     const size_t head = (size_t)(node_page(n).at - (const uint8_t *)n);
 
-    return len == n->value_len ||
-           size_class(head + len, ITEM_PAGE) == size_class(head + n->value_len, ITEM_PAGE);
+    return len == n->value_len || round_to_size_class(head + len, ITEM_PAGE) ==
+                                      round_to_size_class(head + n->value_len, ITEM_PAGE);
 }
 
 void node_edit_page(struct node *n, const struct page_edit *edit)
@@ -238,7 +247,7 @@ void node_edit_page(struct node *n, const struct page_edit *edit)
     const struct bytes page = node_page(n);
 
     page_edit_apply((uint8_t *)(uintptr_t)page.at, page, edit);
-    n->value_len = (uint32_t)page_edit_size(edit, page.len);
+    n->value_len = (uint32_t)page_edit_result_size(edit, page.len);
 }
 
 void node_set_page(struct node *n, struct bytes value)
@@ -247,25 +256,25 @@ void node_set_page(struct node *n, struct bytes value)
     n->value_len = (uint32_t)value.len;
 }
 
-void node_set_change(struct node *n, struct log_index change)
+void node_set_changed_at(struct node *n, struct log_index changed_at_index)
 {
-    store_u64le(n->data + record_at(n) + 10, change.v);
+    store_u64le(n->data + record_offset(n) + 10, changed_at_index.v);
 }
 
-static struct outside outside_of(const struct node *n)
+static struct block_value get_block_value(const struct node *n)
 {
-    struct outside outside = {NULL, 0};
+    struct block_value external = {NULL, 0};
 
-    if (n->in_block) memcpy(&outside, n->data + value_at(n), sizeof outside);
-    return outside;
+    if (n->in_block) memcpy(&external, n->data + value_offset(n), sizeof external);
+    return external;
 }
 
-struct held *node_held(const struct node *n)
+struct arena_block_ref *node_block_ref(const struct node *n)
 {
-    return outside_of(n).held;
+    return get_block_value(n).ref;
 }
 
-size_t node_cost(const struct node *n)
+size_t node_memory_bytes(const struct node *n)
 {
     return node_size(n) + (n->in_block ? n->value_len : 0);
 }
@@ -277,101 +286,101 @@ struct node *node_copy(struct arena *arena, const struct node *n)
 
     memcpy(copy, n, size);
     if (n->in_block) {
-        struct outside outside = outside_of(n);
-        outside.held = arena_hold(arena, outside.held->block, ARENA_HELD);
-        memcpy(copy->data + value_at(n), &outside, sizeof outside);
+        struct block_value external = get_block_value(n);
+        external.ref = arena_ref_block(arena, external.ref->block, ARENA_RELEASE_MANUALLY);
+        memcpy(copy->data + value_offset(n), &external, sizeof external);
     }
     return copy;
 }
 
-bool node_renew(struct node *old, const struct node *n)
+bool node_try_overwrite(struct node *old, const struct node *n)
 {
     const size_t size = node_size(n);
     const uint32_t number = old->number;
 
-    if (old->what != n->what || old->in_block || n->in_block) return false;
+    if (old->kind != n->kind || old->in_block || n->in_block) return false;
     if (old->evict_first != n->evict_first || node_size(old) != size) return false;
-    const uint8_t late = old->late | n->late;
+    const uint8_t needs_last_part = old->needs_last_part | n->needs_last_part;
     memcpy(old, n, size);
     old->number = number;
-    old->found = true;
-    old->late = late;
+    old->is_recently_used = true;
+    old->needs_last_part = needs_last_part;
     return true;
 }
 
 struct bytes node_key(const struct node *n)
 {
-    const size_t at = key_is_long(n->key_len) ? RECORD_HEAD + varint_len(n->key_len) : 0;
+    const size_t at = key_is_long(n->key_len) ? RECORD_HEADER_BYTES + varint_len(n->key_len) : 0;
     return (struct bytes){n->data + at, n->key_len};
 }
 
 struct bytes node_record(const struct node *n)
 {
-    const size_t head = head_of(n);
+    const size_t head = node_record_header_bytes(n);
     const size_t inside = n->value_len > STORE_PIECE_BYTES ? 0 : n->value_len;
-    return (struct bytes){n->data + record_at(n), head + inside};
+    return (struct bytes){n->data + record_offset(n), head + inside};
 }
 
 struct bytes node_meta(const struct node *n)
 {
     if (LIKELY(n->meta_len == 0)) return (struct bytes){NULL, 0};
-    const size_t end = record_at(n) + record_head(n->key_len, n->meta_len, 0);
+    const size_t end = record_offset(n) + record_header_bytes(n->key_len, n->meta_len, 0);
     return (struct bytes){n->data + end - n->meta_len, n->meta_len};
 }
 
 struct bytes node_value(const struct node *n)
 {
     if (n->in_block) {
-        const struct outside outside = outside_of(n);
-        return (struct bytes){outside.held->block->bytes.at + outside.at, n->value_len};
+        const struct block_value external = get_block_value(n);
+        return (struct bytes){external.ref->block->bytes.at + external.offset, n->value_len};
     }
-    return (struct bytes){n->data + value_at(n), n->value_len};
+    return (struct bytes){n->data + value_offset(n), n->value_len};
 }
 
-static int64_t node_deadline_ms(const struct node *n)
+static int64_t stored_expiry_ms(const struct node *n)
 {
-    return (int64_t)load_u64le(n->data + record_at(n) + 2);
+    return (int64_t)load_u64le(n->data + record_offset(n) + 2);
 }
 
-int64_t node_due_ms(const struct node *n)
+int64_t node_earliest_expiry_ms(const struct node *n)
 {
-    if (LIKELY(n->data[record_at(n)] != ITEM_HASH)) return node_deadline_ms(n);
-    return field_ttl_due_ms(node_value(n), node_deadline_ms(n));
+    if (LIKELY(n->data[record_offset(n)] != ITEM_HASH)) return stored_expiry_ms(n);
+    return hash_first_expiry_ms(node_value(n), stored_expiry_ms(n));
 }
 
-struct log_index node_change(const struct node *n)
+struct log_index node_changed_at(const struct node *n)
 {
-    return (struct log_index){load_u64le(n->data + record_at(n) + 10)};
+    return (struct log_index){load_u64le(n->data + record_offset(n) + 10)};
 }
 
-void node_item(const struct node *n, struct item *out)
+void node_to_item(const struct node *n, struct item *out)
 {
-    check(n->what == NODE_RECORD);
+    check(n->kind == NODE_RECORD);
 
     *out = (struct item){
         .type = node_type(n),
-        .deadline_ms = node_deadline_ms(n),
-        .change = node_change(n),
+        .expires_at_ms = stored_expiry_ms(n),
+        .changed_at_index = node_changed_at(n),
         .meta = node_meta(n),
         .value = node_value(n),
-        .block = n->in_block ? node_held(n)->block : NULL,
+        .block = n->in_block ? node_block_ref(n)->block : NULL,
     };
 }
 
-void counts_add(struct counts *c, const struct node *n)
+void item_counts_apply_node(struct item_counts *c, const struct node *n)
 {
-    uint64_t *count = node_is_system(n) ? &c->system : &c->keys;
+    uint64_t *count = node_is_system(n) ? &c->system_items : &c->keys;
 
-    switch ((enum node_what)n->what) {
+    switch ((enum node_kind)n->kind) {
     case NODE_WIPE: c->keys = 0; return;
     case NODE_RECORD:
-    case NODE_GONE: *count += (uint64_t)(int64_t)n->more; return;
+    case NODE_DELETED: *count += (uint64_t)(int64_t)n->key_delta; return;
     }
 }
 
-int suffix_order(struct bytes key_a, struct bytes key_b)
+int compare_key_suffixes(struct bytes key_a, struct bytes key_b)
 {
-    uint8_t room_a[SUFFIX_MAX], room_b[SUFFIX_MAX];
+    uint8_t scratch_a[KEY_SUFFIX_MAX], scratch_b[KEY_SUFFIX_MAX];
 
-    return bytes_compare(suffix_of(key_a, room_a), suffix_of(key_b, room_b));
+    return bytes_compare(engine_key_suffix(key_a, scratch_a), engine_key_suffix(key_b, scratch_b));
 }

@@ -17,9 +17,9 @@ struct overlay {
     /* The same mapping as `chains`, but sorted, or NULL if no recent iteration needed
      * it. */
     struct omap *order;
-    /* Number of key versions added since the last overlay_walk(). If this grows large,
+    /* Number of key versions added since the last overlay_iter_from(). If this grows large,
      * the sorted map `order` is dropped. */
-    uint64_t unwalked;
+    uint64_t n_puts_since_iter;
 };
 
 /* Returns an empty overlay (map of uncommitted changes). */
@@ -31,7 +31,7 @@ void overlay_clear(struct overlay *o);
 void overlay_wipe(struct overlay *o);
 
 /* Returns the key's latest uncommitted version (node), or NULL. */
-struct node *overlay_find(const struct overlay *o, uint64_t place, struct bytes key);
+struct node *overlay_find(const struct overlay *o, uint64_t position, struct bytes key);
 /* Adds the uncommitted key version `n`. Returns the same key's previous uncommitted
  * version, which `n` replaces, or NULL. */
 struct node *overlay_put(struct overlay *o, struct node *n);
@@ -41,7 +41,7 @@ void overlay_remove(struct overlay *o, const struct node *n);
 /* Starts an iteration at the sort position `from`. For each position, the iterator yields
  * the first uncommitted key version; those of other keys with that position are linked by
  * `next`. The iterator is valid until the overlay changes. */
-struct omap_walk overlay_walk(struct overlay *o, uint64_t from);
+struct omap_iter overlay_iter_from(struct overlay *o, uint64_t from);
 
 /* Checks the consistency of the map of uncommitted changes, and returns the number of key
  * versions in it. */

@@ -7,9 +7,9 @@
  *
  * A "probe" is a search that pauses before such a page. It prefetches the page and waits in
  * a queue while other probes run. A finished probe leaves its pages in the CPU cache and
- * its positions in struct tree_finger. Probes never affect the result of a command.
+ * its positions in struct tree_search_cache. Probes never affect the result of a command.
  *
- *      page_probe_name(s, &tree, field, false);      for each upcoming command
+ *      page_probe_by_name(s, &tree, field, false);      for each upcoming command
  *      page_probes_finish(s);                        before the store changes */
 #pragma once
 
@@ -23,11 +23,11 @@ struct probed_tree {
 /* Starts a search for a hash field or member by `name`, which must stay valid until
  * page_probes_finish(). With `then_score`, the probe also finds the member in the sorted set's
  * index by score. */
-void page_probe_name(struct store *s, const struct probed_tree *tree, struct bytes name,
-                     bool then_score);
+void page_probe_by_name(struct store *s, const struct probed_tree *tree, struct bytes name,
+                        bool then_score);
 /* Starts a search in a sorted set's index by score. */
-void page_probe_score(struct store *s, const struct probed_tree *tree, double score,
-                      struct bytes member);
+void page_probe_by_score(struct store *s, const struct probed_tree *tree, double score,
+                         struct bytes member);
 /* Runs all started probes to their leaves. */
 void page_probes_finish(struct store *s);
 /* Frees the queue of probes. */

@@ -18,31 +18,31 @@
 #include "store/store_state.h"
 
 struct page_undo {
-    struct buf log;     /* A sequence of struct inverse (page_undo.c). */
+    struct buf log;     /* A sequence of struct inverse_edit (page_undo.c). */
     size_t first, last; /* The offsets of the oldest and the newest inverse. */
 };
 
 /* Returns true if no committed page has an uncommitted edit. */
 static inline bool page_undo_is_empty(const struct store *s)
 {
-    return s->undo == NULL || s->undo->log.len == 0;
+    return s->page_undo == NULL || s->page_undo->log.len == 0;
 }
 
 /* Applies an edit of the uncommitted log entry `index` to the committed page `n`, which
  * must be the newest version of that page. Returns false, with nothing changed, if the
  * caller has to stage a copy of the page instead. */
-bool page_undo_edit(struct store *s, struct node *n, struct log_index index,
-                    const struct page_edit *edit);
+bool page_undo_apply_edit(struct store *s, struct node *n, struct log_index index,
+                          const struct page_edit *edit);
 /* Commits the edits of the log entries up to `upto`. Call this before committing the staged
  * versions of those entries. The undo log must not be empty. */
 void page_undo_commit(struct store *s, struct log_index upto);
 /* Undoes the edits of the log entries from `from` on. */
-void page_undo_discard(struct store *s, struct log_index from);
+void page_undo_rollback(struct store *s, struct log_index from);
 /* Removes the uncommitted edits from the memtable that has just been frozen. */
-void page_undo_freeze(struct store *s);
+void page_undo_on_freeze(struct store *s);
 /* Returns the bytes that the edits of the newest log entry, `index`, have added to the
  * pages with a sort position below `upto`. The result can be negative. */
-int64_t page_undo_growth(const struct store *s, struct log_index index, uint64_t upto);
+int64_t page_undo_growth_bytes(const struct store *s, struct log_index index, uint64_t upto);
 /* Frees the undo log without undoing anything. */
 void page_undo_free(struct store *s);
 /* Checks the invariant S13. */

@@ -3,7 +3,7 @@
  * checkpoint has written them, and then form the read cache.
  *
  * The nodes are in one arena that works like a log: new nodes go to the end. Compaction
- * (tidy()) runs when too much of the arena holds replaced (dead) nodes or the server's
+ * (compact_nodes()) runs when too much of the arena holds replaced (dead) nodes or the server's
  * read cache is over its limit. With each write, compaction takes a few nodes from the
  * start of the arena, copies those that are still wanted to the end, and drops the
  * others. Memory is thus freed in whole chunks, and no call does much work. */
@@ -13,47 +13,48 @@
 enum {
     /* A store with less data than this keeps no read cache, because a server may have
      * thousands of stores. */
-    KEPT_MIN_BYTES = 16 << 10,
+    CACHE_BYTES_MIN = 16 << 10,
     /* Compact the store's memory when more than 1/DEAD_PART of its bytes hold key
      * versions that newer ones have replaced. */
-    DEAD_PART = 6,
+    DEAD_DIVISOR = 6,
     /* While the shard is idle, compact the store's memory when more than 1/RESTING_PART
      * of its bytes are replaced or not worth caching. */
-    RESTING_PART = 16,
+    IDLE_DIVISOR = 16,
     /* Evict from a store's read cache only if that cache is more than 1/WORTH_PART of the
      * store's committed data in memory. */
-    WORTH_PART = 8,
+    EVICTABLE_DIVISOR = 8,
     /* Evict even recently used keys when the server's read cache exceeds its limit by
      * more than 1/PATIENCE_PART of that limit. */
-    PATIENCE_PART = 16,
+    OVERSHOOT_DIVISOR = 16,
     STEPS_PER_NODE = 4,
     STEPS_PER_CALL = 4096,
-    STEPS_PER_REST = 1024,
-    SMALL_CHUNKS_PER_REST = 8,
+    STEPS_PER_IDLE_CALL = 1024,
+    SMALL_CHUNKS_PER_IDLE_CALL = 8,
 };
 
-bool read_cache_is_changed(const struct store *s, const struct node *n)
+bool store_is_node_in_memtable(const struct store *s, const struct node *n)
 {
-    const struct root *last = s->frozen != NULL ? &s->frozen_root : &s->root;
-    return node_change(n).v > last->index.v;
+    const struct root_record *last = s->frozen != NULL ? &s->frozen_root : &s->root;
+    return node_changed_at(n).v > last->index.v;
 }
 
-bool read_cache_is_being_written(const struct store *s, const struct node *n)
+bool store_is_node_frozen(const struct store *s, const struct node *n)
 {
-    return s->frozen != NULL && !read_cache_is_changed(s, n) && node_change(n).v > s->root.index.v;
+    return s->frozen != NULL && !store_is_node_in_memtable(s, n) &&
+           node_changed_at(n).v > s->root.index.v;
 }
 
-static uint64_t bytes_max(const struct store *s)
+static uint64_t server_cache_limit(const struct store *s)
 {
-    return s->config.kept != NULL ? s->config.kept->bytes_max : 0;
+    return s->config.read_cache != NULL ? s->config.read_cache->bytes_max : 0;
 }
 
-static uint64_t all_bytes(const struct store *s)
+static uint64_t server_cache_bytes(const struct store *s)
 {
-    return s->config.kept != NULL ? s->config.kept->bytes : s->kept.bytes;
+    return s->config.read_cache != NULL ? s->config.read_cache->bytes : s->node_memory.cached_bytes;
 }
 
-static uint64_t without(uint64_t bytes, uint64_t memtable, uint64_t frozen)
+static uint64_t subtract_memtables(uint64_t bytes, uint64_t memtable, uint64_t frozen)
 {
     return bytes > memtable + frozen ? bytes - memtable - frozen : 0;
 }
@@ -62,137 +63,140 @@ static uint64_t without(uint64_t bytes, uint64_t memtable, uint64_t frozen)
  * updates the server-wide totals. The size may be too low during a checkpoint, because
  * the memtable being written still counts key versions that were already replaced and
  * released. */
-static void count(struct store *s)
+static void update_cache_size(struct store *s)
 {
-    const uint64_t bytes = without(s->kept.used, s->memtable->bytes,
-                                   s->frozen != NULL ? s->frozen->bytes : 0);
+    const uint64_t bytes = subtract_memtables(s->node_memory.used_bytes, s->memtable->bytes,
+                                              s->frozen != NULL ? s->frozen->bytes : 0);
 
-    if (s->config.kept != NULL) {
-        s->config.kept->bytes += bytes - s->kept.bytes;
-        s->config.kept->changed += s->kept.used - bytes - s->kept.changed;
+    if (s->config.read_cache != NULL) {
+        s->config.read_cache->bytes += bytes - s->node_memory.cached_bytes;
+        s->config.read_cache->dirty_bytes += s->node_memory.used_bytes - bytes -
+                                             s->node_memory.dirty_bytes;
     }
-    s->kept.changed = s->kept.used - bytes;
-    /* The read cache can be evicted, so it counts as reclaimable (mem->spare) and never
+    s->node_memory.dirty_bytes = s->node_memory.used_bytes - bytes;
+    /* The read cache can be evicted, so it counts as reclaimable (mem->reclaimable) and never
      * causes a request to be refused for lack of memory. */
-    s->config.mem->spare += bytes - s->kept.bytes;
-    s->kept.bytes = bytes;
+    s->config.mem->reclaimable += bytes - s->node_memory.cached_bytes;
+    s->node_memory.cached_bytes = bytes;
 }
 
 /* ---- adding and removing nodes ---- */
 
-struct node *read_cache_put(struct store *s, const struct node *n)
+struct node *read_cache_copy_node(struct store *s, const struct node *n)
 {
     const size_t size = node_size(n);
-    struct node *copy = n->in_block ? NULL : spares_take(&s->kept.spares, size);
+    struct node *copy = n->in_block ? NULL : free_lists_pop(&s->node_memory.free_lists, size);
 
     if (copy != NULL) {
         memcpy(copy, n, size);
-        s->kept.dead -= size;
+        s->node_memory.dead_bytes -= size;
     } else {
-        copy = node_copy(&s->kept.nodes, n);
-        s->kept.used += node_cost(copy);
+        copy = node_copy(&s->node_memory.nodes, n);
+        s->node_memory.used_bytes += node_memory_bytes(copy);
     }
-    if (copy->evict_first) s->kept.evict_first += node_size(copy);
-    if (copy->what == NODE_GONE) s->kept.gone += node_size(copy);
+    if (copy->evict_first) s->node_memory.evict_first_bytes += node_size(copy);
+    if (copy->kind == NODE_DELETED) s->node_memory.deletion_bytes += node_size(copy);
     return copy;
 }
 
 /* Do not cache a record that is newer than the last complete checkpoint (s->root). Such a
  * record comes from a partly written checkpoint. The key's current value is then in the
  * memtable being written or, after a restart, comes from log replay. */
-void read_cache_remember(struct store *s, uint64_t place, struct bytes key, const struct record *r)
+void read_cache_add_record(struct store *s, uint64_t position, struct bytes key,
+                           const struct item_record *r)
 {
-    const struct store_read_cache *all = s->config.kept;
+    const struct store_read_cache *all = s->config.read_cache;
 
     /* The cache may exceed its limit a little, so that eviction makes space for hot keys. */
-    if (all == NULL ||
-        all->bytes + r->length >= all->bytes_max + all->bytes_max / (2 * (uint64_t)PATIENCE_PART))
+    if (all == NULL || all->bytes + r->length >=
+                           all->bytes_max + all->bytes_max / (2 * (uint64_t)OVERSHOOT_DIVISOR))
         return;
-    if ((r->flags & RECORD_PIECES) != 0 || r->change.v > s->root.index.v) return;
-    struct node *n = node_new(&s->kept.nodes, 0,
-                              &(struct node_content){.what = NODE_RECORD,
-                                                     .place = place,
+    if ((r->flags & RECORD_PIECES) != 0 || r->changed_at_index.v > s->root.index.v) return;
+    struct node *n = node_new(&s->node_memory.nodes, 0,
+                              &(struct node_content){.kind = NODE_RECORD,
+                                                     .position = position,
                                                      .key = key,
                                                      .meta = r->meta,
                                                      .value = r->value,
                                                      .type = r->type,
-                                                     .deadline_ms = r->deadline_ms,
-                                                     .change = r->change});
-    s->kept.used += node_cost(n);
-    if (n->evict_first) s->kept.evict_first += node_size(n);
-    index_add(&s->index, n);
-    count(s);
+                                                     .expires_at_ms = r->expires_at_ms,
+                                                     .changed_at_index = r->changed_at_index});
+    s->node_memory.used_bytes += node_memory_bytes(n);
+    if (n->evict_first) s->node_memory.evict_first_bytes += node_size(n);
+    hash_index_add(&s->index, n);
+    update_cache_size(s);
 }
 
-/* Frees the discarded memory chunks and large values that wait in s->kept.limbo. Does
+/* Frees the discarded memory chunks and large values that wait in s->node_memory.pending_free. Does
  * nothing while a checkpoint is in progress, because the checkpoint may still read
  * them. */
-static void limbo_turn(struct store *s)
+static void free_pending_chunks(struct store *s)
 {
-    if (s->frozen == NULL) arena_release_all(&s->kept.limbo);
+    if (s->frozen == NULL) arena_release_all(&s->node_memory.pending_free);
 }
 
-static void let_go_block(struct store *s, struct node *n)
+static void release_node_block(struct store *s, struct node *n)
 {
     if (!n->in_block) return;
-    arena_give_held(&s->kept.nodes, node_held(n), &s->kept.limbo);
-    s->kept.used -= n->value_len;
-    limbo_turn(s);
+    arena_move_block_ref(&s->node_memory.nodes, node_block_ref(n), &s->node_memory.pending_free);
+    s->node_memory.used_bytes -= n->value_len;
+    free_pending_chunks(s);
 }
 
-static void die(struct store *s, struct node *n)
+static void mark_node_dead(struct store *s, struct node *n)
 {
     const size_t size = node_size(n);
 
-    n->dead = true;
-    s->kept.dead += size;
-    if (n->evict_first) s->kept.evict_first -= size;
-    if (n->what == NODE_GONE) s->kept.gone -= size;
-    let_go_block(s, n);
+    n->is_dead = true;
+    s->node_memory.dead_bytes += size;
+    if (n->evict_first) s->node_memory.evict_first_bytes -= size;
+    if (n->kind == NODE_DELETED) s->node_memory.deletion_bytes -= size;
+    release_node_block(s, n);
 }
 
 /* A checkpoint in progress may still have to write the replaced key version `n`, so the
  * space of `n` is reused only when no checkpoint is in progress. */
-void read_cache_die(struct store *s, struct node *n)
+void read_cache_mark_dead(struct store *s, struct node *n)
 {
-    die(s, n);
+    mark_node_dead(s, n);
     if (n->in_block) return;
-    if (read_cache_is_being_written(s, n)) s->kept.displaced += node_size(n);
-    spares_put(&s->kept.spares, n);
-    if (s->frozen == NULL) spares_release(&s->kept.spares);
+    if (store_is_node_frozen(s, n)) s->node_memory.pinned_bytes += node_size(n);
+    free_lists_add(&s->node_memory.free_lists, n);
+    if (s->frozen == NULL) free_lists_allow_reuse(&s->node_memory.free_lists);
 }
 
-void read_cache_forget(struct store *s)
+void read_cache_discard_all(struct store *s)
 {
-    if (s->kept.used > 0) s->kept.whole = false;
-    hand_forget(&s->at_hand);
-    if (s->index.sets > OLD_INDEX_SETS_A_CALL && s->old_index == NULL) {
+    if (s->node_memory.used_bytes > 0) s->node_memory.has_all_keys = false;
+    collection_cache_clear(&s->collection_cache);
+    if (s->index.n_buckets > OLD_INDEX_BUCKETS_PER_STEP && s->old_index == NULL) {
         s->old_index = mem_alloc(s->config.mem, sizeof *s->old_index);
         *s->old_index = s->index;
-        s->index = (struct index){.mem = s->config.mem};
+        s->index = (struct hash_index){.mem = s->config.mem};
     }
-    index_clear(&s->index);
-    spares_forget(&s->kept.spares);
-    arena_give_all(&s->kept.nodes, &s->kept.limbo);
-    s->kept.used = s->kept.dead = s->kept.evict_first = s->kept.gone = 0;
-    s->kept.passed = 0;
+    hash_index_clear(&s->index);
+    free_lists_clear(&s->node_memory.free_lists);
+    arena_move_all(&s->node_memory.nodes, &s->node_memory.pending_free);
+    s->node_memory.used_bytes = s->node_memory.dead_bytes = s->node_memory.evict_first_bytes =
+        s->node_memory.deletion_bytes = 0;
+    s->node_memory.compacted_bytes = 0;
 }
 
-void read_cache_release(struct store *s)
+void read_cache_free_discarded(struct store *s)
 {
-    limbo_turn(s);
-    if (s->frozen == NULL) spares_release(&s->kept.spares);
-    count(s);
+    free_pending_chunks(s);
+    if (s->frozen == NULL) free_lists_allow_reuse(&s->node_memory.free_lists);
+    update_cache_size(s);
 }
 
-void read_cache_written(struct store *s)
+void read_cache_on_checkpoint_done(struct store *s)
 {
-    s->kept.displaced_last = s->kept.displaced;
-    s->kept.displaced = 0;
+    s->node_memory.previous_pinned_bytes = s->node_memory.pinned_bytes;
+    s->node_memory.pinned_bytes = 0;
     if (s->memtable->n == 0 && page_undo_is_empty(s) &&
-        (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
-        read_cache_forget(s);
-    read_cache_release(s);
+        (s->config.read_cache == NULL || s->node_memory.used_bytes < CACHE_BYTES_MIN))
+        read_cache_discard_all(s);
+    read_cache_free_discarded(s);
 }
 
 /* ---- compaction and eviction ---- */
@@ -200,9 +204,10 @@ void read_cache_written(struct store *s)
 /* Returns true if this store should evict keys from its read cache, because the
  * server-wide cache is over its limit. A store with little evictable data is exempt,
  * because eviction works by compaction, which would copy all the store's other data. */
-static bool is_too_much(const struct store *s)
+static bool should_evict(const struct store *s)
 {
-    return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
+    return s->node_memory.cached_bytes > s->node_memory.used_bytes / EVICTABLE_DIVISOR &&
+           server_cache_bytes(s) > server_cache_limit(s);
 }
 
 /* Returns true if the store's memory holds enough garbage to compact. Garbage means key
@@ -214,62 +219,68 @@ static bool is_too_much(const struct store *s)
  * which copies all other data, again and again. The space of versions that were replaced
  * during a checkpoint is not counted, because writes during the next checkpoint will
  * reuse that space. */
-static bool is_untidy(const struct store *s)
+static bool should_compact(const struct store *s)
 {
-    const uint64_t evict_first = without(s->kept.evict_first, s->memtable->evict_first,
-                                         s->frozen != NULL ? s->frozen->evict_first : 0);
-    const uint64_t gone = without(s->kept.gone, s->memtable->gone,
-                                  s->frozen != NULL ? s->frozen->gone : 0);
-    const struct kept *k = &s->kept;
-    const uint64_t needed = k->displaced > k->displaced_last ? k->displaced : k->displaced_last;
-    const uint64_t most = k->resting ? k->used / RESTING_PART : k->used / DEAD_PART + needed;
+    const uint64_t evict_first = subtract_memtables(
+        s->node_memory.evict_first_bytes, s->memtable->evict_first_bytes,
+        s->frozen != NULL ? s->frozen->evict_first_bytes : 0);
+    const uint64_t deletion_bytes = subtract_memtables(
+        s->node_memory.deletion_bytes, s->memtable->deletion_bytes,
+        s->frozen != NULL ? s->frozen->deletion_bytes : 0);
+    const struct node_memory *k = &s->node_memory;
+    const uint64_t needed = k->pinned_bytes > k->previous_pinned_bytes ? k->pinned_bytes
+                                                                       : k->previous_pinned_bytes;
+    const uint64_t garbage_max = k->is_idle ? k->used_bytes / IDLE_DIVISOR
+                                            : k->used_bytes / DEAD_DIVISOR + needed;
 
-    return k->dead + (k->resting ? evict_first : gone) > most + KEPT_MIN_BYTES;
+    return k->dead_bytes + (k->is_idle ? evict_first : deletion_bytes) >
+           garbage_max + CACHE_BYTES_MIN;
 }
 
-static bool may_go(const struct store *s, const struct node *n)
+static bool can_evict_node(const struct store *s, const struct node *n)
 {
-    if (node_change(n).v > s->root.index.v) return false;
+    if (node_changed_at(n).v > s->root.index.v) return false;
     if (n->evict_first) return true;
-    if (!is_too_much(s)) return false;
-    return !n->found || all_bytes(s) - bytes_max(s) > bytes_max(s) / PATIENCE_PART;
+    if (!should_evict(s)) return false;
+    return !n->is_recently_used || server_cache_bytes(s) - server_cache_limit(s) >
+                                       server_cache_limit(s) / OVERSHOOT_DIVISOR;
 }
 
-static void pass(struct store *s, struct node *n)
+static void evict_or_move_node(struct store *s, struct node *n)
 {
     const size_t size = node_size(n);
 
-    hand_forget(&s->at_hand);
-    if (!n->dead) {
-        uint64_t *entry = index_entry(&s->index, n);
+    collection_cache_clear(&s->collection_cache);
+    if (!n->is_dead) {
+        uint64_t *entry = hash_index_find_node(&s->index, n);
 
-        if (may_go(s, n)) {
-            index_remove(&s->index, entry);
-            if (!n->evict_first) s->kept.whole = false;
-            count(s);
+        if (can_evict_node(s, n)) {
+            hash_index_remove(&s->index, entry);
+            if (!n->evict_first) s->node_memory.has_all_keys = false;
+            update_cache_size(s);
         } else {
-            struct node *copy = read_cache_put(s, n);
-            copy->found = false;
-            index_replace(entry, copy);
-            if (read_cache_is_changed(s, n) && memtable_has(s->memtable, n))
+            struct node *copy = read_cache_copy_node(s, n);
+            copy->is_recently_used = false;
+            hash_index_replace(entry, copy);
+            if (store_is_node_in_memtable(s, n) && memtable_has(s->memtable, n))
                 memtable_replace(s->memtable, n, copy);
         }
-        die(s, n);
+        mark_node_dead(s, n);
     }
-    s->kept.dead -= size;
-    s->kept.used -= size;
+    s->node_memory.dead_bytes -= size;
+    s->node_memory.used_bytes -= size;
 }
 
 /* Prefetches the hash index entries of the key versions that the next memory compaction
  * step will visit. The versions are contiguous in memory, but their index entries are
  * scattered. */
-static void expect_next(const struct store *s, struct bytes pieces)
+static void prefetch_next_step(const struct store *s, struct bytes chunk)
 {
-    size_t at = s->kept.passed;
+    size_t at = s->node_memory.compacted_bytes;
 
-    for (uint32_t i = 0; i < STEPS_PER_NODE && at < pieces.len; i++) {
-        const struct node *n = (const void *)(pieces.at + at);
-        if (!n->dead) index_prefetch(&s->index, n->place);
+    for (uint32_t i = 0; i < STEPS_PER_NODE && at < chunk.len; i++) {
+        const struct node *n = (const void *)(chunk.at + at);
+        if (!n->is_dead) hash_index_prefetch_bucket(&s->index, n->position);
         at += node_size(n);
     }
 }
@@ -282,75 +293,75 @@ static bool must_postpone_compaction(const struct store *s)
     return s->frozen != NULL && mem->limit != 0 && mem->used > mem->limit / 8 * 7;
 }
 
-static void tidy(struct store *s, uint32_t steps)
+static void compact_nodes(struct store *s, uint32_t steps)
 {
-    struct kept *k = &s->kept;
+    struct node_memory *k = &s->node_memory;
 
     if (must_postpone_compaction(s)) return;
-    while (steps > 0 && k->nodes.head != NULL && (is_too_much(s) || is_untidy(s))) {
-        const struct bytes pieces = arena_oldest(&k->nodes);
+    while (steps > 0 && k->nodes.head != NULL && (should_evict(s) || should_compact(s))) {
+        const struct bytes chunk = arena_oldest_chunk(&k->nodes);
 
         /* Empty the free lists, because a new key version must not reuse space in the
          * memory chunk that compaction is about to free. */
-        spares_forget(&k->spares);
-        if (k->nodes.head == k->nodes.tail) arena_seal(&k->nodes);
-        for (; steps > 0 && k->passed < pieces.len; steps--) {
-            struct node *n = (void *)(pieces.at + k->passed);
-            k->passed += node_size(n);
-            pass(s, n);
+        free_lists_clear(&k->free_lists);
+        if (k->nodes.head == k->nodes.tail) arena_seal_chunk(&k->nodes);
+        for (; steps > 0 && k->compacted_bytes < chunk.len; steps--) {
+            struct node *n = (void *)(chunk.at + k->compacted_bytes);
+            k->compacted_bytes += node_size(n);
+            evict_or_move_node(s, n);
         }
-        if (k->passed < pieces.len) {
-            expect_next(s, pieces);
+        if (k->compacted_bytes < chunk.len) {
+            prefetch_next_step(s, chunk);
         } else {
-            arena_give_oldest(&k->nodes, &k->limbo);
-            limbo_turn(s);
-            k->passed = 0;
+            arena_move_oldest_chunk(&k->nodes, &k->pending_free);
+            free_pending_chunks(s);
+            k->compacted_bytes = 0;
         }
-        count(s);
+        update_cache_size(s);
     }
 }
 
-void read_cache_on_iteration(struct store *s, uint32_t nodes)
+void read_cache_compact_after_commit(struct store *s, uint32_t nodes)
 {
     if (nodes == 0) return;
-    s->kept.resting = false;
-    count(s);
-    tidy(s, nodes * STEPS_PER_NODE);
+    s->node_memory.is_idle = false;
+    update_cache_size(s);
+    compact_nodes(s, nodes * STEPS_PER_NODE);
 }
 
 uint64_t store_read_cache_bytes(const struct store *s)
 {
-    return s->kept.bytes;
+    return s->node_memory.cached_bytes;
 }
 
 uint64_t store_evict_first_bytes(const struct store *s)
 {
-    return s->memtable->evict_first;
+    return s->memtable->evict_first_bytes;
 }
 
-bool store_rest(struct store *s)
+bool store_trim_idle(struct store *s)
 {
-    s->kept.resting = true;
-    hand_close(s);
-    count(s);
-    tidy(s, STEPS_PER_REST);
-    grave_empty(&s->grave, 1);
-    grave_empty(&s->grave_small, SMALL_CHUNKS_PER_REST);
-    grave_on_iteration(s);
-    return (!is_untidy(s) || must_postpone_compaction(s)) &&
-           s->grave.bytes + s->grave_small.bytes == 0;
+    s->node_memory.is_idle = true;
+    collection_cache_free(s);
+    update_cache_size(s);
+    compact_nodes(s, STEPS_PER_IDLE_CALL);
+    chunk_pool_shrink(&s->chunk_pool, 1);
+    chunk_pool_shrink(&s->small_chunk_pool, SMALL_CHUNKS_PER_IDLE_CALL);
+    store_trim_chunk_pools(s);
+    return (!should_compact(s) || must_postpone_compaction(s)) &&
+           s->chunk_pool.bytes + s->small_chunk_pool.bytes == 0;
 }
 
-bool store_trim(struct store *s)
+bool store_trim_memory(struct store *s)
 {
-    count(s);
-    const uint64_t bytes_before = s->kept.bytes;
-    tidy(s, STEPS_PER_CALL);
-    grave_on_iteration(s);
+    update_cache_size(s);
+    const uint64_t bytes_before = s->node_memory.cached_bytes;
+    compact_nodes(s, STEPS_PER_CALL);
+    store_trim_chunk_pools(s);
     /* A page with uncommitted edits is in no memtable, so it counts as cached, but cannot be
      * evicted. More calls would not help until the edits are committed, or until the checkpoint
      * that postpones the compaction has ended. */
-    const bool is_stuck = s->kept.bytes >= bytes_before &&
+    const bool is_stuck = s->node_memory.cached_bytes >= bytes_before &&
                           (!page_undo_is_empty(s) || must_postpone_compaction(s));
-    return (is_too_much(s) && !is_stuck) || s->unused > 0;
+    return (should_evict(s) && !is_stuck) || s->unused_bytes > 0;
 }

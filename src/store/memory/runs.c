@@ -7,9 +7,9 @@
 
 #include "base/check.h"
 
-enum { DIGIT_BITS = 8, DIGITS = 1 << DIGIT_BITS, FEW = 32, NEAR = 4 };
+enum { DIGIT_BITS = 8, DIGITS = 1 << DIGIT_BITS, INSERTION_SORT_MAX = 32, LINEAR_SEARCH_STEPS = 4 };
 
-void runs_free(struct runs *r)
+void runs_free(struct sorted_runs *r)
 {
     for (uint32_t i = 0; i < r->n; i++)
         mem_free(r->mem, r->run[i].at, r->run[i].n * sizeof(struct runs_item));
@@ -19,19 +19,20 @@ void runs_free(struct runs *r)
     r->bytes = 0;
 }
 
-static bool is_before(const struct runs *r, const struct runs_item *a, const struct runs_item *b)
+static bool sorts_before(const struct sorted_runs *r, const struct runs_item *a,
+                         const struct runs_item *b)
 {
     if (LIKELY(a->key != b->key)) return a->key < b->key;
-    return r->tie(r->ctx, a->number, b->number) < 0;
+    return r->compare_tied(r->ctx, a->number, b->number) < 0;
 }
 
-static void sort_few(const struct runs *r, struct runs_item *items, uint32_t n)
+static void insertion_sort(const struct sorted_runs *r, struct runs_item *items, uint32_t n)
 {
     for (uint32_t i = 1; i < n; i++) {
         const struct runs_item item = items[i];
         uint32_t to = i;
 
-        for (; to > 0 && is_before(r, &item, &items[to - 1]); to--)
+        for (; to > 0 && sorts_before(r, &item, &items[to - 1]); to--)
             items[to] = items[to - 1];
         items[to] = item;
     }
@@ -39,8 +40,8 @@ static void sort_few(const struct runs *r, struct runs_item *items, uint32_t n)
 
 /* One radix sort pass: copies the items to `to`, ordered by the key byte at `shift`.
  * Returns false without copying if that byte is equal in all items. */
-static bool sort_digit(const struct runs_item *from, struct runs_item *to, uint32_t n,
-                       uint32_t shift)
+static bool radix_sort_pass(const struct runs_item *from, struct runs_item *to, uint32_t n,
+                            uint32_t shift)
 {
     uint32_t at[DIGITS] = {0};
 
@@ -66,35 +67,35 @@ static bool are_keys_ascending(const struct runs_item *items, uint32_t n)
 
 /* Sorts the items with a radix sort by key. An insertion sort then orders items with
  * equal keys; it also handles small batches alone. */
-static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
+static void sort_batch(const struct sorted_runs *r, struct runs_item *items, uint32_t n)
 {
-    if (n > FEW && !are_keys_ascending(items, n)) {
-        struct runs_item *other = mem_alloc(r->mem, n * sizeof *other);
-        struct runs_item *from = items, *to = other;
+    if (n > INSERTION_SORT_MAX && !are_keys_ascending(items, n)) {
+        struct runs_item *scratch = mem_alloc(r->mem, n * sizeof *scratch);
+        struct runs_item *from = items, *to = scratch;
 
         for (uint32_t shift = 0; shift < 64; shift += DIGIT_BITS) {
-            if (!sort_digit(from, to, n, shift)) continue;
+            if (!radix_sort_pass(from, to, n, shift)) continue;
             struct runs_item *sorted = to;
             to = from;
             from = sorted;
         }
         if (from != items) memcpy(items, from, n * sizeof *items);
-        mem_free(r->mem, other, n * sizeof *other);
+        mem_free(r->mem, scratch, n * sizeof *scratch);
     }
-    sort_few(r, items, n);
+    insertion_sort(r, items, n);
 }
 
 /* Merges the last two runs (sorted arrays) into one. */
-static void merge(struct runs *r)
+static void merge_last_two_runs(struct sorted_runs *r)
 {
-    const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];
-    const struct run out = {
+    const struct sorted_run a = r->run[r->n - 2], b = r->run[r->n - 1];
+    const struct sorted_run out = {
         mem_resize(r->mem, a.at, a.n * sizeof *a.at, (a.n + b.n) * sizeof *a.at), a.n + b.n};
 
     /* Merging from the end leaves the items that precede all of `b` in place. */
     for (uint32_t i = a.n, j = b.n; j > 0;) {
         struct runs_item *to = &out.at[i + j - 1];
-        const bool from_a = i > 0 && is_before(r, &b.at[j - 1], &out.at[i - 1]);
+        const bool from_a = i > 0 && sorts_before(r, &b.at[j - 1], &out.at[i - 1]);
         *to = from_a ? out.at[--i] : b.at[--j];
     }
     mem_free(r->mem, b.at, b.n * sizeof *b.at);
@@ -103,17 +104,17 @@ static void merge(struct runs *r)
 
 /* Returns whether the last two runs should be merged. A merge holds up the event loop, so
  * its size is limited. The limit grows with the number of runs, which slow down walks. */
-static bool should_merge(const struct runs *r)
+static bool should_merge(const struct sorted_runs *r)
 {
     enum { MERGED_ITEMS = 256 * 1024, RUNS_PER_DOUBLING = 4 };
 
     if (r->n < 2) return false;
     const uint32_t a = r->run[r->n - 2].n, b = r->run[r->n - 1].n;
-    const uint32_t most = (uint32_t)MERGED_ITEMS << r->n / RUNS_PER_DOUBLING;
-    return r->n == RUNS_MAX || (a / 2 <= b && a + b <= most);
+    const uint32_t merged_max = (uint32_t)MERGED_ITEMS << r->n / RUNS_PER_DOUBLING;
+    return r->n == RUNS_MAX || (a / 2 <= b && a + b <= merged_max);
 }
 
-void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
+void runs_add_batch(struct sorted_runs *r, struct runs_item *items, uint32_t n)
 {
     enum { RUNS_GROWTH = 4 }; /* Most memtables are small, and there may be thousands. */
 
@@ -124,24 +125,24 @@ void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
         r->run = mem_resize(r->mem, r->run, r->n * sizeof *r->run, r->cap * sizeof *r->run);
     }
 
-    struct run *run = &r->run[r->n++];
-    *run = (struct run){mem_alloc(r->mem, n * sizeof *items), n};
-    sort(r, items, n);
+    struct sorted_run *run = &r->run[r->n++];
+    *run = (struct sorted_run){mem_alloc(r->mem, n * sizeof *items), n};
+    sort_batch(r, items, n);
     memcpy(run->at, items, n * sizeof *items);
     r->bytes += n * sizeof *items;
     while (should_merge(r))
-        merge(r);
+        merge_last_two_runs(r);
 }
 
 /* Returns the index of the first item whose key is >= `key`. A few positions from `near`
  * on are tried before the binary search. */
-static uint32_t find(const struct run *run, uint64_t key, uint32_t near)
+static uint32_t find_lower_bound(const struct sorted_run *run, uint64_t key, uint32_t near)
 {
     uint32_t from = 0, upto = run->n;
 
     if (near <= run->n && (near == 0 || run->at[near - 1].key < key)) {
         from = near;
-        for (uint32_t i = 0; i < NEAR; i++, from++)
+        for (uint32_t i = 0; i < LINEAR_SEARCH_STEPS; i++, from++)
             if (from == run->n || run->at[from].key >= key) return from;
     }
     while (from < upto) {
@@ -154,26 +155,27 @@ static uint32_t find(const struct run *run, uint64_t key, uint32_t near)
     return from;
 }
 
-struct runs_walk runs_from(const struct runs *r, uint64_t key, const struct runs_walk *near)
+struct runs_iter runs_iter_from(const struct sorted_runs *r, uint64_t key,
+                                const struct runs_iter *near)
 {
-    struct runs_walk walk = {0};
+    struct runs_iter iter = {0};
 
     for (uint32_t i = 0; i < r->n; i++)
-        walk.at[i] = find(&r->run[i], key, near != NULL ? near->at[i] : 0);
-    return walk;
+        iter.at[i] = find_lower_bound(&r->run[i], key, near != NULL ? near->at[i] : 0);
+    return iter;
 }
 
-bool runs_next(const struct runs *r, struct runs_walk *walk, struct runs_item *item)
+bool runs_iter_next(const struct sorted_runs *r, struct runs_iter *iter, struct runs_item *item)
 {
     uint32_t best = RUNS_MAX;
 
     for (uint32_t i = 0; i < r->n; i++) {
-        if (walk->at[i] == r->run[i].n) continue;
+        if (iter->at[i] == r->run[i].n) continue;
         if (best == RUNS_MAX ||
-            is_before(r, &r->run[i].at[walk->at[i]], &r->run[best].at[walk->at[best]]))
+            sorts_before(r, &r->run[i].at[iter->at[i]], &r->run[best].at[iter->at[best]]))
             best = i;
     }
     if (best == RUNS_MAX) return false;
-    *item = r->run[best].at[walk->at[best]++];
+    *item = r->run[best].at[iter->at[best]++];
     return true;
 }

@@ -3,9 +3,9 @@
  * batches. Each batch is sorted into a "run", and runs of similar length are merged. A
  * search tree would instead cost a cache miss per level for every item.
  *
- *      runs_add(&r, items, n);
- *      struct runs_walk walk = runs_from(&r, key, NULL);
- *      while (runs_next(&r, &walk, &item)) ...
+ *      runs_add_batch(&r, items, n);
+ *      struct runs_iter walk = runs_iter_from(&r, key, NULL);
+ *      while (runs_iter_next(&r, &walk, &item)) ...
  *
  * Adding an item takes O(log n) amortized steps of sequential memory access. Starting a
  * walk takes O(log^2 n), and each step O(log n). Single items cannot be removed. */
@@ -25,13 +25,13 @@ struct runs_item {
  * whatever their lengths. */
 enum { RUNS_MAX = 16 };
 
-struct runs {
+struct sorted_runs {
     struct mem *mem;
     /* Orders two items with equal keys, given their numbers. Returns < 0, 0 or > 0. */
-    int (*tie)(const void *ctx, uint32_t a, uint32_t b);
+    int (*compare_tied)(const void *ctx, uint32_t a, uint32_t b);
     const void *ctx;
     /* An array with space for `cap` runs, longest first, or NULL while there are no items. */
-    struct run {
+    struct sorted_run {
         struct runs_item *at;
         uint32_t n;
     } * run;
@@ -40,16 +40,17 @@ struct runs {
 };
 
 /* Removes all items and frees their memory. `r` can be used again. */
-void runs_free(struct runs *r);
+void runs_free(struct sorted_runs *r);
 /* Adds a batch of `n` items. As a side effect, `items` is sorted in place. */
-void runs_add(struct runs *r, struct runs_item *items, uint32_t n);
+void runs_add_batch(struct sorted_runs *r, struct runs_item *items, uint32_t n);
 
-struct runs_walk {
+struct runs_iter {
     uint32_t at[RUNS_MAX];
 };
 /* Starts an iteration at the first item whose key is >= `key`. The iterator is valid
  * until `r` changes. `near` is NULL or an earlier result of this function; no binary
  * search is needed if the new start is a few items after `near`. */
-struct runs_walk runs_from(const struct runs *r, uint64_t key, const struct runs_walk *near);
+struct runs_iter runs_iter_from(const struct sorted_runs *r, uint64_t key,
+                                const struct runs_iter *near);
 /* Gets the walk's next item. Returns false at the end. */
-bool runs_next(const struct runs *r, struct runs_walk *walk, struct runs_item *item);
+bool runs_iter_next(const struct sorted_runs *r, struct runs_iter *iter, struct runs_item *item);

@@ -3,53 +3,54 @@
  * See spare.h. */
 #include "store/memory/spare.h"
 
-enum { SPARES_FIRST = 32 };
+enum { FREE_LIST_CAP_MIN = 32 };
 
 /* Returns the free list for allocations of `size` bytes. Sizes that differ by a multiple
  * of 128 bytes (16 lists, 8-byte alignment) share a list. */
-static struct spares_of *kind_of(struct spares *s, size_t size)
+static struct node_free_list *list_for_size(struct node_free_lists *s, size_t size)
 {
-    return &s->of[size / arena_round(1) % SPARE_KINDS];
+    return &s->lists[size / arena_aligned_size(1) % FREE_LIST_COUNT];
 }
 
-void spares_put(struct spares *s, struct node *dead)
+void free_lists_add(struct node_free_lists *s, struct node *dead)
 {
-    if (s->of == NULL) s->of = mem_zero(s->mem, SPARE_KINDS * sizeof *s->of);
+    if (s->lists == NULL) s->lists = mem_alloc_zeroed(s->mem, FREE_LIST_COUNT * sizeof *s->lists);
 
-    struct spares_of *of = kind_of(s, node_size(dead));
-    if (of->n == SPARES_MAX) return;
-    if (of->n == of->cap) {
-        const uint32_t cap = of->cap > 0 ? 2 * of->cap : SPARES_FIRST;
-        of->at = mem_resize(s->mem, of->at, of->cap * sizeof *of->at, cap * sizeof *of->at);
-        of->cap = cap;
+    struct node_free_list *list = list_for_size(s, node_size(dead));
+    if (list->n == FREE_LIST_NODES_MAX) return;
+    if (list->n == list->cap) {
+        const uint32_t cap = list->cap > 0 ? 2 * list->cap : FREE_LIST_CAP_MIN;
+        list->at = mem_resize(s->mem, list->at, list->cap * sizeof *list->at,
+                              cap * sizeof *list->at);
+        list->cap = cap;
     }
-    of->at[of->n++] = dead;
+    list->at[list->n++] = dead;
 }
 
-void spares_release(struct spares *s)
+void free_lists_allow_reuse(struct node_free_lists *s)
 {
-    for (uint32_t i = 0; s->of != NULL && i < SPARE_KINDS; i++)
-        s->of[i].free = s->of[i].n;
+    for (uint32_t i = 0; s->lists != NULL && i < FREE_LIST_COUNT; i++)
+        s->lists[i].n_reusable = s->lists[i].n;
 }
 
 /* A free list can hold several sizes, and only one of its entries is tried. If that entry
  * has a different size, it is dropped from the list, and memory compaction (read_cache.c)
  * reclaims its space later. */
-struct node *spares_take(struct spares *s, size_t size)
+struct node *free_lists_pop(struct node_free_lists *s, size_t size)
 {
-    struct spares_of *of = s->of != NULL ? kind_of(s, size) : NULL;
+    struct node_free_list *list = s->lists != NULL ? list_for_size(s, size) : NULL;
 
-    if (of == NULL || of->free == 0) return NULL;
-    struct node *found = of->at[--of->free];
-    of->at[of->free] = of->at[--of->n];
+    if (list == NULL || list->n_reusable == 0) return NULL;
+    struct node *found = list->at[--list->n_reusable];
+    list->at[list->n_reusable] = list->at[--list->n];
     return node_size(found) == size ? found : NULL;
 }
 
-void spares_forget(struct spares *s)
+void free_lists_clear(struct node_free_lists *s)
 {
-    if (s->of == NULL) return;
-    for (uint32_t i = 0; i < SPARE_KINDS; i++)
-        mem_free(s->mem, s->of[i].at, s->of[i].cap * sizeof *s->of[i].at);
-    mem_free(s->mem, s->of, SPARE_KINDS * sizeof *s->of);
-    *s = (struct spares){.mem = s->mem};
+    if (s->lists == NULL) return;
+    for (uint32_t i = 0; i < FREE_LIST_COUNT; i++)
+        mem_free(s->mem, s->lists[i].at, s->lists[i].cap * sizeof *s->lists[i].at);
+    mem_free(s->mem, s->lists, FREE_LIST_COUNT * sizeof *s->lists);
+    *s = (struct node_free_lists){.mem = s->mem};
 }

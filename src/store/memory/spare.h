@@ -3,40 +3,39 @@
  * newer version has replaced. Its memory is reused for a new node of the same size. Keys
  * that are overwritten repeatedly then need neither more memory nor compaction.
  *
- *      spares_put(&spares, dead);          a checkpoint may still read the node
- *      spares_release(&spares);            no checkpoint reads any listed node
- *      node = spares_take(&spares, size);
+ *      free_lists_add(&spares, dead);          a checkpoint may still read the node
+ *      free_lists_allow_reuse(&spares);            no checkpoint reads any listed node
+ *      node = free_lists_pop(&spares, size);
  *
- * There are SPARE_KINDS lists, chosen by node size, with at most SPARES_MAX nodes each.
- * Compaction (read_cache.c) reclaims the dead nodes that are not listed. The nodes still
- * belong to their arena, so call spares_forget() before freeing any part of that
- * arena. */
+ * There are FREE_LIST_COUNT lists, chosen by node size, with at most FREE_LIST_NODES_MAX nodes
+ * each. Compaction (read_cache.c) reclaims the dead nodes that are not listed. The nodes still
+ * belong to their arena, so call free_lists_clear() before freeing any part of that arena. */
 #pragma once
 
 #include "store/memory/node.h"
 
-enum { SPARE_KINDS = 16, SPARES_MAX = 1 << 20 };
+enum { FREE_LIST_COUNT = 16, FREE_LIST_NODES_MAX = 1 << 20 };
 
-struct spares {
+struct node_free_lists {
     struct mem *mem;
-    /* An array of SPARE_KINDS free lists, chosen by allocation size, or NULL if nothing
+    /* An array of FREE_LIST_COUNT free lists, chosen by allocation size, or NULL if nothing
      * is listed. */
-    struct spares_of {
-        /* The replaced key versions in this free list. The first `free` of them can be
+    struct node_free_list {
+        /* The replaced key versions in this free list. The first `n_reusable` of them can be
          * reused now; a checkpoint may still read the others. */
         struct node **at;
-        uint32_t n, free, cap;
-    } * of;
+        uint32_t n, n_reusable, cap;
+    } * lists;
 };
 
 /* Adds a replaced key version to a free list. Its memory cannot be reused before the next
- * spares_release(). */
-void spares_put(struct spares *s, struct node *dead);
-/* Makes everything in the free lists available to spares_take(). Call this when no
+ * free_lists_allow_reuse(). */
+void free_lists_add(struct node_free_lists *s, struct node *dead);
+/* Makes everything in the free lists available to free_lists_pop(). Call this when no
  * checkpoint can still read the listed key versions. */
-void spares_release(struct spares *s);
+void free_lists_allow_reuse(struct node_free_lists *s);
 /* Removes an allocation of exactly `size` bytes from the free lists and returns it for
  * reuse, or returns NULL. */
-struct node *spares_take(struct spares *s, size_t size);
+struct node *free_lists_pop(struct node_free_lists *s, size_t size);
 /* Empties and frees the free lists, but not the memory that they point to. */
-void spares_forget(struct spares *s);
+void free_lists_clear(struct node_free_lists *s);

@@ -4,44 +4,45 @@
  * for this: the job that hashes the shard's data (the digest), which runs on a background
  * thread, and a backup, which may outlive the replica.
  *
- *      cells_load(cells, &from, &at, &record);   result: cells->cell
+ *      cell_decoder_load(cells, &from, &at, &record);   result: cells->cell
  *
  * The loaded cell points into the data of the read transaction `reader` and into the
- * buffer cells->whole. */
+ * buffer cells->value_buf. */
 #pragma once
 
 #include "data/multi/crdt_collection.h"
 #include "store/disk/checkpoint_reader.h"
 
-struct cells {
+struct cell_decoder {
     /* An allocator with its own byte counters. The decoder can run on a background
      * thread, and only the event loop may update the counters of the server's
      * allocator. */
     struct mem mem;
-    struct mem *of; /* The allocator that this struct came from. */
-    struct writers writers;
+    struct mem *parent_mem; /* The allocator that this struct came from. */
+    struct writer_table writers;
     struct cell cell, element;
     /* Buffer for a large value with several concurrent versions, assembled from the 1 MB
      * pieces in the storage engine. */
-    struct buf whole;
-    uint64_t position; /* A hash that identifies the set of writes in the checkpoint. */
-    int64_t from_ms;   /* Data that expires before this time is ignored. */
+    struct buf value_buf;
+    uint64_t position;        /* A hash that identifies the set of writes in the checkpoint. */
+    int64_t expiry_cutoff_ms; /* Data that expires before this time is ignored. */
 };
 
 /* Creates a decoder of CRDT state. The decoder copies `writers`, the shard's table of the
  * replicas that have written. `lww` selects last-writer-wins. */
-struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers);
+struct cell_decoder *cell_decoder_new(struct mem *mem, bool lww,
+                                      const struct writer_table *writers);
 /* Frees the decoder. */
-void cells_free(struct cells *c);
+void cell_decoder_free(struct cell_decoder *c);
 /* Decodes the CRDT state in the record `r` into c->cell. A key in the multi-element form
  * (a CRDT collection) can hold a string value beside its elements; only that string's
  * state is decoded. A value above 1 MB that has a single version is not loaded; the
  * result then has only its length. */
-void cells_load(struct cells *c, struct checkpoint_reader *from, const struct data_key *at,
-                const struct record *r);
+void cell_decoder_load(struct cell_decoder *c, struct checkpoint_reader *from,
+                       const struct data_key *at, const struct item_record *r);
 /* Returns a hash of the CRDT state of the multi-element key in `r`. The hash combines the
  * cell_digest() of every element and of the header that the key has for each data type
  * (hash, set and so on). The result does not depend on how the elements are divided into
  * B+tree pages. */
-uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from, const struct record *r,
-                      struct cell_digest *d);
+uint64_t cell_decoder_hash_collection(struct cell_decoder *c, struct checkpoint_reader *from,
+                                      const struct item_record *r, struct cell_digest_params *d);

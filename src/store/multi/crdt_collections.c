@@ -10,7 +10,7 @@ static struct bytes find_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct store_crdt_collection *sb = ctx;
 
-    return store_page(sb->store, id, number);
+    return store_get_page(sb->store, id, number);
 }
 
 static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
@@ -27,141 +27,145 @@ static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_ty
     uint8_t name[PAGE_KEY_BYTES];
     const struct bytes key = {name, sizeof name};
 
-    page_key(name, id, number);
-    stage_node(sb->store, &(struct node_content){
-                              .what = type != ITEM_NONE ? NODE_RECORD : NODE_GONE,
-                              .place = page_place_of(key).v,
-                              .key = key,
-                              .value = content,
-                              .type = type,
-                              .change = sb->crdt.index,
-                          });
+    page_key_encode(name, id, number);
+    store_stage_node(sb->store, &(struct node_content){
+                                    .kind = type != ITEM_NONE ? NODE_RECORD : NODE_DELETED,
+                                    .position = page_position_of(key).v,
+                                    .key = key,
+                                    .value = content,
+                                    .type = type,
+                                    .changed_at_index = sb->crdt.index,
+                                });
 }
 
-static struct tree_id new_id(void *ctx)
+static struct tree_id new_tree_id(void *ctx)
 {
     const struct store_crdt_collection *sb = ctx;
 
-    return elements_new_id(sb->store, sb->crdt.index);
+    return store_new_tree_id(sb->store, sb->crdt.index);
 }
 
-static void bury(void *ctx, struct tree_id id)
+static void delete_tree(void *ctx, struct tree_id id)
 {
     const struct store_crdt_collection *sb = ctx;
 
-    elements_bury_tree(sb->store, sb->crdt.index, id);
+    store_stage_tree_delete(sb->store, sb->crdt.index, id);
 }
 
 /* ---- opening and staging a CRDT collection ---- */
 
-void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
-                                const struct item *item)
+void store_crdt_collection_open_item(struct store_crdt_collection *sb, struct store *s,
+                                     const struct item *item)
 {
-    const struct crdt_collection_pages pages = {find_page, read_page, put_page, new_id, bury, sb};
+    const struct crdt_collection_pages pages = {find_page,   read_page,   put_page,
+                                                new_tree_id, delete_tree, sb};
 
     sb->store = s;
     crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
 }
 
-static struct bytes whole_value(struct store *s, struct bytes key, const struct item *item,
-                                struct buf *room)
+static struct bytes read_full_value(struct store *s, struct bytes key, const struct item *item,
+                                    struct buf *scratch)
 {
     if (item->value.at != NULL || item->value.len == 0) return item->value;
-    room->len = 0;
-    store_read(s, key, 0, item->value.len, room);
-    return buf_bytes(room);
+    scratch->len = 0;
+    store_read_value(s, key, 0, item->value.len, scratch);
+    return buf_bytes(scratch);
 }
 
 void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s, struct bytes key,
-                                struct log_index index, struct wall now)
+                                struct log_index index, struct wall_time now)
 {
     struct item item = {0};
     const bool is_string = store_find(s, key, &item) && !meta_is_crdt_collection(item.meta);
 
-    store_crdt_collection_read(sb, s, is_string ? &(struct item){0} : &item);
+    store_crdt_collection_open_item(sb, s, is_string ? &(struct item){0} : &item);
     sb->key = key;
-    sb->was_key = item.type == ITEM_STRING;
+    sb->was_visible = item.type == ITEM_STRING;
     sb->crdt.index = index;
     sb->crdt.now = now;
     if (!is_string) return;
 
-    struct buf room = buf_new(mem_temporary(s->config.mem));
-    item.value = whole_value(s, key, &item, &room);
-    crdt_collection_adopt(&sb->crdt, &item);
-    buf_free(&room);
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
+    item.value = read_full_value(s, key, &item, &scratch);
+    crdt_collection_import_string(&sb->crdt, &item);
+    buf_free(&scratch);
 }
 
 void store_crdt_collection_stage(struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
     struct buf value = buf_new(b->mem);
-    const bool is_key = crdt_collection_is_key(b);
-    const enum crdt_work work = crdt_mass_work(b);
-    struct crdt_collection_due first;
+    const bool is_visible = crdt_collection_counts_as_key(b);
+    const enum crdt_work work = crdt_bulk_next_work(b);
+    struct crdt_cleanup_entry first;
     struct node_content node = {
-        .what = NODE_GONE,
-        .more = (int8_t)(is_key - sb->was_key),
-        .late = true,
-        .place = key_place_of(sb->key).v,
+        .kind = NODE_DELETED,
+        .key_delta = (int8_t)(is_visible - sb->was_visible),
+        .needs_last_part = true,
+        .position = key_position_of(sb->key).v,
         .key = sb->key,
-        .change = b->index,
+        .changed_at_index = b->index,
     };
 
     if (UNLIKELY(work != CRDT_WORK_NONE))
-        node.deadline_ms = work;
-    else if (crdt_collection_due(b, &value, &first))
-        node.deadline_ms = first.ms > CRDT_WORK_NONE ? first.ms : CRDT_WORK_NONE;
+        node.expires_at_ms = work;
+    else if (crdt_collection_next_cleanup(b, &value, &first))
+        node.expires_at_ms = first.cleanup_ms > CRDT_WORK_NONE ? first.cleanup_ms : CRDT_WORK_NONE;
     value.len = 0;
     crdt_collection_encode(b, &value);
     crdt_collection_close(b);
     if (value.len > 0) {
-        node.what = NODE_RECORD;
-        node.type = is_key ? ITEM_STRING : ITEM_MARK;
+        node.kind = NODE_RECORD;
+        node.type = is_visible ? ITEM_STRING : ITEM_TOMBSTONE;
         node.meta = CRDT_COLLECTION_META;
         node.value = buf_bytes(&value);
     }
-    stage_node(sb->store, &node);
+    store_stage_node(sb->store, &node);
     buf_free(&value);
 }
 
 /* ---- cells of any key ---- */
 
-bool store_cell(struct store *s, struct bytes key, struct cell_name name, struct buf *room,
-                struct cell_bytes *out)
+bool store_read_cell(struct store *s, struct bytes key, struct cell_name name, struct buf *scratch,
+                     struct encoded_cell *out)
 {
     struct store_crdt_collection sb;
     struct item item;
 
-    *out = (struct cell_bytes){0};
+    *out = (struct encoded_cell){0};
     if (!store_find(s, key, &item)) return false;
     if (!meta_is_crdt_collection(item.meta)) {
         if (name.type != ITEM_STRING) return false;
-        *out = (struct cell_bytes){.meta = item.meta, .value = whole_value(s, key, &item, room)};
+        *out = (struct encoded_cell){.meta = item.meta,
+                                     .value = read_full_value(s, key, &item, scratch)};
         return true;
     }
-    store_crdt_collection_read(&sb, s, &item);
-    const bool found = crdt_collection_get(&sb.crdt, name, room, out);
+    store_crdt_collection_open_item(&sb, s, &item);
+    const bool found = crdt_collection_get_cell(&sb.crdt, name, scratch, out);
     crdt_collection_close(&sb.crdt);
     return found;
 }
 
-bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room, struct cell_found *out)
+bool store_next_cell(struct store *s, struct cell_iter *w, struct buf *scratch,
+                     struct stored_cell *out)
 {
     struct store_crdt_collection sb;
-    struct key_place place;
+    struct key_position position;
     struct item item;
 
-    while (store_walk_all(s, w->place, w->skip, &place, &out->key, &item)) {
-        if (place.v != w->place.v) *w = (struct cell_walk){.place = place};
+    while (store_next_key_or_tombstone(s, w->position, w->skip, &position, &out->key, &item)) {
+        if (position.v != w->position.v) *w = (struct cell_iter){.position = position};
         if (!meta_is_crdt_collection(item.meta)) {
             out->name = CELL_STRING;
-            out->bytes = (struct cell_bytes){.meta = item.meta,
-                                             .value = whole_value(s, out->key, &item, room)};
+            out->bytes = (struct encoded_cell){
+                .meta = item.meta, .value = read_full_value(s, out->key, &item, scratch)};
             w->skip++;
             return true;
         }
-        store_crdt_collection_read(&sb, s, &item);
-        const bool found = crdt_collection_at(&sb.crdt, w->rank++, room, &out->name, &out->bytes);
+        store_crdt_collection_open_item(&sb, s, &item);
+        const bool found = crdt_collection_cell_at_rank(&sb.crdt, w->rank++, scratch, &out->name,
+                                                        &out->bytes);
         crdt_collection_close(&sb.crdt);
         if (found) return true;
         w->skip++;
@@ -170,30 +174,30 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room, str
     return false;
 }
 
-void store_cell_catch_up(struct store *s, struct cell_found *cell, struct cell_format format,
-                         struct buf *room)
+void store_cell_apply_bulk_writes(struct store *s, struct stored_cell *cell,
+                                  struct cell_format format, struct buf *scratch)
 {
     struct store_crdt_collection sb;
     struct item item;
 
-    if (LIKELY(cell->bytes.behind == 0) || cell->name.field.len == 0) return;
+    if (LIKELY(cell->bytes.n_missing_writes == 0) || cell->name.field.len == 0) return;
     struct cell c = cell_new(mem_temporary(s->config.mem), format.lww);
     struct buf meta = buf_new(s->config.mem), packed = buf_new(s->config.mem);
     check(store_find(s, cell->key, &item));
     check(cell_decode(cell->bytes.meta, cell->bytes.value, format.writers, &c));
-    store_crdt_collection_read(&sb, s, &item);
-    (void)crdt_mass_catch_up(&sb.crdt, cell->name, &cell->bytes, &c);
+    store_crdt_collection_open_item(&sb, s, &item);
+    (void)crdt_bulk_apply_pending(&sb.crdt, cell->name, &cell->bytes, &c);
     crdt_collection_close(&sb.crdt);
 
     const struct bytes value = cell_encode(&meta, &packed, &c, format.writers);
     const size_t meta_len = meta.len;
     buf_put(&meta, value.at, value.len);
     buf_put(&meta, cell->name.field.at, cell->name.field.len);
-    buf_free(room);
-    *room = meta;
-    cell->bytes = (struct cell_bytes){.meta = {room->at, meta_len},
-                                      .value = {room->at + meta_len, value.len}};
-    cell->name.field.at = room->at + meta_len + value.len;
+    buf_free(scratch);
+    *scratch = meta;
+    cell->bytes = (struct encoded_cell){.meta = {scratch->at, meta_len},
+                                        .value = {scratch->at + meta_len, value.len}};
+    cell->name.field.at = scratch->at + meta_len + value.len;
     buf_free(&packed);
     cell_free(&c);
 }

@@ -19,7 +19,7 @@ static struct bytes random_text(struct prng *prng, const struct pattern_set *set
     size_t len = 0;
 
     if (set->n > 0 && prng_chance(prng, 800)) {
-        const struct pattern *p = &set->patterns[prng_below(prng, set->n)];
+        const struct acl_pattern *p = &set->patterns[prng_below(prng, set->n)];
         len = prng_chance(prng, 600) ? p->prefix_len : prng_below(prng, p->text.len + 1);
         if (len > 0) memcpy(out, p->text.at, len);
         if (len > 0 && prng_chance(prng, 300)) out[prng_below(prng, len)] = 'c';
@@ -52,7 +52,7 @@ static void the_index_agrees_with_the_plain_match(void **state)
             const uint32_t access = (uint32_t)prng_range(&prng, 1, 3);
             pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, space), access);
         }
-        pattern_set_index(&set, &mem);
+        pattern_set_build_index(&set, &mem);
         for (uint32_t i = 0; i < 300; i++, tries++) {
             const struct bytes text = random_text(&prng, &set, "aabb:\x01\xff*", space);
             const bool expected = plain_match(&set, text, i % 4);
@@ -94,7 +94,7 @@ static void a_hostile_pattern_finishes(void **state)
     uint8_t *text = memset(mem_alloc(&mem, KEY_MAX + 1), 'a', KEY_MAX + 1);
 
     pattern_set_add(&set, &mem, BYTES_OF("*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*b"), 0);
-    pattern_set_index(&set, &mem);
+    pattern_set_build_index(&set, &mem);
     assert_false(pattern_set_matches(&set, (struct bytes){text, KEY_MAX}, 0));
     text[KEY_MAX] = 'b';
     assert_true(pattern_set_matches(&set, (struct bytes){text + 1, KEY_MAX}, 0));
@@ -116,7 +116,7 @@ static void many_patterns_share_one_pass(void **state)
         snprintf(pattern, sizeof pattern, "*aaaaaaaa?aaaaaaaaaaaa%04u*", i);
         pattern_set_add(&set, &mem, bytes_of_str(pattern), 1 + i % 2);
     }
-    pattern_set_index(&set, &mem);
+    pattern_set_build_index(&set, &mem);
     memset(text, 'a', LEN);
     assert_false(pattern_set_matches(&set, (struct bytes){text, LEN}, 0));
     assert_in_range(set.globs->steps, LEN, LEN * PATTERNS / 3);

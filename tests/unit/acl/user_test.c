@@ -42,14 +42,15 @@ static struct acl_user *user_of(const char *rules)
     struct bytes words[WORDS_MAX];
     char space[256];
 
-    if (!acl_user_apply(user, words, split(rules, space, words), &text)) fail_msg("%s", text_end());
+    if (!acl_user_apply_rules(user, words, split(rules, space, words), &text))
+        fail_msg("%s", text_end());
     return user;
 }
 
 static const char *error_of_rules(const struct bytes *rules, uint32_t n)
 {
     struct acl_user *user = acl_user_new(&mem, BYTES_OF("u"));
-    const bool valid = acl_user_apply(user, rules, n, &text);
+    const bool valid = acl_user_apply_rules(user, rules, n, &text);
 
     assert_int_equal(valid, text.len == 0);
     acl_user_free(user);
@@ -75,7 +76,8 @@ static const char *denial_of(const char *rules, const char *call)
     struct acl_denial denial;
 
     assert_true(c != NULL && command_arity_ok(c, n));
-    if (!acl_check(user, c, args, n, &denial)) acl_denial_text(user, c, &denial, true, &text);
+    if (!acl_check_command(user, c, args, n, &denial))
+        acl_format_denial(user, c, &denial, true, &text);
     acl_user_free(user);
     return text_end();
 }
@@ -136,7 +138,7 @@ static void every_command_that_writes_a_key_has_an_access_flag(void **state)
     const uint32_t writes = CF_KEY_UPDATE | CF_KEY_INSERT | CF_KEY_DELETE | CF_KEY_TARGET;
 
     for (uint32_t id = 1; id < COMMAND_END; id++) {
-        const struct command *c = command_row((enum command_id)id);
+        const struct command *c = command_by_id((enum command_id)id);
         if ((c->flags & CF_WRITE) && (c->flags & CF_SHARD) && !(c->flags & writes) &&
             id != COMMAND_XREADGROUP)
             fail_msg("%s", c->name);
@@ -147,7 +149,7 @@ static void cluster_commands_are_admin_and_dangerous(void **state)
 {
     (void)state;
     for (uint32_t id = COMMAND_KEYSPACE; id <= COMMAND_BACKUP_DONE; id++) {
-        const struct command *c = command_row((enum command_id)id);
+        const struct command *c = command_by_id((enum command_id)id);
         /* Readers of the change feed need KEYSPACE FEED. */
         const bool is_admin = !(c->flags & (CF_HELP | CF_CONTAINER)) &&
                               id != COMMAND_KEYSPACE_FEED && strcmp(c->group, "cluster") == 0;
@@ -160,15 +162,15 @@ static void keys_outside_the_arguments_need_the_commands_selector(void **state)
 {
     (void)state;
     struct acl_user *user = user_of("+scan %R~a* &x* (+get %R~* &y)");
-    const struct command *scan = command_row(COMMAND_SCAN);
+    const struct command *scan = command_by_id(COMMAND_SCAN);
 
     assert_true(acl_key_allowed(user, scan, BYTES_OF("a1"), 0));
     assert_false(acl_key_allowed(user, scan, BYTES_OF("a1"), ACL_WRITE));
     assert_false(acl_key_allowed(user, scan, BYTES_OF("b1"), 0));
     assert_true(acl_key_allowed(user, NULL, BYTES_OF("b1"), ACL_READ));
-    assert_false(acl_all_keys(user, scan, ACL_READ));
-    assert_true(acl_all_keys(user, NULL, ACL_READ));
-    assert_false(acl_all_keys(user, NULL, ACL_WRITE));
+    assert_false(acl_all_keys_allowed(user, scan, ACL_READ));
+    assert_true(acl_all_keys_allowed(user, NULL, ACL_READ));
+    assert_false(acl_all_keys_allowed(user, NULL, ACL_WRITE));
     assert_true(acl_channel_allowed(user, BYTES_OF("y"), false));
     assert_true(acl_channel_allowed(user, BYTES_OF("x*"), true));
     assert_false(acl_channel_allowed(user, BYTES_OF("x1*"), true));

@@ -56,11 +56,11 @@ static struct rig *rig_new(void)
     r->engine = kv_memory_new(&r->mem);
     r->s.mem = &r->mem;
     rooms_give(&r->rooms, &r->s, &r->gs);
-    r->s.config.kv = kv_memory_kv(r->engine);
+    r->s.config.kv = kv_memory_as_kv(r->engine);
     r->s.config.version = "1.2.3";
     r->s.identity.cluster.v = 0xabc;
     r->s.identity.server.v = 1;
-    r->s.now.ns = 100 * SEC_NS;
+    r->s.now.ns = 100 * NS_PER_SEC;
     r->s.wall.ms = 77;
     r->shard = (struct meta_shard){.group = {5}, .keyspace = 2, .slot_last = 99};
     r->keyspace.id = 2;
@@ -115,16 +115,16 @@ static void put(struct rig *r, const char *key, size_t len)
 static void checkpoint(struct rig *r)
 {
     const struct store_base base = {r->applied, r->term, BYTES_OF("")};
-    struct kv_job *job = store_checkpoint(r->store, &base);
+    struct kv_job *job = store_checkpoint_job(r->store, &base);
 
     assert_non_null(job);
-    assert_int_equal(kv_memory_run(r->engine, job, 0), 0);
+    assert_int_equal(kv_memory_run_job(r->engine, job, 0), 0);
     store_job_done(r->store, job, 0);
 }
 
 static void pass(struct rig *r, uint64_t ms)
 {
-    r->s.now.ns += ms * MS_NS;
+    r->s.now.ns += ms * NS_PER_MS;
     tasks_on_iteration(&r->s);
     backups_on_iteration(&r->s);
 }
@@ -371,7 +371,7 @@ void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 
 void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o)
 {
-    client_ctx_error(s, c, error_row(o)->text);
+    client_ctx_error(s, c, error_by_code(o)->text);
 }
 
 void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
@@ -418,7 +418,7 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
 {
     struct reply reply = {&a->bytes, 2};
 
-    reply_error(&reply, error_row(o)->text);
+    reply_error(&reply, error_by_code(o)->text);
     if (a->client_ctx != NULL)
         pending_reply_ready(s, a);
     else
@@ -441,7 +441,7 @@ void request_ask_leader(struct server *s, struct group_id group)
 struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
                             uint8_t resp)
 {
-    struct request *q = mem_zero(s->mem, sizeof *q);
+    struct request *q = mem_alloc_zeroed(s->mem, sizeof *q);
 
     q->kind = kind;
     q->group = group;
@@ -530,11 +530,11 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     size_t used = 0;
     struct bytes in = {start, reply.len - (size_t)(start - reply.at) - 2};
     while (in.len > 0) {
-        assert_int_equal(backup_read(&reader, in, &record, &used), BACKUP_READ);
+        assert_int_equal(backup_read_record(&reader, in, &record, &used), BACKUP_OK);
         in = (struct bytes){in.at + used, in.len - used};
     }
-    assert_true(reader.ended);
-    assert_int_equal(reader.keys, 3);
+    assert_true(reader.has_trailer);
+    assert_int_equal(reader.n_keys, 3);
     assert_int_equal(next(r, 0), 0);
     assert_string_equal(r->error, "");
     assert_int_equal(next(r, 0), 0);
@@ -659,7 +659,7 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
     checkpoint(r);
     for (uint32_t i = 0; i < 2; i++) {
         struct backup *b = backup_new(&r->s, &r->clients[i]);
-        b->parts = mem_zero(r->s.mem, sizeof *b->parts);
+        b->parts = mem_alloc_zeroed(r->s.mem, sizeof *b->parts);
         b->n_parts = b->parts_cap = 1;
         b->used = r->s.now;
     }

@@ -262,14 +262,14 @@ static void the_sentence_names_the_keyspace(void **state)
 
     hear(r, "LFFFF", "");
     struct health h = health_of(r, "k");
-    health_sentence(&h, (struct wall){0}, &text);
+    health_sentence(&h, (struct wall_time){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at,
                         "k can be written, and can tolerate 1 server failure");
     hear(r, "CF...", "");
     h = health_of(r, "(meta)");
     text.len = 0;
-    health_sentence(&h, (struct wall){0}, &text);
+    health_sentence(&h, (struct wall_time){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at, "Cluster metadata cannot be changed: 3 of "
                                                "5 replicas are unreachable (n3, n4, n5)");
@@ -286,8 +286,8 @@ static void the_sentence_says_since_when(void **state)
     hear(r, "LFFFF", "its disk has no room; writes are refused");
     struct health h = health_of(r, "default");
     h.row.since.ms = INT64_C(1835406179000);
-    health_sentence(&h, (struct wall){h.row.since.ms + 3600000}, &text);
-    health_sentence(&h, (struct wall){h.row.since.ms + 86400000}, &text);
+    health_sentence(&h, (struct wall_time){h.row.since.ms + 3600000}, &text);
+    health_sentence(&h, (struct wall_time){h.row.since.ms + 86400000}, &text);
     buf_put_u8(&text, 0);
     assert_non_null(strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
     assert_non_null(strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));

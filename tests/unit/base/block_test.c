@@ -10,7 +10,7 @@ static struct block *block_of(struct mem *mem, const char *text)
     struct buf bytes = buf_new(mem);
 
     buf_put(&bytes, text, strlen(text));
-    struct block *b = block_take(&bytes);
+    struct block *b = block_from_buf(&bytes);
     assert_null(bytes.at);
     return b;
 }
@@ -38,9 +38,9 @@ static void what_nobody_kept_is_given_back(void **state)
 
     (void)state;
     block_ref(b);
-    assert_false(block_untake(b, &bytes));
+    assert_false(block_try_into_buf(b, &bytes));
     block_unref(b);
-    assert_true(block_untake(b, &bytes));
+    assert_true(block_try_into_buf(b, &bytes));
     assert_true(bytes_equal(buf_bytes(&bytes), BYTES_OF("value")));
     buf_free(&bytes);
     assert_int_equal(mem.used, 0);
@@ -52,7 +52,7 @@ static void trimming_gives_back_what_is_behind(void **state)
     struct block *b = block_of(&mem, "value");
 
     (void)state;
-    block_trim(b);
+    block_shrink_to_fit(b);
     assert_int_equal(b->bytes.cap, 5);
     assert_int_equal(mem.used, sizeof *b + 5);
     block_unref(b);
@@ -64,13 +64,13 @@ static void only_what_is_there_of_a_far_part_may_be_sent(void **state)
 {
     struct mem mem = mem_for_test();
     struct block *b = block_of(&mem, "abcdef");
-    struct far far = {.block = b, .from = 2, .len = 6};
+    struct external_section far = {.block = b, .block_offset = 2, .len = 6};
 
     (void)state;
-    assert_int_equal(far_there(&far), 4);
+    assert_int_equal(external_section_present_bytes(&far), 4);
     buf_put(&b->bytes, "ghij", 4);
-    assert_int_equal(far_there(&far), 6);
-    far_drop(&far);
+    assert_int_equal(external_section_present_bytes(&far), 6);
+    external_section_release(&far);
     assert_null(far.block);
     assert_int_equal(mem.used, 0);
 }

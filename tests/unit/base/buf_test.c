@@ -37,7 +37,7 @@ static void everything_put_is_read_back(void **state)
     assert_true(get_blob(&c, &run) && bytes_equal(run, BYTES_OF("blob")));
     assert_true(get_blob(&c, &run) && run.len == 0);
     assert_true(get_bytes(&c, 3, &run) && bytes_equal(run, BYTES_OF("raw")));
-    assert_int_equal(cursor_left(&c), 0);
+    assert_int_equal(cursor_remaining(&c), 0);
 
     buf_free(&b);
     assert_int_equal(mem.used, 0);
@@ -61,7 +61,7 @@ static void random_puts_and_cuts_keep_the_stream(void **state)
                 at[i] = (uint8_t)last++;
         } else {
             const size_t n = (size_t)prng_range(&p, 0, b.len < 200 ? b.len : 200);
-            buf_cut_front(&b, n);
+            buf_remove_prefix(&b, n);
             first += n;
         }
         assert_int_equal(b.len, last - first);

@@ -67,7 +67,7 @@ static void varints_come_back_and_have_one_form(void **state)
             struct cursor c = cursor_of(buf_bytes(&b));
             assert_true(get_varint(&c, &out));
             assert_true(out == v);
-            assert_int_equal(cursor_left(&c), 0);
+            assert_int_equal(cursor_remaining(&c), 0);
 
             b.at[b.len - 1] |= 0x80; /* Pad the encoding with a redundant zero byte. */
             if (b.len < 10) buf_put_u8(&b, 0);

@@ -39,11 +39,11 @@ static void repeat(struct buf *out, const char *part, size_t n)
 
 static bool matches_within(uint64_t steps_max)
 {
-    struct glob g = glob_open(&mem, buf_bytes(&pattern));
-    const bool matches = glob_test(&g, buf_bytes(&text));
+    struct glob g = glob_compile(&mem, buf_bytes(&pattern));
+    const bool matches = glob_matches_text(&g, buf_bytes(&text));
 
     assert_in_range(g.steps, 0, steps_max);
-    glob_close(&g);
+    glob_free(&g);
     return matches;
 }
 
@@ -218,7 +218,7 @@ static void masks_have_every_byte_of_a_class(void **state)
             const struct bytes byte = {&(uint8_t){(uint8_t)b}, 1};
             glob_set_match(set, byte);
             assert_int_equal(glob_set_has_matched(set, 0),
-                             glob_test(&(struct glob){.pattern = class}, byte));
+                             glob_matches_text(&(struct glob){.pattern = class}, byte));
         }
         glob_set_free(set, &mem);
     }

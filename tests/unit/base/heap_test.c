@@ -40,7 +40,7 @@ static void model_set(struct model *m, int i, uint64_t key)
 static void assert_places(const struct heap *h)
 {
     for (uint32_t i = 0; i < h->count; i++) {
-        assert_int_equal(h->nodes[i]->place, i + 1);
+        assert_int_equal(h->nodes[i]->position, i + 1);
         if (i > 0) assert_true(h->nodes[(i - 1) / 2]->key <= h->nodes[i]->key);
     }
 }
@@ -75,7 +75,7 @@ static void random_changes_agree_with_a_search(void **state)
         heap_free(&h);
         assert_int_equal(mem.used, 0);
         for (int i = 0; i < NODES; i++)
-            assert_int_equal(nodes[i].place, 0);
+            assert_int_equal(nodes[i].position, 0);
     }
 }
 

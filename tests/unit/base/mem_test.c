@@ -13,7 +13,7 @@ static void every_byte_is_accounted_for(void **state)
     struct mem mem = mem_for_test();
 
     void *a = mem_alloc(&mem, 100);
-    unsigned char *b = mem_zero(&mem, 50);
+    unsigned char *b = mem_alloc_zeroed(&mem, 50);
     assert_int_equal(mem.used, 150);
     for (int i = 0; i < 50; i++)
         assert_int_equal(b[i], 0);
@@ -34,7 +34,7 @@ static void nothing_takes_no_memory(void **state)
     struct mem mem = mem_for_test();
 
     assert_null(mem_alloc(&mem, 0));
-    assert_null(mem_zero(&mem, 0));
+    assert_null(mem_alloc_zeroed(&mem, 0));
     assert_null(mem_resize(&mem, NULL, 0, 0));
     mem_free(&mem, NULL, 0);
     assert_int_equal(mem.used, 0);
@@ -45,32 +45,32 @@ static void the_limit_refuses_only_when_asked(void **state)
     (void)state;
     struct mem mem = mem_for_test();
 
-    assert_true(mem_room(&mem, SIZE_MAX)); /* No limit is set yet. */
+    assert_true(mem_has_space(&mem, SIZE_MAX)); /* No limit is set yet. */
     mem.limit = 100;
-    assert_true(mem_room(&mem, 100));
-    assert_false(mem_room(&mem, 101));
+    assert_true(mem_has_space(&mem, 100));
+    assert_false(mem_has_space(&mem, 101));
     void *kept = mem_alloc(&mem, 80);
-    assert_false(mem_room(&mem, 21));
-    mem.spare = 60; /* 60 of the 80 used bytes can be released on demand. */
-    assert_true(mem_room(&mem, 80));
-    assert_false(mem_room(&mem, 81));
-    assert_int_equal(mem_left(&mem), 80);
-    mem.spare = 0;
+    assert_false(mem_has_space(&mem, 21));
+    mem.reclaimable = 60; /* 60 of the 80 used bytes can be released on demand. */
+    assert_true(mem_has_space(&mem, 80));
+    assert_false(mem_has_space(&mem, 81));
+    assert_int_equal(mem_available_bytes(&mem), 80);
+    mem.reclaimable = 0;
     mem_free(&mem, kept, 80);
-    assert_false(mem_room(&mem, SIZE_MAX));
+    assert_false(mem_has_space(&mem, SIZE_MAX));
 
     void *a = mem_alloc(&mem, 150); /* An allocation succeeds even above the limit. */
-    assert_false(mem_room(&mem, 0));
-    assert_int_equal(mem_left(&mem), 0);
+    assert_false(mem_has_space(&mem, 0));
+    assert_int_equal(mem_available_bytes(&mem), 0);
     mem_free(&mem, a, 150);
-    assert_true(mem_room(&mem, 100));
+    assert_true(mem_has_space(&mem, 100));
 }
 
 static void only_abandoned_temporary_memory_is_collected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct mem *temporary = temporary_new(&mem);
+    struct mem *temporary = temporary_mem_new(&mem);
     const size_t empty = mem.used;
     struct buf lost = buf_new(temporary), freed = lost, kept = lost;
 
@@ -81,16 +81,16 @@ static void only_abandoned_temporary_memory_is_collected(void **state)
         buf_put_u32(&kept, i);
     }
     buf_free(&freed);
-    temporary_keep(&kept);
+    temporary_move_to_parent(&kept);
     const size_t used = mem.used;
-    temporary_collect(temporary);
+    temporary_free_abandoned(temporary);
     assert_int_equal(mem.used, used);
 
-    temporary_abandon(temporary);
-    temporary_collect(temporary);
+    temporary_mark_abandoned(temporary);
+    temporary_free_abandoned(temporary);
     assert_int_equal(mem.used, empty + kept.cap);
     assert_int_equal(temporary->used, 0);
-    temporary_free(temporary);
+    temporary_mem_free(temporary);
     assert_int_equal(load_u32le(kept.at + kept.len - 4), 999);
     buf_free(&kept);
     assert_int_equal(mem.used, 0);
@@ -100,15 +100,15 @@ static void temporary_memory_has_the_limit_of_its_parent(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct mem *temporary = temporary_new(&mem);
+    struct mem *temporary = temporary_mem_new(&mem);
 
     mem.limit = mem.used + 1000;
     assert_int_equal(mem_limit(temporary), mem.limit);
-    assert_true(mem_room(temporary, 1000));
+    assert_true(mem_has_space(temporary, 1000));
     (void)mem_alloc(temporary, 600);
-    assert_false(mem_room(temporary, 500));
-    assert_int_equal(mem_left(temporary), mem_left(&mem));
-    temporary_free(temporary);
+    assert_false(mem_has_space(temporary, 500));
+    assert_int_equal(mem_available_bytes(temporary), mem_available_bytes(&mem));
+    temporary_mem_free(temporary);
     assert_int_equal(mem.used, 0);
 }
 

@@ -8,17 +8,17 @@ static void what_happened_fades_within_two_minutes(void **state)
 {
     (void)state;
     const int64_t start_ms = 100 * (int64_t)MINUTE_MS;
-    struct minute m = {0};
+    struct minute_counter m = {0};
 
     for (int i = 0; i < 60; i++)
-        minute_count(&m, start_ms + i * 1000);
-    assert_int_equal(minute_lately(m, start_ms + 59999), 60);
-    assert_int_equal(minute_lately(m, start_ms + MINUTE_MS), 60);
-    assert_int_equal(minute_lately(m, start_ms + MINUTE_MS + MINUTE_MS / 2), 30);
-    minute_count(&m, start_ms + MINUTE_MS + MINUTE_MS / 2);
-    assert_int_equal(minute_lately(m, start_ms + MINUTE_MS + MINUTE_MS / 2), 31);
-    assert_int_equal(minute_lately(m, start_ms + 2 * MINUTE_MS), 1);
-    assert_int_equal(minute_lately(m, start_ms + 3 * MINUTE_MS), 0);
+        minute_counter_add(&m, start_ms + i * 1000);
+    assert_int_equal(minute_counter_estimate(m, start_ms + 59999), 60);
+    assert_int_equal(minute_counter_estimate(m, start_ms + MINUTE_MS), 60);
+    assert_int_equal(minute_counter_estimate(m, start_ms + MINUTE_MS + MINUTE_MS / 2), 30);
+    minute_counter_add(&m, start_ms + MINUTE_MS + MINUTE_MS / 2);
+    assert_int_equal(minute_counter_estimate(m, start_ms + MINUTE_MS + MINUTE_MS / 2), 31);
+    assert_int_equal(minute_counter_estimate(m, start_ms + 2 * MINUTE_MS), 1);
+    assert_int_equal(minute_counter_estimate(m, start_ms + 3 * MINUTE_MS), 0);
 }
 
 int main(void)

@@ -76,19 +76,19 @@ static void *model_remove(struct model *m, uint64_t key)
 
 static void assert_same(const struct omap *map, const struct model *m)
 {
-    struct omap_walk walk = omap_walk_from(map, 0);
+    struct omap_iter walk = omap_iter_from(map, 0);
     uint64_t key;
     void *value;
 
     omap_verify(map);
     assert_int_equal(omap_count(map), m->count);
     for (uint32_t i = 0; i < m->count; i++) {
-        assert_true(omap_walk_next(&walk, &key, &value));
+        assert_true(omap_iter_next(&walk, &key, &value));
         assert_true(key == m->pairs[i].key);
         assert_ptr_equal(value, m->pairs[i].value);
     }
-    assert_false(omap_walk_next(&walk, &key, &value));
-    assert_false(omap_walk_next(&walk, &key, &value));
+    assert_false(omap_iter_next(&walk, &key, &value));
+    assert_false(omap_iter_next(&walk, &key, &value));
 }
 
 static void assert_same_at(const struct omap *map, const struct model *m, uint64_t from)
@@ -133,7 +133,7 @@ static void random_changes(uint64_t seed, uint64_t dense, uint32_t steps)
 
         const uint64_t key = draw_key(&p, dense);
         if (prng_chance(&p, put_per_1000)) {
-            void **slot = omap_slot(map, key);
+            void **slot = omap_find_or_insert(map, key);
             assert_ptr_equal(*slot, model_has(m, key) ? omap_find(map, key) : NULL);
             *slot = mark_of(i);
             model_put(m, key, mark_of(i));
@@ -173,7 +173,7 @@ static void an_empty_map_has_nothing_and_owns_only_itself(void **state)
     assert_null(omap_find(map, 7));
     assert_null(omap_remove(map, 7));
     assert_false(omap_seek(map, 0, &key, &value));
-    *omap_slot(map, 7) = mark_of(1);
+    *omap_find_or_insert(map, 7) = mark_of(1);
     assert_ptr_equal(omap_remove(map, 7), mark_of(1));
     assert_int_equal(mem.used, alone);
     omap_free(map);
@@ -190,14 +190,14 @@ static void rising_keys_fill_their_leaves(void **state)
     struct omap *map = omap_new(&mem);
 
     for (uint64_t key = 1; key <= N; key++)
-        *omap_slot(map, key) = mark_of(key);
+        *omap_find_or_insert(map, key) = mark_of(key);
     omap_verify(map);
     /* Expect 1000 full leaves, and interior nodes that are at least half full. */
     assert_true(mem.used < (1000 + 80) * 512);
 
     for (uint64_t key = 1; key <= N; key++) {
         assert_ptr_equal(omap_remove(map, key), mark_of(key));
-        *omap_slot(map, key + N) = mark_of(key + N);
+        *omap_find_or_insert(map, key + N) = mark_of(key + N);
         if (key % 501 == 0) omap_verify(map);
     }
     for (uint64_t key = 2 * N; key > N; key--) {
@@ -216,7 +216,7 @@ static void falling_keys_build_a_sound_tree(void **state)
     struct omap *map = omap_new(&mem);
 
     for (uint64_t key = 20000; key > 0; key--)
-        *omap_slot(map, key) = mark_of(key);
+        *omap_find_or_insert(map, key) = mark_of(key);
     omap_verify(map);
     for (uint64_t key = 1; key <= 20000; key += 2)
         assert_ptr_equal(omap_remove(map, key), mark_of(key));
@@ -235,14 +235,14 @@ static void a_walk_by_seek_survives_changes_in_between(void **state)
     void *value;
 
     for (uint64_t i = 0; i < 5000; i++)
-        *omap_slot(map, i * 2) = mark_of(i);
+        *omap_find_or_insert(map, i * 2) = mark_of(i);
     while (omap_seek(map, at, &key, &value)) {
         assert_true(key == seen * 2);
         seen++;
         at = key + 1;
         omap_remove(map, key); /* Remove a key that was already visited. */
         /* Add a key after the last original key. */
-        *omap_slot(map, key / 2 * 2 + 10001) = mark_of(seen);
+        *omap_find_or_insert(map, key / 2 * 2 + 10001) = mark_of(seen);
         if (seen == 5000) break;
     }
     assert_int_equal(seen, 5000);

@@ -11,7 +11,7 @@ static const struct server_id a = {1}, b = {2};
 static void add(struct rtt_table *t, struct server_id id, uint32_t n, uint64_t ms)
 {
     for (uint32_t i = 0; i < n; i++)
-        rtt_add_sample(t, id, 0, ms * MS_NS);
+        rtt_add_sample(t, id, 0, ms * NS_PER_MS);
 }
 
 static void the_estimate_is_the_fastest_sample_of_two_periods(void **state)
@@ -20,14 +20,14 @@ static void the_estimate_is_the_fastest_sample_of_two_periods(void **state)
     struct rtt_table t = rtt_table_new(&mem);
     (void)state;
 
-    assert_int_equal(rtt_of(&t, a), 0);
+    assert_int_equal(rtt_estimate_ns(&t, a), 0);
     add(&t, a, 1, 80);
     add(&t, a, 2 * RTT_PERIOD_SAMPLES - 1, 120);
-    assert_int_equal(rtt_of(&t, a), 80 * MS_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), 80 * NS_PER_MS);
     add(&t, a, 1, 120);
-    assert_int_equal(rtt_of(&t, a), 120 * MS_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), 120 * NS_PER_MS);
     add(&t, a, 1, 30);
-    assert_int_equal(rtt_of(&t, a), 30 * MS_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), 30 * NS_PER_MS);
     rtt_table_free(&t);
     assert_int_equal(mem.used, 0);
 }
@@ -42,11 +42,11 @@ static void a_much_slower_path_is_noticed_early_but_a_stall_is_not(void **state)
     add(&t, a, RTT_SLOW_SAMPLES - 1, 900);
     add(&t, a, 1, 1);
     add(&t, a, RTT_SLOW_SAMPLES - 1, 250);
-    assert_int_equal(rtt_of(&t, a), MS_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), NS_PER_MS);
     add(&t, a, 1, 300);
-    assert_int_equal(rtt_of(&t, a), 250 * MS_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), 250 * NS_PER_MS);
     add(&t, a, RTT_SLOW_SAMPLES, 9000);
-    assert_int_equal(rtt_of(&t, a), RTT_MAX_NS);
+    assert_int_equal(rtt_estimate_ns(&t, a), RTT_MAX_NS);
     rtt_table_free(&t);
 }
 
@@ -58,22 +58,22 @@ static void the_maximum_follows_new_paths_and_removed_servers(void **state)
 
     add(&t, a, 1, 10);
     add(&t, b, 1, 80);
-    assert_int_equal(t.max_ns, 80 * MS_NS);
-    rtt_add_sample(&t, a, b.v, 160 * MS_NS); /* Server b now relays the connection. */
-    assert_int_equal(t.max_ns, 160 * MS_NS);
-    assert_int_equal(rtt_max_of(&t, &b, 1), 80 * MS_NS);
-    rtt_forget(&t, a);
-    assert_int_equal(t.max_ns, 80 * MS_NS);
+    assert_int_equal(t.max_ns, 80 * NS_PER_MS);
+    rtt_add_sample(&t, a, b.v, 160 * NS_PER_MS); /* Server b now relays the connection. */
+    assert_int_equal(t.max_ns, 160 * NS_PER_MS);
+    assert_int_equal(rtt_max_estimate_ns(&t, &b, 1), 80 * NS_PER_MS);
+    rtt_remove_server(&t, a);
+    assert_int_equal(t.max_ns, 80 * NS_PER_MS);
     rtt_table_free(&t);
 }
 
 static void the_base_is_a_lower_limit(void **state)
 {
     (void)state;
-    assert_int_equal(rtt_timeout_ns(SEC_NS, 4, 0), SEC_NS);
-    assert_int_equal(rtt_timeout_ns(SEC_NS, 4, 600 * MS_NS), 2400 * MS_NS);
-    assert_int_equal(rtt_window(64, 50000, MS_NS), 64);
-    assert_int_equal(rtt_window(64, 50000, 250 * MS_NS), 12500);
+    assert_int_equal(rtt_timeout_ns(NS_PER_SEC, 4, 0), NS_PER_SEC);
+    assert_int_equal(rtt_timeout_ns(NS_PER_SEC, 4, 600 * NS_PER_MS), 2400 * NS_PER_MS);
+    assert_int_equal(rtt_window(64, 50000, NS_PER_MS), 64);
+    assert_int_equal(rtt_window(64, 50000, 250 * NS_PER_MS), 12500);
 }
 
 int main(void)

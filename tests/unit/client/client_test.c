@@ -240,7 +240,7 @@ static void too_many_clients_are_told_so(void **state)
         half_client(h, 1);
         half_client(h, 3);
         half_data(h, 3, bytes_of_str(said[i]));
-        h->s.now.ns += SEC_NS;
+        h->s.now.ns += NS_PER_SEC;
         clients_sweep(&h->s);
         half_turn(h, &out, SIZE_MAX);
         half_turn(h, &out, SIZE_MAX);
@@ -267,7 +267,7 @@ static void an_operator_gets_in(void **state)
     half_client(h, 1);
     half_client(h, 3);
     for (uint64_t i = 0; i <= CLIENTS_EXTRA_MAX; i++) {
-        h->s.now.ns += MS_NS;
+        h->s.now.ns += NS_PER_MS;
         half_client(h, 5 + 2 * i);
         half_data(h, 5 + 2 * i, BYTES_OF("INFO\r\n"));
     }

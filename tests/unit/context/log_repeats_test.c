@@ -37,7 +37,7 @@ static struct server *server_at(uint64_t seconds)
     static struct server s;
 
     if (seconds == 0) memset(&s, 0, sizeof s);
-    s.now.ns = (100 + seconds) * SEC_NS;
+    s.now.ns = (100 + seconds) * NS_PER_SEC;
     said[0] = 0;
     n_said = 0;
     notices_on_iteration(&s);

@@ -18,7 +18,7 @@ struct request *request_meta_command(struct server *s, uint8_t resp,
                                      const struct meta_command *order)
 {
     (void)order;
-    submitted = mem_zero(s->mem, sizeof *submitted);
+    submitted = mem_alloc_zeroed(s->mem, sizeof *submitted);
     submitted->resp = resp;
     return submitted;
 }
@@ -188,7 +188,7 @@ static void an_older_view_does_not_tell_the_end(void **state)
 
     force_begin(&h->s, c, &keyspace, (struct server_id){0});
     submitted->index.v = 5;
-    h->s.config.limits.request_timeout_ns = SEC_NS;
+    h->s.config.limits.request_timeout_ns = NS_PER_SEC;
     known = 4;
     tell(h, BYTES_OF("+OK\r\n"));
     tasks_on_iteration(&h->s);

@@ -118,7 +118,7 @@ static void each_site_closes_itself(void **state)
     assert_false(reports(&r, 2));
     assert_false(reports(&r, 2));
     assert_false(reports(&r, 1));
-    r.s.now.ns = 60 * SEC_NS;
+    r.s.now.ns = 60 * NS_PER_SEC;
     /* Server 3 is reachable and may still accept writes, so the drop keeps waiting. */
     assert_false(reports(&r, 0));
     assert_true(reports(&r, 3));
@@ -135,7 +135,7 @@ static void a_site_that_is_cut_off_is_not_waited_for(void **state)
     assert_false(reports(&r, 1));
     /* The drop waits briefly for the unreachable server 3, which may return soon. */
     assert_false(reports(&r, 2));
-    r.s.now.ns = 11 * SEC_NS;
+    r.s.now.ns = 11 * NS_PER_SEC;
     assert_true(reports(&r, 0));
     close_rig(&r);
 }

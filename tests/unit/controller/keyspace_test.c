@@ -25,7 +25,7 @@ struct request *request_to_meta(struct server *s, uint8_t resp, const struct byt
     (void)resp;
     (void)args;
     (void)n_args;
-    submitted = mem_zero(s->mem, sizeof *submitted);
+    submitted = mem_alloc_zeroed(s->mem, sizeof *submitted);
     return submitted;
 }
 
@@ -82,7 +82,7 @@ static struct report_row other;
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
 {
     (void)s;
-    assert_int_equal(ask, REPORT_ASK_REPLICAS);
+    assert_int_equal(ask, REPORT_GET_REPLICAS);
     assert_int_equal(keyspace, 0);
     assert_int_equal(gather.wanted, 0);
     gather.wanted = 1;
@@ -225,9 +225,9 @@ static struct server *rig_new(void)
     struct buf effects = buf_new(&mem);
 
     mem = mem_for_test();
-    s = (struct server){.mem = &mem, .now = {SEC_NS}};
+    s = (struct server){.mem = &mem, .now = {NS_PER_SEC}};
     rooms_give(&rooms, &s, NULL);
-    s.config.limits.request_timeout_ns = 5 * SEC_NS;
+    s.config.limits.request_timeout_ns = 5 * NS_PER_SEC;
     meta_init(&s.meta, &mem, META_FEATURE);
     meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0, &founder,
                EVICT_NONE);
@@ -272,7 +272,7 @@ static void an_older_view_does_not_tell_the_end(void **state)
         tasks_on_iteration(s);
         assert_false(answered);
         if (late)
-            s->now.ns = 60 * SEC_NS;
+            s->now.ns = 60 * NS_PER_SEC;
         else
             known = 5;
         tasks_on_iteration(s);
@@ -297,10 +297,10 @@ static void the_others_are_given_time_to_hear_of_an_alter(void **state)
         for (int i = 0; i < 9; i++) {
             tasks_on_iteration(s);
             assert_false(answered);
-            s->now.ns += 100 * MS_NS;
+            s->now.ns += 100 * NS_PER_MS;
         }
         if (late)
-            s->now.ns += 100 * MS_NS;
+            s->now.ns += 100 * NS_PER_MS;
         else
             other.applied.v = 7;
         tasks_on_iteration(s);

@@ -401,7 +401,7 @@ void shard_free(struct shard *s)
     (void)s;
 }
 
-struct kv_job *store_drop(struct store *store)
+struct kv_job *store_drop_job(struct store *store)
 {
     (void)store;
     return &world.drop;
@@ -417,7 +417,7 @@ void store_job_done(struct store *store, struct kv_job *job, int error)
 struct lsn wal_append(struct wal *wal, const struct wal_record *record)
 {
     (void)wal;
-    world.n_forgets += record->kind == WAL_FORGET;
+    world.n_forgets += record->kind == WAL_REMOVE_GROUP;
     return (struct lsn){0};
 }
 
@@ -629,7 +629,7 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
     for (uint32_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
         world.may_have = steps[i].may_have;
         world.regained = steps[i].regained;
-        world.s.now.ns += 2 * SEC_NS;
+        world.s.now.ns += 2 * NS_PER_SEC;
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retiring != RETIRE_NOT, steps[i].goes);
     }
@@ -660,7 +660,7 @@ static void a_site_asks_before_it_saves_writes(void **state)
         world.info.base.v = 1;
         world.info.last.v = 12;
         for (uint32_t i = 0; i < 10; i++) {
-            world.s.now.ns += 2 * SEC_NS;
+            world.s.now.ns += 2 * NS_PER_SEC;
             retire_on_iteration(&world.s);
         }
         assert_int_equal(gs->controller->retiring, RETIRE_NOT);
@@ -669,7 +669,7 @@ static void a_site_asks_before_it_saves_writes(void **state)
         assert_true(hears(gs, &body));
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retiring, reported == 12 ? RETIRE_WAIT : RETIRE_ASK);
-        world.s.now.ns += 10 * SEC_NS;
+        world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
         assert_int_equal(world.kept_from, reported == 12 ? 0 : 11);
@@ -696,7 +696,7 @@ static void a_removed_server_saves_what_the_members_lack(void **state)
         holdings_on_removed(&world.s, (struct server_id){2},
                             (struct bytes){refusal, 6u + is_reported});
         assert_int_equal(world.n_rollbacks, is_reported);
-        world.s.now.ns += 10 * SEC_NS;
+        world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
         assert_int_equal(world.n_rollbacks, 1);
         assert_int_equal(world.kept_from, is_reported ? 10 : 5);
@@ -743,7 +743,7 @@ static void what_is_read_back_is_kept_in_turn(void **state)
         assert_int_equal(world.read_from, 5 + i);
         gs->loading = false;
         retire_loaded(&world.s, gs,
-                      &(struct wal_read_done){.records = &records[i], .n_records = 1});
+                      &(struct wal_read_result){.records = &records[i], .n_records = 1});
         assert_int_equal(world.n_rollbacks, i + 1);
         retire_step(&world.s, gs);
         assert_int_equal(world.n_reads, i + 1);

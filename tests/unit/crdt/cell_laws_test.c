@@ -11,7 +11,7 @@ enum { STATES_MAX = 16, SPARE = 4 };
 struct site {
     writes heard;
     struct cell cell;
-    struct vector seen;
+    struct version_vector seen;
 };
 
 static struct play now_played;
@@ -23,14 +23,14 @@ static void begin(bool lww)
 
     play_begin(p, lww);
     for (uint32_t i = 0; i < STATES_MAX + SPARE; i++)
-        sites[i] = (struct site){0, cell_new(&p->mem, lww), vector_new(&p->mem)};
+        sites[i] = (struct site){0, cell_new(&p->mem, lww), version_vector_new(&p->mem)};
 }
 
 static void end(void)
 {
     for (uint32_t i = 0; i < STATES_MAX + SPARE; i++) {
         cell_free(&sites[i].cell);
-        vector_free(&sites[i].seen);
+        version_vector_free(&sites[i].seen);
     }
     play_end(&now_played);
 }
@@ -51,7 +51,7 @@ static void hear(struct site *s, writes set, uint64_t seed)
 static void join(struct site *out, const struct site *a, const struct site *b)
 {
     out->heard = a->heard | b->heard;
-    cell_join(&out->cell, &a->cell, &a->seen, &b->cell, &b->seen);
+    cell_merge(&out->cell, &a->cell, &a->seen, &b->cell, &b->seen);
     history_vector(now_played.h, out->heard, &out->seen);
 }
 
@@ -128,7 +128,7 @@ static uint32_t look_at_pairs(const struct history *h)
             const struct site *a = &sites[i], *b = &sites[j], *both = b;
             while (both->heard != (a->heard | b->heard))
                 both++;
-            cell_join(&spare[0].cell, &a->cell, &a->seen, &b->cell, &b->seen);
+            cell_merge(&spare[0].cell, &a->cell, &a->seen, &b->cell, &b->seen);
             assert_true(same(&spare[0], both));
         }
     return n;
@@ -208,18 +208,18 @@ static uint64_t hash_value(void *ctx, struct bytes value)
 
 static void assert_shows_same(const struct cell *a, const struct cell *b, int64_t now_ms)
 {
-    struct cell_digest of_a = {now_ms, hash_value, NULL, false}, of_b = of_a;
-    struct shown x, y;
+    struct cell_digest_params of_a = {now_ms, hash_value, NULL, false}, of_b = of_a;
+    struct visible_state x, y;
 
     assert_true(cell_digest(a, &of_a) == cell_digest(b, &of_b));
-    assert_int_equal(of_a.timed, of_b.timed);
+    assert_int_equal(of_a.has_ttl, of_b.has_ttl);
 
-    assert_int_equal(cell_shown(a, now_ms, &x), cell_shown(b, now_ms, &y));
+    assert_int_equal(cell_visible_state(a, now_ms, &x), cell_visible_state(b, now_ms, &y));
     assert_int_equal(x.value != NULL, y.value != NULL);
     if (x.value != NULL) assert_true(dot_equal(x.value->dot, y.value->dot));
-    assert_true(x.counts == y.counts && x.sum.whole == y.sum.whole);
-    assert_memory_equal(&x.sum.part, &y.sum.part, sizeof x.sum.part);
-    assert_int_equal(x.deadline_ms, y.deadline_ms);
+    assert_true(x.has_increments == y.has_increments && x.sum.integer == y.sum.integer);
+    assert_memory_equal(&x.sum.floating, &y.sum.floating, sizeof x.sum.floating);
+    assert_int_equal(x.expires_at_ms, y.expires_at_ms);
 }
 
 /* Builds the state of a site that applies the writes `then`, removes the tombstones and
@@ -227,8 +227,8 @@ static void assert_shows_same(const struct cell *a, const struct cell *b, int64_
 static void hear_behind(struct site *s, writes then, int64_t settled_ms, writes set)
 {
     hear(s, then, 0);
-    cell_forget(&s->cell, settled_ms);
-    const int64_t due = cell_due_ms(&s->cell, 1);
+    cell_remove_garbage(&s->cell, settled_ms);
+    const int64_t due = cell_next_cleanup_ms(&s->cell, 1);
     assert_true(due == 0 || due >= settled_ms);
     play_hear(&now_played, then, set, 0, &s->cell);
     s->heard = set;
@@ -245,8 +245,8 @@ static void check_end(struct site *s, writes set, int64_t last_ms)
     play_model(&now_played, set, &want);
     for (int64_t now = last_ms; now < last_ms + 8; now++) {
         assert_shows_same(&s->cell, &want, now);
-        cell_forget(&s->cell, now);
-        cell_forget(&want, now);
+        cell_remove_garbage(&s->cell, now);
+        cell_remove_garbage(&want, now);
         assert_true(play_same(&now_played, &s->cell, &want));
     }
     cell_free(&want);

@@ -136,33 +136,33 @@ static struct amount amount_of(const struct play *p, uint32_t i)
      * Fractions are halves, which are exact in floating point. */
     const bool part = p->h->at[i].dot.n % 3 == 0;
 
-    return (struct amount){part ? 0 : (whole_t)1 << 2 * i, part ? i + 0.5 : 0};
+    return (struct amount){part ? 0 : (counter_int_t)1 << 2 * i, part ? i + 0.5 : 0};
 }
 
 static void model_row(const struct play *p, writes set, uint32_t last, struct cell *out)
 {
     const struct dot dot = p->h->at[last].dot, first = p->h->at[p->row[last]].dot;
-    struct tally all = {.writer = dot.writer, .since = first.n, .n = dot.n}, gone = {0};
+    struct increment_sum all = {.writer = dot.writer, .since = first.n, .n = dot.n}, gone = {0};
 
     for (uint32_t i = 0; i <= last; i++) {
         if (!has(set, i) || p->row[i] != p->row[last]) continue;
-        all.sum = amount_plus(all.sum, amount_of(p, i));
+        all.sum = amount_add(all.sum, amount_of(p, i));
         if (is_taken(p, set, i))
-            gone = (struct tally){dot.writer, first.n, p->h->at[i].dot.n, all.sum};
+            gone = (struct increment_sum){dot.writer, first.n, p->h->at[i].dot.n, all.sum};
     }
-    counter_add(&out->counter, &all, NULL, 0);
-    if (gone.n > 0) counter_take(&out->counter, &gone, 1);
+    counter_apply_increment(&out->counter, &all, NULL, 0);
+    if (gone.n > 0) counter_apply_reset(&out->counter, &gone, 1);
 }
 
 static void model_deadlines(const struct play *p, writes set, const writes *of, uint32_t part,
-                            struct deadlines *out)
+                            struct expiry_set *out)
 {
     const writes left = deadlines_of(p, set, of, part);
 
     for (uint32_t i = 0; i < p->h->n; i++) {
         const struct event *e = &p->h->at[i];
-        const struct deadline d = {p->h->at[part].dot, e->dot, e->time * 1000, p->until[i]};
-        if (has(left, i)) deadlines_put(out, &d, NULL, 0);
+        const struct part_expiry d = {p->h->at[part].dot, e->dot, e->time * 1000, p->until[i]};
+        if (has(left, i)) expiry_set_put(out, &d, NULL, 0);
     }
 }
 
@@ -174,14 +174,14 @@ void play_model(const struct play *p, writes set, struct cell *out)
     for (uint32_t i = 0; i < p->h->n; i++) {
         if (has(versions, i)) {
             const struct event *e = &p->h->at[i];
-            struct version v = {e->dot, e->time * 1000, is_removal(p, i), {0}, {0}};
-            if (!v.gone) v.value = (struct bytes){&letters[i], 1};
-            reg_put(&out->reg, &v, NULL, 0);
-            if (!v.gone) model_deadlines(p, set, p->ends, i, &out->reg.deadlines);
+            struct value_version v = {e->dot, e->time * 1000, is_removal(p, i), {0}, {0}};
+            if (!v.is_tombstone) v.value = (struct bytes){&letters[i], 1};
+            reg_apply_write(&out->reg, &v, NULL, 0);
+            if (!v.is_tombstone) model_deadlines(p, set, p->ends, i, &out->reg.expiries);
         }
         if (!has(rows, i)) continue;
         model_row(p, set, i, out);
-        model_deadlines(p, set, p->ends_rows, p->row[i], &out->row_times);
+        model_deadlines(p, set, p->ends_rows, p->row[i], &out->row_expiries);
     }
 }
 
@@ -193,7 +193,7 @@ static uint32_t first_of(const struct play *p, writes versions)
 
     for (uint32_t i = 0; i < p->h->n; i++)
         if (has(versions, i) &&
-            (first == NONE || dot_order(p->h->at[i].dot, p->h->at[first].dot) < 0))
+            (first == NONE || dot_compare(p->h->at[i].dot, p->h->at[first].dot) < 0))
             first = i;
     return first;
 }
@@ -234,23 +234,24 @@ static void make_write(struct play *p, uint32_t i, const struct cell *c)
 {
     const struct event *e = &p->h->at[i];
     const uint32_t first = first_of(p, versions_of(p, e->past));
-    const struct context read = {&p->h->at[first != NONE ? first : 0].dot, first != NONE};
-    struct write *w = &p->sent[i];
-    struct shown shown;
+    const struct version_context read = {&p->h->at[first != NONE ? first : 0].dot, first != NONE};
+    struct cell_write *w = &p->sent[i];
+    struct visible_state shown;
 
-    *w = (struct write){.kind = WRITE_PUT, .dot = e->dot, .time = e->time * 1000};
-    if (e->kind == EXPIRE || e->kind == PERSIST) w->kind = WRITE_DEADLINE;
+    *w = (struct cell_write){.kind = WRITE_PUT, .dot = e->dot, .time = e->time * 1000};
+    if (e->kind == EXPIRE || e->kind == PERSIST) w->kind = WRITE_EXPIRY;
     if (is_addition(p, i)) w->kind = WRITE_ADD;
     if (is_removal(p, i)) w->kind = WRITE_REMOVE;
     if (is_put(p, i)) w->value = (struct bytes){&letters[i], 1};
-    if (e->kind == SET_EX || e->kind == EXPIRE) w->deadline_ms = p->until[i];
-    if (e->kind == INCR && cell_shown(c, e->time, &shown)) w->deadline_ms = shown.deadline_ms;
+    if (e->kind == SET_EX || e->kind == EXPIRE) w->expires_at_ms = p->until[i];
+    if (e->kind == INCR && cell_visible_state(c, e->time, &shown))
+        w->expires_at_ms = shown.expires_at_ms;
 
     p->seen[i].len = 0;
-    cell_see(&p->seen[i], c, w, amount_of(p, i),
-             e->kind == RESOLVE || e->kind == DROP ? &read : NULL, e->time);
+    cell_prepare_write(&p->seen[i], c, w, amount_of(p, i),
+                       e->kind == RESOLVE || e->kind == DROP ? &read : NULL, e->time);
     w->seen = buf_bytes(&p->seen[i]);
-    if (w->kind == WRITE_DEADLINE && w->seen.len == 0) w->kind = 0;
+    if (w->kind == WRITE_EXPIRY && w->seen.len == 0) w->kind = 0;
 }
 
 void play_history(struct play *p, const struct history *h, uint32_t base, int64_t settled_ms)
@@ -262,10 +263,10 @@ void play_history(struct play *p, const struct history *h, uint32_t base, int64_
     for (uint32_t i = 0; i < h->n; i++) {
         const bool forgets = settled_ms > 0 && i >= base && h->at[i].site % 2 == 0;
         model_write(p, i);
-        c.reg.n = c.reg.deadlines.n = c.counter.n = c.row_times.n = 0;
+        c.reg.n = c.reg.expiries.n = c.counter.n = c.row_expiries.n = 0;
         play_hear(p, 0, forgets ? then : h->at[i].past, 0, &c);
         if (forgets) {
-            cell_forget(&c, settled_ms);
+            cell_remove_garbage(&c, settled_ms);
             play_hear(p, then, h->at[i].past, 0, &c);
         }
         make_write(p, i, &c);
@@ -276,7 +277,7 @@ void play_history(struct play *p, const struct history *h, uint32_t base, int64_
 
 void play_write(const struct play *p, uint32_t i, struct cell *c)
 {
-    if (p->sent[i].kind != 0) check(cell_write(c, &p->sent[i], NULL));
+    if (p->sent[i].kind != 0) check(cell_apply_write(c, &p->sent[i], NULL));
 }
 
 void play_hear(const struct play *p, writes heard, writes set, uint64_t seed, struct cell *c)
@@ -309,14 +310,14 @@ void play_store(struct play *p, struct cell *c)
     /* The decoded values point into p->room, which will be reused. Point them at the
      * static array `letters` instead. */
     for (uint32_t i = 0; i < c->reg.n; i++)
-        if (!c->reg.at[i].gone)
+        if (!c->reg.at[i].is_tombstone)
             c->reg.at[i].value.at = memchr(letters, *c->reg.at[i].value.at, WRITES_MAX);
 }
 
 void play_begin(struct play *p, bool lww)
 {
     *p = (struct play){.mem = mem_for_test(), .lww = lww};
-    p->writers = writers_new(&p->mem);
+    p->writers = writer_table_new(&p->mem);
     for (uint32_t i = 0; i < WRITES_MAX; i++)
         p->seen[i] = buf_new(&p->mem);
     for (uint32_t i = 0; i < 2; i++) {
@@ -333,6 +334,6 @@ void play_end(struct play *p)
         buf_free(&p->meta[i]);
         buf_free(&p->room[i]);
     }
-    writers_free(&p->writers);
+    writer_table_free(&p->writers);
     check(p->mem.used == 0);
 }

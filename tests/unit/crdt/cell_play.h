@@ -18,7 +18,7 @@ struct play {
     bool lww;
     const struct history *h;
     /* The writes in replicated form. Kind 0 marks a write that had no effect. */
-    struct write sent[WRITES_MAX];
+    struct cell_write sent[WRITES_MAX];
     struct buf seen[WRITES_MAX];
 
     /* The next six arrays are the model. Each is indexed by write. */
@@ -33,7 +33,7 @@ struct play {
     writes ends_rows[WRITES_MAX];
     int64_t until[WRITES_MAX]; /* The expiry time that the write sets. */
 
-    struct writers writers;
+    struct writer_table writers;
     struct buf meta[2], room[2];
     uint32_t histories;
 };

@@ -17,7 +17,7 @@ struct two {
     struct mem mem;
     struct cell at[2];
     /* For each site, the conflict that the last applied write reported. */
-    struct clash clash[2];
+    struct write_conflict clash[2];
     uint64_t n[2];
     int64_t now_ms;
     /* Storage for the `seen` bytes of the most recent writes. */
@@ -43,30 +43,30 @@ static void two_end(struct two *t)
     assert_int_equal(t->mem.used, 0);
 }
 
-static void hear(struct two *t, uint32_t site, const struct write *w)
+static void hear(struct two *t, uint32_t site, const struct cell_write *w)
 {
-    assert_true(cell_write(&t->at[site], w, &t->clash[site]));
+    assert_true(cell_apply_write(&t->at[site], w, &t->clash[site]));
 }
 
-static void see(struct two *t, uint32_t site, struct write *w, int64_t more,
-                const struct context *context)
+static void see(struct two *t, uint32_t site, struct cell_write *w, int64_t more,
+                const struct version_context *context)
 {
     struct buf *seen = &t->seen[t->sent++ % SENT_MAX];
 
     seen->len = 0;
-    cell_see(seen, &t->at[site], w, (struct amount){more, 0}, context, t->now_ms);
+    cell_prepare_write(seen, &t->at[site], w, (struct amount){more, 0}, context, t->now_ms);
     w->seen = buf_bytes(seen);
 }
 
 /* Applies a new write on `site` only, and returns the write. `what` is the value, or the
  * increment as text. */
-static struct write write_at(struct two *t, uint32_t site, enum write_kind kind, const char *what,
-                             int64_t deadline_ms)
+static struct cell_write write_at(struct two *t, uint32_t site, enum write_kind kind,
+                                  const char *what, int64_t deadline_ms)
 {
-    struct write w = {.kind = kind, .dot = {site + 1, ++t->n[site]}};
+    struct cell_write w = {.kind = kind, .dot = {site + 1, ++t->n[site]}};
 
     w.time = ++t->now_ms * 1000;
-    w.deadline_ms = deadline_ms;
+    w.expires_at_ms = deadline_ms;
     if (kind == WRITE_PUT) w.value = bytes_of_str(what);
     see(t, site, &w, kind == WRITE_ADD ? atoi(what) : 0, NULL);
     hear(t, site, &w);
@@ -76,7 +76,7 @@ static struct write write_at(struct two *t, uint32_t site, enum write_kind kind,
 static void both(struct two *t, uint32_t site, enum write_kind kind, const char *what,
                  int64_t deadline_ms)
 {
-    const struct write w = write_at(t, site, kind, what, deadline_ms);
+    const struct cell_write w = write_at(t, site, kind, what, deadline_ms);
 
     hear(t, !site, &w);
 }
@@ -86,8 +86,8 @@ static void both(struct two *t, uint32_t site, enum write_kind kind, const char 
 static void apart(struct two *t, enum write_kind kind_a, const char *a, enum write_kind kind_b,
                   const char *b)
 {
-    const struct write of_a = write_at(t, A, kind_a, a, 0);
-    const struct write of_b = write_at(t, B, kind_b, b, 0);
+    const struct cell_write of_a = write_at(t, A, kind_a, a, 0);
+    const struct cell_write of_b = write_at(t, B, kind_b, b, 0);
 
     hear(t, A, &of_b);
     hear(t, B, &of_a);
@@ -98,12 +98,12 @@ static void apart(struct two *t, enum write_kind kind_a, const char *a, enum wri
 static void assert_shown(const struct two *t, int64_t now_ms, const char *want)
 {
     for (int i = 0; i < 2; i++) {
-        struct shown shown;
+        struct visible_state shown;
         char text[32] = "-";
 
-        if (cell_shown(&t->at[i], now_ms, &shown)) text[0] = 0;
+        if (cell_visible_state(&t->at[i], now_ms, &shown)) text[0] = 0;
         if (shown.value != NULL) strcat(text, (const char *)shown.value->value.at);
-        if (shown.counts) snprintf(text + strlen(text), 12, "+%d", (int)shown.sum.whole);
+        if (shown.has_increments) snprintf(text + strlen(text), 12, "+%d", (int)shown.sum.integer);
         assert_string_equal(text, want);
     }
 }
@@ -138,7 +138,7 @@ static void each_part_is_over_for_itself(void **state)
     both(&t, B, WRITE_ADD, "1", 0); /* The new row inherits the key's expiry time. */
     assert_shown(&t, 2000, "5+1");
     assert_shown(&t, 2001, "-");
-    both(&t, A, WRITE_DEADLINE, NULL, 3000);
+    both(&t, A, WRITE_EXPIRY, NULL, 3000);
     both(&t, B, WRITE_ADD, "1", 0);
     assert_shown(&t, 3000, "5+2");
     assert_shown(&t, 3001, "-");
@@ -146,14 +146,14 @@ static void each_part_is_over_for_itself(void **state)
     t.now_ms = 3000;
     both(&t, B, WRITE_ADD, "7", 0); /* The old row has expired, so a new row begins. */
     assert_shown(&t, 3001, "+7");
-    assert_int_equal(t.at[A].row_times.n, 0);
+    assert_int_equal(t.at[A].row_expiries.n, 0);
     apart(&t, WRITE_PUT, "a", WRITE_PUT, "b");
-    const struct write ends = write_at(&t, B, WRITE_DEADLINE, NULL, 4000);
+    const struct cell_write ends = write_at(&t, B, WRITE_EXPIRY, NULL, 4000);
     hear(&t, A, &ends);
     both(&t, A, WRITE_ADD, "1", 0); /* This increment expires together with the key. */
     assert_shown(&t, 4000, "b+1");
     assert_shown(&t, 4001, "-");
-    both(&t, A, WRITE_DEADLINE, NULL, 0); /* An expiry time of 0 acts as PERSIST. */
+    both(&t, A, WRITE_EXPIRY, NULL, 0); /* An expiry time of 0 acts as PERSIST. */
     assert_shown(&t, 4001, "b+1");
     two_end(&t);
 }
@@ -167,8 +167,8 @@ static void a_context_replaces_what_its_client_saw(void **state)
     apart(&t, WRITE_PUT, "a", WRITE_PUT, "b");
     both(&t, B, WRITE_ADD, "3", 0);
     const struct dot read[] = {{1, 1}, {9, 9}};
-    struct write w = {.kind = WRITE_REMOVE, .dot = {1, 2}, .time = 9};
-    see(&t, A, &w, 0, &(struct context){read, 2});
+    struct cell_write w = {.kind = WRITE_REMOVE, .dot = {1, 2}, .time = 9};
+    see(&t, A, &w, 0, &(struct version_context){read, 2});
     assert_int_equal(w.seen.len, 1);
     hear(&t, A, &w);
     hear(&t, B, &w);
@@ -186,15 +186,15 @@ static void a_key_counts_without_a_clock(void **state)
         assert_true(cell_is_empty(&t.at[A]));
         both(&t, A, WRITE_PUT, "a", 1);
         assert_shown(&t, t.now_ms, "-");
-        assert_true(cell_is_key(&t.at[A]));
+        assert_true(cell_counts_as_key(&t.at[A]));
         both(&t, A, WRITE_REMOVE, NULL, 0);
-        assert_false(cell_is_key(&t.at[A]));
+        assert_false(cell_counts_as_key(&t.at[A]));
         assert_int_equal(cell_is_empty(&t.at[A]), !lww);
         if (!lww) {
             both(&t, A, WRITE_ADD, "1", 0);
-            assert_true(cell_is_key(&t.at[A]));
+            assert_true(cell_counts_as_key(&t.at[A]));
             both(&t, B, WRITE_REMOVE, NULL, 0);
-            assert_false(cell_is_key(&t.at[A]));
+            assert_false(cell_counts_as_key(&t.at[A]));
             assert_false(cell_is_empty(&t.at[A]));
         }
         two_end(&t);
@@ -205,7 +205,7 @@ static void assert_same(struct two *t)
 {
     struct buf meta[2] = {buf_new(&t->mem), buf_new(&t->mem)};
     struct buf room[2] = {buf_new(&t->mem), buf_new(&t->mem)};
-    struct writers w = writers_new(&t->mem);
+    struct writer_table w = writer_table_new(&t->mem);
 
     assert_true(bytes_equal(cell_encode(&meta[0], &room[0], &t->at[0], &w),
                             cell_encode(&meta[1], &room[1], &t->at[1], &w)));
@@ -214,27 +214,28 @@ static void assert_same(struct two *t)
         buf_free(&meta[i]);
         buf_free(&room[i]);
     }
-    writers_free(&w);
+    writer_table_free(&w);
 }
 
 /* An EXEC is a single log entry, so all of its writes to the key have the same dot. */
 enum { EACH = 4, ENTRIES = SENT_MAX / EACH };
 
 struct entry {
-    struct write at[EACH];
+    struct cell_write at[EACH];
     uint32_t site;
 };
 
 static void write_entry(struct two *t, uint32_t site, struct prng *r, struct entry *e)
 {
-    struct shown shown;
+    struct visible_state shown;
 
     e->site = site;
     for (uint32_t i = 0; i < EACH;) {
-        enum write_kind kind = (enum write_kind)prng_range(r, WRITE_PUT, WRITE_DEADLINE);
+        enum write_kind kind = (enum write_kind)prng_range(r, WRITE_PUT, WRITE_EXPIRY);
         const int64_t until = prng_chance(r, 500) ? t->now_ms + 100 : 0;
         if (kind == WRITE_ADD && t->at[site].reg.lww) kind = WRITE_PUT;
-        if (kind == WRITE_DEADLINE && !cell_shown(&t->at[site], t->now_ms + 1, &shown)) continue;
+        if (kind == WRITE_EXPIRY && !cell_visible_state(&t->at[site], t->now_ms + 1, &shown))
+            continue;
         e->at[i++] = write_at(t, site, kind, "1", until);
         t->n[site] -= i < EACH;
     }
@@ -333,12 +334,12 @@ static void entries_can_be_done_again(void **state)
 
 static void assert_clash(const struct two *t, uint32_t site, const char *lost)
 {
-    const struct clash *c = &t->clash[site];
+    const struct write_conflict *c = &t->clash[site];
 
-    assert_int_equal(c->any, lost != NULL);
+    assert_int_equal(c->has_conflict, lost != NULL);
     if (lost == NULL) return;
-    assert_int_equal(c->lost.dot.n > 0, *lost != 0);
-    if (*lost) assert_string_equal(c->lost.value.at, lost);
+    assert_int_equal(c->loser.dot.n > 0, *lost != 0);
+    if (*lost) assert_string_equal(c->loser.value.at, lost);
 }
 
 static void under_lww_a_conflict_is_a_value_that_gave_way_unseen(void **state)
@@ -357,7 +358,7 @@ static void under_lww_a_conflict_is_a_value_that_gave_way_unseen(void **state)
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
     /* The delete lost the conflict. */
-    assert_true(t.clash[B].any && t.clash[B].lost.gone);
+    assert_true(t.clash[B].has_conflict && t.clash[B].loser.is_tombstone);
     apart(&t, WRITE_PUT, "a", WRITE_REMOVE, NULL);
     assert_clash(&t, A, "a");
     assert_clash(&t, B, "a");
@@ -382,11 +383,11 @@ static void else_a_conflict_is_a_value_beside_the_new_one(void **state)
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
     /* The delete lost the conflict. */
-    assert_true(t.clash[B].any && t.clash[B].lost.gone);
+    assert_true(t.clash[B].has_conflict && t.clash[B].loser.is_tombstone);
 
     /* Imitate an EXEC that writes the key twice without reading it, so that the second
      * write has observed nothing. */
-    struct write w = write_at(&t, A, WRITE_PUT, "c", 0);
+    struct cell_write w = write_at(&t, A, WRITE_PUT, "c", 0);
     w.seen = (struct bytes){0};
     hear(&t, A, &w);
     assert_clash(&t, A, NULL);
@@ -403,7 +404,7 @@ static void a_value_that_was_over_is_no_conflict(void **state)
 
         both(&t, A, WRITE_PUT, "a", 1500);
         t.now_ms = 2000;
-        cell_forget(&t.at[B], 1900);
+        cell_remove_garbage(&t.at[B], 1900);
         assert_true(cell_is_empty(&t.at[B]));
         both(&t, B, WRITE_PUT, "b", 0);
         assert_clash(&t, A, NULL);
@@ -423,33 +424,33 @@ static void each_part_is_forgotten_in_its_time(void **state)
     struct cell *c = &t.at[A];
 
     both(&t, A, WRITE_PUT, "a", 0);
-    assert_int_equal(cell_due_ms(c, 5000), 0);
-    both(&t, A, WRITE_DEADLINE, NULL, 7000);
-    assert_int_equal(cell_due_ms(c, 5000), 7000);
-    assert_int_equal(cell_due_ms(c, 8000), 8000);
-    cell_forget(c, 7000);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 0);
+    both(&t, A, WRITE_EXPIRY, NULL, 7000);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 7000);
+    assert_int_equal(cell_next_cleanup_ms(c, 8000), 8000);
+    cell_remove_garbage(c, 7000);
     assert_false(cell_is_empty(c));
     /* The writer's clock is ahead. The value has already expired, but must hide older
      * values until its own timestamp is stable. */
     t.now_ms = 8000;
     both(&t, A, WRITE_PUT, "b", 7000);
-    assert_int_equal(cell_due_ms(c, 5000), 8001);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 8001);
     both(&t, A, WRITE_REMOVE, NULL, 0);
-    assert_int_equal(cell_due_ms(c, 5000), 8002);
-    cell_forget(c, 8002);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 8002);
+    cell_remove_garbage(c, 8002);
     assert_false(cell_is_empty(c));
-    cell_forget(c, 8003);
+    cell_remove_garbage(c, 8003);
     assert_true(cell_is_empty(c));
     two_end(&t);
 
     two_begin(&t, false);
     both(&t, A, WRITE_ADD, "1", 0);
-    assert_int_equal(cell_due_ms(c, 5000), 0);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 0);
     both(&t, B, WRITE_PUT, "5", 0);
-    assert_int_equal(cell_due_ms(c, 5000), 5000);
-    cell_forget(c, 5001);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 5000);
+    cell_remove_garbage(c, 5001);
     assert_true(c->counter.n == 0 && c->reg.n == 1);
-    assert_int_equal(cell_due_ms(c, 5000), 0);
+    assert_int_equal(cell_next_cleanup_ms(c, 5000), 0);
     two_end(&t);
 }
 
@@ -464,9 +465,9 @@ static void a_write_names_what_it_saw_in_few_bytes(void **state)
     assert_int_equal(write_at(&t, A, WRITE_PUT, "a", 0).seen.len, 0);
     assert_int_equal(write_at(&t, A, WRITE_PUT, "a", 0).seen.len, 1);
     t.n[A] += 2000;
-    assert_int_equal(write_at(&t, A, WRITE_DEADLINE, NULL, 9000).seen.len, 2);
+    assert_int_equal(write_at(&t, A, WRITE_EXPIRY, NULL, 9000).seen.len, 2);
     t.n[A] += 1 << 20;
-    const struct write w = write_at(&t, A, WRITE_PUT, "b", 0);
+    const struct cell_write w = write_at(&t, A, WRITE_PUT, "b", 0);
     assert_int_equal(w.seen.len, 4);
     hear(&t, B, &w);
     assert_int_equal(write_at(&t, B, WRITE_PUT, "a", 0).seen.len, 12);
@@ -485,13 +486,13 @@ static void a_cell_that_is_used_again_takes_no_memory(void **state)
     (void)state;
     struct two t;
     two_begin(&t, false);
-    struct writers w = writers_new(&t.mem);
+    struct writer_table w = writer_table_new(&t.mem);
     struct buf meta = buf_new(&t.mem), room = buf_new(&t.mem);
     size_t used = 0;
 
     for (int i = 0; i < 2 * SENT_MAX; i++) {
         both(&t, A, i % 4 ? WRITE_ADD : WRITE_PUT, "5", 0);
-        both(&t, B, i % 8 ? WRITE_DEADLINE : WRITE_PUT, "5", 9000);
+        both(&t, B, i % 8 ? WRITE_EXPIRY : WRITE_PUT, "5", 9000);
         meta.len = 0;
         const struct bytes value = cell_encode(&meta, &room, &t.at[A], &w);
         assert_true(cell_decode(buf_bytes(&meta), value, &w, &t.at[B]));
@@ -503,7 +504,7 @@ static void a_cell_that_is_used_again_takes_no_memory(void **state)
     }
     buf_free(&meta);
     buf_free(&room);
-    writers_free(&w);
+    writer_table_free(&w);
     two_end(&t);
 }
 
@@ -515,16 +516,16 @@ static void a_value_that_is_elsewhere_is_not_read(void **state)
     for (int lww = 0; lww <= 1; lww++) {
         struct two t;
         two_begin(&t, lww);
-        struct writers w = writers_new(&t.mem);
+        struct writer_table w = writer_table_new(&t.mem);
         struct buf meta = buf_new(&t.mem), room = buf_new(&t.mem);
-        struct shown shown;
+        struct visible_state shown;
 
         both(&t, A, WRITE_PUT, "large", 0);
         cell_encode(&meta, &room, &t.at[A], &w);
         const struct bytes large = {NULL, 1 << 30};
         assert_true(cell_decode(buf_bytes(&meta), large, &w, &t.at[A]));
-        write_at(&t, A, WRITE_DEADLINE, NULL, 9000);
-        assert_true(cell_shown(&t.at[A], t.now_ms, &shown));
+        write_at(&t, A, WRITE_EXPIRY, NULL, 9000);
+        assert_true(cell_visible_state(&t.at[A], t.now_ms, &shown));
         assert_int_equal(shown.value->value.len, large.len);
         meta.len = 0;
         const struct bytes value = cell_encode(&meta, &room, &t.at[A], &w);
@@ -534,7 +535,7 @@ static void a_value_that_is_elsewhere_is_not_read(void **state)
 
         buf_free(&meta);
         buf_free(&room);
-        writers_free(&w);
+        writer_table_free(&w);
         two_end(&t);
     }
 }
@@ -544,7 +545,7 @@ static void a_value_that_is_elsewhere_is_not_read(void **state)
 static void check_bytes(struct play *p, struct cell *c, struct bytes meta, struct bytes value)
 {
     if (!cell_decode(meta, value, &p->writers, c)) {
-        assert_true(cell_is_empty(c) && c->row_times.n + c->reg.deadlines.n == 0);
+        assert_true(cell_is_empty(c) && c->row_expiries.n + c->reg.expiries.n == 0);
         return;
     }
     p->meta[1].len = 0;
@@ -554,14 +555,15 @@ static void check_bytes(struct play *p, struct cell *c, struct bytes meta, struc
 
 /* Checks that a write from another site either is refused without any change, or leaves a
  * cell that can be encoded and decoded. */
-static void check_seen(struct play *p, const struct cell *before, struct write w, struct cell *c)
+static void check_seen(struct play *p, const struct cell *before, struct cell_write w,
+                       struct cell *c)
 {
     struct cell was = cell_new(&p->mem, p->lww);
-    const struct vector nothing = vector_new(&p->mem);
+    const struct version_vector nothing = version_vector_new(&p->mem);
 
-    cell_join(&was, before, &nothing, before, &nothing);
-    cell_join(c, before, &nothing, before, &nothing);
-    if (cell_write(c, &w, NULL))
+    cell_merge(&was, before, &nothing, before, &nothing);
+    cell_merge(c, before, &nothing, before, &nothing);
+    if (cell_apply_write(c, &w, NULL))
         play_store(p, c);
     else
         assert_true(play_same(p, c, &was));
@@ -596,7 +598,7 @@ static void bytes_that_are_cut_or_changed_are_refused_or_mean_something(void **s
         }
 
         for (uint32_t j = 0; j < h.n; j++) {
-            struct write w = p.sent[j];
+            struct cell_write w = p.sent[j];
             for (size_t k = 0; w.kind != 0 && k < w.seen.len; k++) {
                 const uint8_t good = p.seen[j].at[k];
                 check_seen(&p, &c, w, &bad);
@@ -625,25 +627,25 @@ static void a_write_that_names_nothing_right_is_refused(void **state)
         struct bytes seen;
     } bad[] = {
         {WRITE_ADD, {0}},
-        {WRITE_DEADLINE, {0}},
+        {WRITE_EXPIRY, {0}},
         {WRITE_ADD, {part, 1}},
         {WRITE_ADD, BYTES_OF("\2\4\2\4")},              /* Two rows. */
         {WRITE_ADD, BYTES_OF("\53\1\0\0\0\0\0\0\0\4")}, /* Another writer's row. */
         {WRITE_PUT, BYTES_OF("\50")},                   /* A sequence number below 1. */
         {WRITE_PUT, BYTES_OF("\6")},                    /* A PUT that lists an expiry time. */
         /* An expiry write with a row that has a floating-point sum. */
-        {WRITE_DEADLINE, BYTES_OF("\4")},
+        {WRITE_EXPIRY, BYTES_OF("\4")},
     };
 
     two_begin(&t, false);
     two_begin(&latest, true);
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        const struct write w = {.kind = bad[i].kind, .dot = dot, .seen = bad[i].seen};
-        assert_false(cell_write(&t.at[A], &w, NULL));
+        const struct cell_write w = {.kind = bad[i].kind, .dot = dot, .seen = bad[i].seen};
+        assert_false(cell_apply_write(&t.at[A], &w, NULL));
     }
-    const struct write add = {.kind = WRITE_ADD, .dot = dot, .seen = {row, 2}};
-    assert_false(cell_write(&latest.at[A], &add, NULL));
-    assert_true(cell_write(&t.at[A], &add, NULL));
+    const struct cell_write add = {.kind = WRITE_ADD, .dot = dot, .seen = {row, 2}};
+    assert_false(cell_apply_write(&latest.at[A], &add, NULL));
+    assert_true(cell_apply_write(&t.at[A], &add, NULL));
     two_end(&t);
     two_end(&latest);
 }
@@ -657,19 +659,19 @@ static uint64_t hash_value(void *ctx, struct bytes value)
 static void each_write_changes_the_digest_at_all_sites_alike(void **state)
 {
     (void)state;
-    const enum write_kind kinds[] = {WRITE_PUT,      WRITE_ADD, WRITE_ADD,
-                                     WRITE_DEADLINE, WRITE_PUT, WRITE_REMOVE};
-    struct cell_digest d = {1, hash_value, NULL, false};
+    const enum write_kind kinds[] = {WRITE_PUT,    WRITE_ADD, WRITE_ADD,
+                                     WRITE_EXPIRY, WRITE_PUT, WRITE_REMOVE};
+    struct cell_digest_params d = {1, hash_value, NULL, false};
     uint64_t last = 0;
     struct two t;
 
     two_begin(&t, false);
     assert_int_equal(cell_digest(&t.at[A], &d), 0);
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
-        both(&t, i % 2, kinds[i], "7", kinds[i] == WRITE_DEADLINE ? 5000 : 0);
+        both(&t, i % 2, kinds[i], "7", kinds[i] == WRITE_EXPIRY ? 5000 : 0);
         const uint64_t digest = cell_digest(&t.at[A], &d);
         assert_true(digest != last && digest == cell_digest(&t.at[B], &d));
-        assert_int_equal(d.timed, i >= 3);
+        assert_int_equal(d.has_ttl, i >= 3);
         last = digest;
     }
     assert_int_equal(last, 0);

@@ -16,15 +16,15 @@ enum { STATES_MAX = 64, SPARE = 3 };
 
 /* A write in replicated form. */
 struct change {
-    struct tally more;
-    struct tally seen[SITES_MAX];
+    struct increment_sum more;
+    struct increment_sum seen[SITES_MAX];
     uint32_t n_seen;
 };
 
 struct site {
     writes heard;
     struct counter counter;
-    struct vector seen;
+    struct version_vector seen;
 };
 
 struct play {
@@ -32,23 +32,23 @@ struct play {
     const struct history *h;
     struct change changes[WRITES_MAX];
     struct site sites[STATES_MAX], spare[SPARE];
-    struct writers writers;
+    struct writer_table writers;
     /* The causally stable writes, which every site had before writing more. */
     writes base;
 };
 
-static struct tally next_tally(const struct counter *c, struct dot dot, struct amount more)
+static struct increment_sum next_tally(const struct counter *c, struct dot dot, struct amount more)
 {
-    return counter_next(counter_row(c, dot.writer), dot, more);
+    return counter_next_sum(counter_newest_row(c, dot.writer), dot, more);
 }
 
 static void begin(struct play *p)
 {
     p->mem = mem_for_test();
-    p->writers = writers_new(&p->mem);
+    p->writers = writer_table_new(&p->mem);
     for (uint32_t i = 0; i < STATES_MAX + SPARE; i++) {
         struct site *s = i < STATES_MAX ? &p->sites[i] : &p->spare[i - STATES_MAX];
-        *s = (struct site){0, counter_new(&p->mem), vector_new(&p->mem)};
+        *s = (struct site){0, counter_new(&p->mem), version_vector_new(&p->mem)};
     }
 }
 
@@ -57,9 +57,9 @@ static void end(struct play *p)
     for (uint32_t i = 0; i < STATES_MAX + SPARE; i++) {
         struct site *s = i < STATES_MAX ? &p->sites[i] : &p->spare[i - STATES_MAX];
         counter_free(&s->counter);
-        vector_free(&s->seen);
+        version_vector_free(&s->seen);
     }
-    writers_free(&p->writers);
+    writer_table_free(&p->writers);
     assert_int_equal(p->mem.used, 0);
 }
 
@@ -71,15 +71,15 @@ static struct amount amount_of(const struct history *h, uint32_t i)
 {
     const bool part = h->at[i].kind == ADD_PART;
 
-    return (struct amount){part ? 0 : (whole_t)1 << 2 * i, part ? i + 0.5 : 0};
+    return (struct amount){part ? 0 : (counter_int_t)1 << 2 * i, part ? i + 0.5 : 0};
 }
 
 static void apply(struct counter *c, const struct change *by)
 {
     if (by->more.n > 0)
-        counter_add(c, &by->more, NULL, 0);
+        counter_apply_increment(c, &by->more, NULL, 0);
     else
-        counter_take(c, by->seen, by->n_seen);
+        counter_apply_reset(c, by->seen, by->n_seen);
 }
 
 /* Applies the writes of `set` that are not in `heard`. `seed` selects a random causal
@@ -110,8 +110,8 @@ static void forget(const struct play *p, struct counter *c)
 
     hear(p, p->base, 0, &then);
     for (uint32_t i = 0; i < then.n; i++)
-        if (then.at[i].gone_n == then.at[i].all.n)
-            counter_forget(c, (struct dot){then.at[i].all.writer, then.at[i].all.n});
+        if (then.at[i].reset_seq == then.at[i].total.n)
+            counter_remove_reset_row(c, (struct dot){then.at[i].total.writer, then.at[i].total.n});
     counter_free(&then);
 }
 
@@ -129,7 +129,7 @@ static void play(struct play *p, const struct history *h)
         if (p->base != 0 && i % 2 && !has(p->base, i)) forget(p, &seen);
         if (h->at[i].kind != TAKE) c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
         for (uint32_t j = 0; h->at[i].kind == TAKE && j < seen.n; j++)
-            c->seen[c->n_seen++] = seen.at[j].all;
+            c->seen[c->n_seen++] = seen.at[j].total;
     }
     counter_free(&seen);
 }
@@ -144,14 +144,15 @@ static bool is_as_model(const struct play *p, const struct counter *c, writes se
         for (uint32_t by = 0; by < p->h->n; by++)
             if (has(set, by) && p->h->at[by].kind == TAKE && has(p->h->at[by].past, i))
                 counts = false;
-        if (counts) want = amount_plus(want, amount_of(p->h, i));
+        if (counts) want = amount_add(want, amount_of(p->h, i));
     }
-    return sum.whole == want.whole && sum.part >= want.part && sum.part <= want.part;
+    return sum.integer == want.integer && sum.floating >= want.floating &&
+           sum.floating <= want.floating;
 }
 
 static bool is_same_amount(struct amount a, struct amount b)
 {
-    return a.whole == b.whole && memcmp(&a.part, &b.part, sizeof a.part) == 0;
+    return a.integer == b.integer && memcmp(&a.floating, &b.floating, sizeof a.floating) == 0;
 }
 
 static bool is_equal(const struct counter *a, const struct counter *b)
@@ -159,9 +160,10 @@ static bool is_equal(const struct counter *a, const struct counter *b)
     if (a->n != b->n) return false;
     for (uint32_t i = 0; i < a->n; i++) {
         const struct counter_row *x = &a->at[i], *y = &b->at[i];
-        if (x->all.writer != y->all.writer || x->all.since != y->all.since) return false;
-        if (x->all.n != y->all.n || x->gone_n != y->gone_n) return false;
-        if (!is_same_amount(x->all.sum, y->all.sum) || !is_same_amount(x->gone, y->gone))
+        if (x->total.writer != y->total.writer || x->total.since != y->total.since) return false;
+        if (x->total.n != y->total.n || x->reset_seq != y->reset_seq) return false;
+        if (!is_same_amount(x->total.sum, y->total.sum) ||
+            !is_same_amount(x->reset_sum, y->reset_sum))
             return false;
     }
     return true;
@@ -180,7 +182,7 @@ static void site_join(const struct play *p, struct site *out, const struct site 
                       const struct site *b)
 {
     out->heard = a->heard | b->heard;
-    counter_join(&out->counter, &a->counter, &a->seen, &b->counter, &b->seen);
+    counter_merge(&out->counter, &a->counter, &a->seen, &b->counter, &b->seen);
     history_vector(p->h, out->heard, &out->seen);
 }
 
@@ -346,7 +348,7 @@ static void take(struct three *t, uint32_t site)
 
     t->writes[site]++;
     for (uint32_t i = 0; i < t->at[site].n; i++)
-        c.seen[c.n_seen++] = t->at[site].at[i].all;
+        c.seen[c.n_seen++] = t->at[site].at[i].total;
     send(t, site, &c);
 }
 
@@ -365,8 +367,8 @@ static void assert_rest(struct three *t, int64_t whole, double part)
     sync(t);
     for (int i = A; i <= C; i++) {
         const struct amount sum = counter_sum(&t->at[i]);
-        assert_true(sum.whole == whole);
-        assert_memory_equal(&sum.part, &part, sizeof part);
+        assert_true(sum.integer == whole);
+        assert_memory_equal(&sum.floating, &part, sizeof part);
         counter_free(&t->at[i]);
     }
     assert_int_equal(t->mem.used, 0);
@@ -436,23 +438,24 @@ static void a_sum_is_bounded_only_as_it_is_read(void **state)
     bool bounded;
 
     for (uint64_t writer = 1; writer <= 2; writer++) { /* Scenario C9. */
-        const struct amount more = {(whole_t)1 << 62, 0};
-        const struct tally t = next_tally(&c, (struct dot){writer, 1}, more);
-        counter_add(&c, &t, NULL, 0);
+        const struct amount more = {(counter_int_t)1 << 62, 0};
+        const struct increment_sum t = next_tally(&c, (struct dot){writer, 1}, more);
+        counter_apply_increment(&c, &t, NULL, 0);
     }
-    assert_true(amount_bound(counter_sum(&c), &bounded) == INT64_MAX);
+    assert_true(amount_clamp_i64(counter_sum(&c), &bounded) == INT64_MAX);
     assert_true(bounded);
-    const struct amount less = {-((whole_t)1 << 62), 0};
-    const struct tally t = next_tally(&c, (struct dot){2, 2}, less);
-    counter_add(&c, &t, NULL, 0);
-    assert_true(amount_bound(counter_sum(&c), &bounded) == INT64_C(1) << 62);
+    const struct amount less = {-((counter_int_t)1 << 62), 0};
+    const struct increment_sum t = next_tally(&c, (struct dot){2, 2}, less);
+    counter_apply_increment(&c, &t, NULL, 0);
+    assert_true(amount_clamp_i64(counter_sum(&c), &bounded) == INT64_C(1) << 62);
     assert_false(bounded);
-    assert_true(amount_bound((struct amount){-((whole_t)1 << 63) - 1, 0}, &bounded) == INT64_MIN);
+    assert_true(amount_clamp_i64((struct amount){-((counter_int_t)1 << 63) - 1, 0}, &bounded) ==
+                INT64_MIN);
     assert_true(bounded);
     counter_free(&c);
 
-    const struct amount most = {0, DBL_MAX}, both = amount_plus(most, most);
-    assert_memory_equal(&both.part, &most.part, sizeof both.part);
+    const struct amount most = {0, DBL_MAX}, both = amount_add(most, most);
+    assert_memory_equal(&both.floating, &most.floating, sizeof both.floating);
 }
 
 /* Scenario C12. The last increment comes from a new writer, as after a restart from an
@@ -463,18 +466,18 @@ static void an_older_addition_changes_nothing(void **state)
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    const struct tally first = next_tally(&c, (struct dot){1, 1}, one);
+    const struct increment_sum first = next_tally(&c, (struct dot){1, 1}, one);
 
-    counter_add(&c, &first, NULL, 0);
-    counter_add(&c, &first, NULL, 0);
-    assert_true(counter_sum(&c).whole == 1);
-    const struct tally second = next_tally(&c, (struct dot){1, 2}, one);
-    counter_add(&c, &second, NULL, 0);
-    counter_add(&c, &first, NULL, 0);
-    assert_true(counter_sum(&c).whole == 2);
-    const struct tally other = next_tally(&c, (struct dot){2, 1}, (struct amount){5, 0});
-    counter_add(&c, &other, NULL, 0);
-    assert_true(counter_sum(&c).whole == 7);
+    counter_apply_increment(&c, &first, NULL, 0);
+    counter_apply_increment(&c, &first, NULL, 0);
+    assert_true(counter_sum(&c).integer == 1);
+    const struct increment_sum second = next_tally(&c, (struct dot){1, 2}, one);
+    counter_apply_increment(&c, &second, NULL, 0);
+    counter_apply_increment(&c, &first, NULL, 0);
+    assert_true(counter_sum(&c).integer == 2);
+    const struct increment_sum other = next_tally(&c, (struct dot){2, 1}, (struct amount){5, 0});
+    counter_apply_increment(&c, &other, NULL, 0);
+    assert_true(counter_sum(&c).integer == 7);
     counter_free(&c);
 }
 
@@ -492,15 +495,16 @@ static void a_write_may_add_and_take_several_times(void **state)
         for (uint64_t i = 0; i < 12; i++) {
             const struct dot dot = {1, 1 + i / 4};
             if (prng_chance(&p, 600)) {
-                const struct tally t = next_tally(&c, dot, (struct amount){(whole_t)(i + 1), 0});
-                counter_add(&c, &t, NULL, 0);
+                const struct increment_sum t = next_tally(
+                    &c, dot, (struct amount){(counter_int_t)(i + 1), 0});
+                counter_apply_increment(&c, &t, NULL, 0);
                 want += (int64_t)i + 1;
             } else if (c.n > 0) {
-                const struct tally seen = c.at[0].all;
-                counter_take(&c, &seen, 1);
+                const struct increment_sum seen = c.at[0].total;
+                counter_apply_reset(&c, &seen, 1);
                 want = 0;
             }
-            assert_true(counter_sum(&c).whole == want);
+            assert_true(counter_sum(&c).integer == want);
         }
         counter_free(&c);
     }
@@ -514,16 +518,16 @@ static void only_a_row_without_rest_is_forgotten(void **state)
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    struct tally t = next_tally(&c, (struct dot){1, 1}, one);
+    struct increment_sum t = next_tally(&c, (struct dot){1, 1}, one);
 
-    counter_add(&c, &t, NULL, 0);
-    counter_forget(&c, (struct dot){1, 1});
-    assert_non_null(counter_row(&c, 1));
-    counter_take(&c, &t, 1);
-    counter_forget(&c, (struct dot){1, 2});
-    assert_non_null(counter_row(&c, 1));
-    counter_forget(&c, (struct dot){1, 1});
-    assert_null(counter_row(&c, 1));
+    counter_apply_increment(&c, &t, NULL, 0);
+    counter_remove_reset_row(&c, (struct dot){1, 1});
+    assert_non_null(counter_newest_row(&c, 1));
+    counter_apply_reset(&c, &t, 1);
+    counter_remove_reset_row(&c, (struct dot){1, 2});
+    assert_non_null(counter_newest_row(&c, 1));
+    counter_remove_reset_row(&c, (struct dot){1, 1});
+    assert_null(counter_newest_row(&c, 1));
     t = next_tally(&c, (struct dot){1, 2}, one);
     assert_int_equal(t.since, 2);
     counter_free(&c);
@@ -564,7 +568,7 @@ static void bytes_are_read_as_written_and_bad_ones_refused(void **state)
         counter_encode(&out, &p.spare[0].counter, &p.writers);
         struct cursor in = cursor_of(buf_bytes(&out));
         assert_true(counter_decode(&in, &p.writers, &p.spare[1].counter));
-        assert_int_equal(cursor_left(&in), 0);
+        assert_int_equal(cursor_remaining(&in), 0);
         assert_true(is_equal(&p.spare[0].counter, &p.spare[1].counter));
 
         for (size_t at = 0; at < out.len; at++) {
@@ -584,15 +588,17 @@ static void the_largest_and_smallest_sums_come_back(void **state)
 {
     (void)state;
     static struct play p;
-    const whole_t most = (whole_t)(~(__extension__(unsigned __int128) 0) >> 1);
-    const whole_t sums[] = {0, 1, -1, 63, 64, -64, -65, INT64_MAX, INT64_MIN, most, -most - 1};
+    const counter_int_t most = (counter_int_t)(~(__extension__(unsigned __int128) 0) >> 1);
+    const counter_int_t sums[] = {0,   1,         -1,        63,   64,       -64,
+                                  -65, INT64_MAX, INT64_MIN, most, -most - 1};
 
     begin(&p);
     for (size_t i = 0; i < sizeof sums / sizeof *sums; i++) {
         struct counter *c = &p.spare[0].counter;
         struct buf out = buf_new(&p.mem);
         c->n = 0;
-        counter_add(c, &(struct tally){1, 1, UINT64_MAX, {sums[i], -0.0}}, NULL, 0);
+        counter_apply_increment(c, &(struct increment_sum){1, 1, UINT64_MAX, {sums[i], -0.0}}, NULL,
+                                0);
         counter_encode(&out, c, &p.writers);
         struct cursor in = cursor_of(buf_bytes(&out));
         assert_true(counter_decode(&in, &p.writers, &p.spare[1].counter));
@@ -627,7 +633,7 @@ static void a_row_has_one_form(void **state)
     struct counter *c = &p.spare[0].counter;
 
     begin(&p);
-    writers_place(&p.writers, 1);
+    writer_table_intern(&p.writers, 1);
     struct cursor in = cursor_of((struct bytes){most, sizeof most});
     assert_true(counter_decode(&in, &p.writers, c));
     uint8_t more[sizeof most];

@@ -9,29 +9,29 @@
 enum { SMALL = 27, WRITERS = 40 };
 
 /* Returns the i-th of the 27 vectors that have three writers with 0 to 2 writes each. */
-static struct vector small(struct mem *mem, uint64_t i)
+static struct version_vector small(struct mem *mem, uint64_t i)
 {
-    struct vector v = vector_new(mem);
+    struct version_vector v = version_vector_new(mem);
 
-    vector_raise(&v, (struct dot){UINT64_MAX, i / 9});
-    vector_raise(&v, (struct dot){1, i % 3});
-    vector_raise(&v, (struct dot){7, i / 3 % 3});
+    version_vector_advance(&v, (struct dot){UINT64_MAX, i / 9});
+    version_vector_advance(&v, (struct dot){1, i % 3});
+    version_vector_advance(&v, (struct dot){7, i / 3 % 3});
     return v;
 }
 
-static bool is_equal(const struct vector *a, const struct vector *b)
+static bool is_equal(const struct version_vector *a, const struct version_vector *b)
 {
     if (a->n != b->n) return false;
     for (uint32_t i = 0; i < a->n; i++)
-        if (dot_order(a->at[i], b->at[i]) != 0) return false;
+        if (dot_compare(a->at[i], b->at[i]) != 0) return false;
     return true;
 }
 
-static struct vector joined(const struct vector *a, const struct vector *b)
+static struct version_vector joined(const struct version_vector *a, const struct version_vector *b)
 {
-    struct vector v = vector_copy(a->mem, a);
+    struct version_vector v = version_vector_copy(a->mem, a);
 
-    vector_join(&v, b);
+    version_vector_merge(&v, b);
     return v;
 }
 
@@ -39,27 +39,27 @@ static void joins_are_commutative_associative_and_idempotent(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct vector all[SMALL];
+    struct version_vector all[SMALL];
 
     for (uint64_t i = 0; i < SMALL; i++)
         all[i] = small(&mem, i);
     for (uint32_t i = 0; i < SMALL * SMALL * SMALL; i++) {
-        const struct vector *a = &all[i % SMALL], *b = &all[i / SMALL % SMALL],
-                            *c = &all[i / SMALL / SMALL];
-        struct vector ab = joined(a, b), ba = joined(b, a), bc = joined(b, c);
-        struct vector ab_c = joined(&ab, c), a_bc = joined(a, &bc), again = joined(&ab, a);
+        const struct version_vector *a = &all[i % SMALL], *b = &all[i / SMALL % SMALL],
+                                    *c = &all[i / SMALL / SMALL];
+        struct version_vector ab = joined(a, b), ba = joined(b, a), bc = joined(b, c);
+        struct version_vector ab_c = joined(&ab, c), a_bc = joined(a, &bc), again = joined(&ab, a);
 
         assert_true(is_equal(&ab, &ba));
         assert_true(is_equal(&ab_c, &a_bc));
         assert_true(is_equal(&ab, &again));
-        assert_true(vector_covers(&ab, a) && vector_covers(&ab, b));
-        assert_int_equal(vector_covers(a, b), is_equal(a, &ab));
-        struct vector *const made[] = {&ab, &ba, &bc, &ab_c, &a_bc, &again};
+        assert_true(version_vector_covers(&ab, a) && version_vector_covers(&ab, b));
+        assert_int_equal(version_vector_covers(a, b), is_equal(a, &ab));
+        struct version_vector *const made[] = {&ab, &ba, &bc, &ab_c, &a_bc, &again};
         for (int j = 0; j < 6; j++)
-            vector_free(made[j]);
+            version_vector_free(made[j]);
     }
     for (uint64_t i = 0; i < SMALL; i++)
-        vector_free(&all[i]);
+        version_vector_free(&all[i]);
     assert_int_equal(mem.used, 0);
 }
 
@@ -71,23 +71,23 @@ static void random_raises_agree_with_an_array(void **state)
     struct prng p = prng_seed(1);
 
     for (int round = 0; round < 50; round++) {
-        struct vector v = vector_new(&mem);
+        struct version_vector v = version_vector_new(&mem);
         uint64_t model[WRITERS] = {0};
 
         for (int i = 0; i < 300; i++) {
             const uint64_t writer = prng_below(&p, WRITERS);
             const struct dot d = {writer << 32, prng_below(&p, 50)};
-            assert_int_equal(vector_next(&v, d), model[writer] + 1 == d.n);
-            assert_int_equal(vector_sees(&v, d), model[writer] >= d.n);
-            vector_raise(&v, d);
+            assert_int_equal(version_vector_is_next(&v, d), model[writer] + 1 == d.n);
+            assert_int_equal(version_vector_includes(&v, d), model[writer] >= d.n);
+            version_vector_advance(&v, d);
             if (model[writer] < d.n) model[writer] = d.n;
-            assert_int_equal(vector_of(&v, d.writer), model[writer]);
+            assert_int_equal(version_vector_get(&v, d.writer), model[writer]);
         }
         for (uint32_t i = 0; i < v.n; i++) {
             assert_true(v.at[i].n > 0);
             assert_true(i == 0 || v.at[i - 1].writer < v.at[i].writer);
         }
-        vector_free(&v);
+        version_vector_free(&v);
     }
     assert_int_equal(mem.used, 0);
 }
@@ -96,23 +96,23 @@ static void a_vector_is_read_as_it_was_written(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct vector back = vector_new(&mem);
+    struct version_vector back = version_vector_new(&mem);
 
     for (uint64_t i = 0; i < SMALL; i++) {
-        struct vector v = small(&mem, i);
+        struct version_vector v = small(&mem, i);
         struct buf out = buf_new(&mem);
-        vector_encode(&out, &v);
+        version_vector_encode(&out, &v);
         for (size_t len = 0; len <= out.len; len++) {
             struct cursor in = cursor_of((struct bytes){out.at, len});
-            assert_int_equal(vector_decode(&in, &back), len == out.len);
-            assert_int_equal(cursor_left(&in), len == out.len ? 0 : len);
+            assert_int_equal(version_vector_decode(&in, &back), len == out.len);
+            assert_int_equal(cursor_remaining(&in), len == out.len ? 0 : len);
             assert_int_equal(back.n, len == out.len ? v.n : 0);
         }
         assert_true(is_equal(&v, &back));
         buf_free(&out);
-        vector_free(&v);
+        version_vector_free(&v);
     }
-    vector_free(&back);
+    version_vector_free(&back);
     assert_int_equal(mem.used, 0);
 }
 
@@ -139,16 +139,16 @@ static void a_vector_has_one_form(void **state)
         {2, {1, 0}, {2, 1}, false}, {UINT64_MAX, {1, 1}, {2, 1}, false},
     };
     struct mem mem = mem_for_test();
-    struct vector v = vector_new(&mem);
+    struct version_vector v = version_vector_new(&mem);
     struct buf out = buf_new(&mem);
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         put_rows(&out, cases[i].count, cases[i].a, cases[i].b);
         struct cursor in = cursor_of(buf_bytes(&out));
-        assert_int_equal(vector_decode(&in, &v), cases[i].good);
+        assert_int_equal(version_vector_decode(&in, &v), cases[i].good);
     }
     buf_free(&out);
-    vector_free(&v);
+    version_vector_free(&v);
     assert_int_equal(mem.used, 0);
 }
 
@@ -156,22 +156,22 @@ static void a_writer_keeps_its_place(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct writers w = writers_new(&mem), loaded = writers_new(&mem);
+    struct writer_table w = writer_table_new(&mem), loaded = writer_table_new(&mem);
     uint64_t writer;
 
     for (uint64_t i = 0; i < 1000; i++)
-        assert_int_equal(writers_place(&w, i * i << 20), i);
+        assert_int_equal(writer_table_intern(&w, i * i << 20), i);
     for (uint32_t i = 0; i < w.n; i++)
-        assert_int_equal(writers_place(&loaded, w.at[i]), i);
+        assert_int_equal(writer_table_intern(&loaded, w.at[i]), i);
     for (uint64_t i = 0; i < 1000; i++) {
-        assert_int_equal(writers_place(&w, i * i << 20), i);
-        assert_true(writers_at(&loaded, i, &writer));
+        assert_int_equal(writer_table_intern(&w, i * i << 20), i);
+        assert_true(writer_table_get(&loaded, i, &writer));
         assert_true(writer == i * i << 20);
     }
-    assert_false(writers_at(&w, 1000, &writer));
-    assert_false(writers_at(&w, UINT64_MAX, &writer));
-    writers_free(&w);
-    writers_free(&loaded);
+    assert_false(writer_table_get(&w, 1000, &writer));
+    assert_false(writer_table_get(&w, UINT64_MAX, &writer));
+    writer_table_free(&w);
+    writer_table_free(&loaded);
     assert_int_equal(mem.used, 0);
 }
 

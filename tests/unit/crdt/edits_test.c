@@ -10,7 +10,7 @@ enum { BYTES = 64 };
 struct replica {
     uint8_t value[BYTES];
     struct buf rule;
-    struct version version;
+    struct value_version version;
 };
 
 struct pair {
@@ -26,7 +26,7 @@ static void pair_begin(struct pair *p, uint8_t fill)
     for (struct replica *r = &p->a; r != NULL; r = r == &p->a ? &p->b : NULL) {
         memset(r->value, fill, BYTES);
         r->rule = buf_new(&p->mem);
-        r->version = (struct version){.dot = {1, 1}, .time = 1, .value = {r->value, BYTES}};
+        r->version = (struct value_version){.dot = {1, 1}, .time = 1, .value = {r->value, BYTES}};
     }
 }
 
@@ -42,19 +42,19 @@ static void take_rule(struct replica *r, struct buf rule)
     buf_free(&r->rule);
     r->rule = rule;
     r->version.rule = buf_bytes(&rule);
-    assert_true(rule_is_sound(r->version.rule));
+    assert_true(merge_rule_is_valid(r->version.rule));
 }
 
 static void set_bit(struct pair *p, struct replica *r, uint32_t bit, bool on)
 {
-    const struct version *old = &r->version;
-    const struct version next = {
+    const struct value_version *old = &r->version;
+    const struct value_version next = {
         .dot = {(r == &p->a ? 1ULL : 2ULL) << 32, 1}, .time = ++p->time, .value = old->value};
     const unsigned mask = 0x80u >> bit % 8;
     struct buf rule = buf_new(&p->mem);
 
-    edits_put_rule(&rule, (struct edited){&p->mem, &old, 1}, &next, &(struct bit_range){bit, 1, on},
-                   1);
+    edits_encode_merge_rule(&rule, (struct bitmap_versions){&p->mem, &old, 1}, &next,
+                            &(struct bit_range){bit, 1, on}, 1);
     r->value[bit / 8] = (uint8_t)(on ? r->value[bit / 8] | mask : r->value[bit / 8] & ~mask);
     r->version = next;
     take_rule(r, rule);
@@ -74,12 +74,12 @@ static void copy_to_b(struct pair *p)
  * last byte of the result. B's version must be the later one. */
 static void expect_merge(struct pair *p, bool exact, uint8_t first, uint8_t last)
 {
-    const struct version *at[] = {&p->a.version, &p->b.version};
-    const struct edited both = {&p->mem, at, 2};
+    const struct value_version *at[] = {&p->a.version, &p->b.version};
+    const struct bitmap_versions both = {&p->mem, at, 2};
     struct buf out = buf_new(&p->mem);
 
-    edits_merge(&out, both);
-    assert_int_equal(edits_lose_nothing(both), exact);
+    edits_merge_versions(&out, both);
+    assert_int_equal(edits_merge_is_lossless(both), exact);
     assert_int_equal(out.len, BYTES);
     assert_int_equal(out.at[0], first);
     assert_int_equal(out.at[BYTES - 1], last);
@@ -95,7 +95,7 @@ static void any_number_of_set_bits_merge_with_a_short_history(void **state)
     for (uint32_t bit = 0; bit < BYTES * 8; bit++)
         set_bit(&p, bit % 2 == 0 ? &p.a : &p.b, bit, true);
     expect_merge(&p, true, 0xff, 0xff);
-    assert_in_range(p.a.rule.len, 1, 30 + EDITS_SETS_MAX * 6);
+    assert_in_range(p.a.rule.len, 1, 30 + EDITS_SET_ONLY_MAX * 6);
     pair_end(&p);
 }
 
@@ -150,13 +150,13 @@ static void malformed_rules_are_refused(void **state)
 
     pair_begin(&p, 0);
     set_bit(&p, &p.a, 0, true);
-    assert_false(rule_is_sound((struct bytes){p.a.rule.at, p.a.rule.len - 1}));
+    assert_false(merge_rule_is_valid((struct bytes){p.a.rule.at, p.a.rule.len - 1}));
     /* Set a server index that is not in the rule's list of servers. */
     p.a.rule.at[p.a.rule.len - 4] = 1;
-    assert_false(rule_is_sound(buf_bytes(&p.a.rule)));
-    assert_false(rule_is_sound(BYTES_OF("")));
-    assert_false(rule_is_sound(BYTES_OF("\5")));
-    assert_false(rule_is_sound(BYTES_OF("\1\1")));
+    assert_false(merge_rule_is_valid(buf_bytes(&p.a.rule)));
+    assert_false(merge_rule_is_valid(BYTES_OF("")));
+    assert_false(merge_rule_is_valid(BYTES_OF("\5")));
+    assert_false(merge_rule_is_valid(BYTES_OF("\1\1")));
     pair_end(&p);
 }
 

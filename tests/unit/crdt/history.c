@@ -39,11 +39,11 @@ void history_hear_all(struct history *h)
         h->heard[site] = all_of(h);
 }
 
-void history_vector(const struct history *h, writes set, struct vector *out)
+void history_vector(const struct history *h, writes set, struct version_vector *out)
 {
     out->n = 0;
     for (uint32_t i = 0; i < h->n; i++)
-        if (has(set, i)) vector_raise(out, h->at[i].dot);
+        if (has(set, i)) version_vector_advance(out, h->at[i].dot);
 }
 
 static bool is_closed(const struct history *h, writes set)

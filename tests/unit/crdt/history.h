@@ -60,7 +60,7 @@ void history_hear(struct history *h, uint32_t site, writes heard);
 void history_hear_all(struct history *h); /* Delivers all writes to all sites. */
 
 /* Sets `out` to the version vector of the writes in `set`. */
-void history_vector(const struct history *h, writes set, struct vector *out);
+void history_vector(const struct history *h, writes set, struct version_vector *out);
 /* Stores all closed sets that contain `base` in `out`, and returns their number. */
 uint32_t history_closed(const struct history *h, writes base, writes out[]);
 /* Returns a write from `left` that can be applied next by a site that has the writes

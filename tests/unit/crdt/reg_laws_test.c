@@ -43,7 +43,7 @@ static uint32_t look_at_pairs(struct play *p, const struct history *h)
             struct reg *joined = &p->spare[0].reg;
             while (both->heard != (a->heard | b->heard))
                 both++;
-            reg_join(joined, &a->reg, &a->seen, &b->reg, &b->seen);
+            reg_merge(joined, &a->reg, &a->seen, &b->reg, &b->seen);
             assert_true(is_same_reg(joined, &both->reg));
         }
     return n;
@@ -126,11 +126,12 @@ static void joins_of_larger_histories_hold_what_all_have_heard(void **state)
 
 /* ---- removing causally stable tombstones ---- */
 
-static void forget(struct reg *r, const struct vector *settled)
+static void forget(struct reg *r, const struct version_vector *settled)
 {
     const struct dot last = r->n > 0 ? r->at[0].dot : (struct dot){0};
 
-    if (r->n > 0 && r->at[0].gone && vector_sees(settled, last)) reg_remove(r, &last, 1);
+    if (r->n > 0 && r->at[0].is_tombstone && version_vector_includes(settled, last))
+        reg_remove_versions(r, &last, 1);
 }
 
 /* Merges two sites, of which only one has removed the tombstones that all sites have
@@ -150,8 +151,8 @@ static void look_behind(const struct history *h, void *ctx)
             site_hear(p, &s[0], closed[i]);
             site_hear(p, &s[1], closed[j]);
             forget(&s[0].reg, &s[2].seen);
-            reg_join(&p->sites[0].reg, &s[0].reg, &s[0].seen, &s[1].reg, &s[1].seen);
-            reg_join(&p->sites[1].reg, &s[1].reg, &s[1].seen, &s[0].reg, &s[0].seen);
+            reg_merge(&p->sites[0].reg, &s[0].reg, &s[0].seen, &s[1].reg, &s[1].seen);
+            reg_merge(&p->sites[1].reg, &s[1].reg, &s[1].seen, &s[0].reg, &s[0].seen);
             assert_true(is_same_reg(&p->sites[0].reg, &p->sites[1].reg));
 
             site_hear(p, &s[0], closed[i] | closed[j]);

@@ -81,19 +81,19 @@ static uint32_t next_dot(const struct play *p, writes set, const struct dot *fro
 
     for (uint32_t i = 0; i < p->h->n; i++) {
         const struct dot dot = p->h->at[i].dot;
-        if (!has(set, i) || (from != NULL && dot_order(dot, *from) <= 0)) continue;
-        if (next == NONE || dot_order(dot, p->h->at[next].dot) < 0) next = i;
+        if (!has(set, i) || (from != NULL && dot_compare(dot, *from) <= 0)) continue;
+        if (next == NONE || dot_compare(dot, p->h->at[next].dot) < 0) next = i;
     }
     return next;
 }
 
-static bool is_version(const struct play *p, const struct version *v, uint32_t i)
+static bool is_version(const struct play *p, const struct value_version *v, uint32_t i)
 {
     const struct event *w = &p->h->at[i];
 
-    if (dot_order(v->dot, w->dot) != 0 || v->time != w->time) return false;
-    if (w->kind == DEL) return v->gone && v->value.len == 0;
-    return !v->gone && v->value.len == 1 && *v->value.at == letters[i];
+    if (dot_compare(v->dot, w->dot) != 0 || v->time != w->time) return false;
+    if (w->kind == DEL) return v->is_tombstone && v->value.len == 0;
+    return !v->is_tombstone && v->value.len == 1 && *v->value.at == letters[i];
 }
 
 bool play_agrees(const struct play *p, const struct reg *r, writes set)
@@ -109,25 +109,26 @@ bool play_agrees(const struct play *p, const struct reg *r, writes set)
         const struct dot *from = NULL;
         uint32_t j;
         for (; (j = next_dot(p, ends, from)) != NONE; from = &p->h->at[j].dot) {
-            if (n_deadlines == r->deadlines.n) return false;
-            const struct deadline *d = &r->deadlines.at[n_deadlines++];
-            if (dot_order(d->of, p->h->at[i].dot) || dot_order(d->dot, p->h->at[j].dot) ||
-                d->time != p->h->at[j].time || d->ms != p->changes[j].deadline.ms)
+            if (n_deadlines == r->expiries.n) return false;
+            const struct part_expiry *d = &r->expiries.at[n_deadlines++];
+            if (dot_compare(d->part, p->h->at[i].dot) || dot_compare(d->dot, p->h->at[j].dot) ||
+                d->time != p->h->at[j].time ||
+                d->expires_at_ms != p->changes[j].deadline.expires_at_ms)
                 return false;
         }
     }
-    return n == r->n && n_deadlines == r->deadlines.n;
+    return n == r->n && n_deadlines == r->expiries.n;
 }
 
 /* ---- creating and applying writes ---- */
 
 static void apply(struct reg *r, const struct change *c)
 {
-    if (c->puts) reg_put(r, &c->version, c->replaced, c->n_replaced);
+    if (c->puts) reg_apply_write(r, &c->version, c->replaced, c->n_replaced);
     for (uint32_t i = 0; i < c->n_of; i++) {
-        struct deadline d = c->deadline;
-        d.of = c->of[i];
-        reg_deadline(r, &d, c->ended, c->n_ended);
+        struct part_expiry d = c->deadline;
+        d.part = c->of[i];
+        reg_set_expiry(r, &d, c->ended, c->n_ended);
     }
 }
 
@@ -135,7 +136,7 @@ void play_hear(const struct play *p, writes set, uint64_t seed, struct reg *out)
 {
     struct prng turns = prng_seed(seed);
 
-    out->n = out->deadlines.n = 0;
+    out->n = out->expiries.n = 0;
     for (writes heard = 0; heard != set;) {
         const uint64_t turn = seed == 0 ? 0 : prng_next(&turns);
         const uint32_t i = history_next(p->h, heard, set & ~heard, turn);
@@ -147,31 +148,31 @@ void play_hear(const struct play *p, writes set, uint64_t seed, struct reg *out)
 static void add_dot(struct dot *dots, uint32_t *n, struct dot dot)
 {
     for (uint32_t i = 0; i < *n; i++)
-        if (dot_order(dots[i], dot) == 0) return;
+        if (dot_compare(dots[i], dot) == 0) return;
     dots[(*n)++] = dot;
 }
 
 static void make_change(struct play *p, uint32_t i, const struct reg *seen)
 {
     const struct event *w = &p->h->at[i];
-    const struct version *shown = reg_shown(seen, 0);
+    const struct value_version *shown = reg_visible_version(seen, 0);
     struct change *c = &p->changes[i];
 
     c->n_replaced = c->n_of = c->n_ended = 0;
     c->puts = w->kind != EXPIRE && w->kind != PERSIST;
-    c->version = (struct version){w->dot, w->time, w->kind == DEL, {0}, {0}};
+    c->version = (struct value_version){w->dot, w->time, w->kind == DEL, {0}, {0}};
     if (w->kind != DEL) c->version.value = (struct bytes){&letters[i], 1};
     for (uint32_t j = 0; j < seen->n && !p->lww && w->kind != ADD; j++)
         if (j == 0 || w->kind != RESOLVE) c->replaced[c->n_replaced++] = seen->at[j].dot;
 
-    c->deadline = (struct deadline){{0}, w->dot, w->time, (i * 7 % 5 + 1) * 100};
-    if (w->kind == PERSIST) c->deadline.ms = INT64_MAX;
+    c->deadline = (struct part_expiry){{0}, w->dot, w->time, (i * 7 % 5 + 1) * 100};
+    if (w->kind == PERSIST) c->deadline.expires_at_ms = INT64_MAX;
     if (w->kind == SET_EX) c->of[c->n_of++] = w->dot;
     if (w->kind == PERSIST && shown != NULL) c->of[c->n_of++] = shown->dot;
     for (uint32_t j = 0; j < seen->n && w->kind == EXPIRE; j++)
         c->of[c->n_of++] = seen->at[j].dot;
-    for (uint32_t j = 0; j < seen->deadlines.n && !p->lww; j++)
-        add_dot(c->ended, &c->n_ended, seen->deadlines.at[j].dot);
+    for (uint32_t j = 0; j < seen->expiries.n && !p->lww; j++)
+        add_dot(c->ended, &c->n_ended, seen->expiries.at[j].dot);
 }
 
 void play_history(struct play *p, const struct history *h)
@@ -195,20 +196,20 @@ void play_history(struct play *p, const struct history *h)
 
 static struct site site_new(struct play *p)
 {
-    return (struct site){0, reg_new(&p->mem, p->lww), vector_new(&p->mem)};
+    return (struct site){0, reg_new(&p->mem, p->lww), version_vector_new(&p->mem)};
 }
 
 static void site_free(struct site *s)
 {
     reg_free(&s->reg);
-    vector_free(&s->seen);
+    version_vector_free(&s->seen);
 }
 
 void play_begin(struct play *p, bool lww)
 {
     p->lww = lww;
     p->mem = mem_for_test();
-    p->writers = writers_new(&p->mem);
+    p->writers = writer_table_new(&p->mem);
     p->meta = buf_new(&p->mem);
     p->room = buf_new(&p->mem);
     p->histories = 0;
@@ -226,7 +227,7 @@ void play_end(struct play *p)
         site_free(&p->spare[i]);
     buf_free(&p->meta);
     buf_free(&p->room);
-    writers_free(&p->writers);
+    writer_table_free(&p->writers);
     check(p->mem.used == 0);
 }
 
@@ -242,23 +243,23 @@ void site_hear(const struct play *p, struct site *s, writes set)
 void site_join(struct play *p, struct site *out, const struct site *a, const struct site *b)
 {
     out->heard = a->heard | b->heard;
-    reg_join(&out->reg, &a->reg, &a->seen, &b->reg, &b->seen);
+    reg_merge(&out->reg, &a->reg, &a->seen, &b->reg, &b->seen);
     history_vector(p->h, out->heard, &out->seen);
 }
 
 bool is_same_reg(const struct reg *a, const struct reg *b)
 {
-    bool same = a->n == b->n && a->deadlines.n == b->deadlines.n;
+    bool same = a->n == b->n && a->expiries.n == b->expiries.n;
 
     for (uint32_t i = 0; same && i < a->n; i++) {
-        const struct version *x = &a->at[i], *y = &b->at[i];
-        same = dot_order(x->dot, y->dot) == 0 && x->time == y->time && x->gone == y->gone &&
-               bytes_equal(x->value, y->value);
+        const struct value_version *x = &a->at[i], *y = &b->at[i];
+        same = dot_compare(x->dot, y->dot) == 0 && x->time == y->time &&
+               x->is_tombstone == y->is_tombstone && bytes_equal(x->value, y->value);
     }
-    for (uint32_t i = 0; same && i < a->deadlines.n; i++) {
-        const struct deadline *x = &a->deadlines.at[i], *y = &b->deadlines.at[i];
-        same = dot_order(x->of, y->of) == 0 && dot_order(x->dot, y->dot) == 0 &&
-               x->time == y->time && x->ms == y->ms;
+    for (uint32_t i = 0; same && i < a->expiries.n; i++) {
+        const struct part_expiry *x = &a->expiries.at[i], *y = &b->expiries.at[i];
+        same = dot_compare(x->part, y->part) == 0 && dot_compare(x->dot, y->dot) == 0 &&
+               x->time == y->time && x->expires_at_ms == y->expires_at_ms;
     }
     return same;
 }

@@ -16,8 +16,8 @@ enum { NONE = WRITES_MAX };
 
 /* A write in replicated form. */
 struct change {
-    struct version version;
-    struct deadline deadline;
+    struct value_version version;
+    struct part_expiry deadline;
     struct dot replaced[WRITES_MAX], of[WRITES_MAX], ended[WRITES_MAX];
     uint32_t n_replaced, n_of, n_ended;
     bool puts;
@@ -26,7 +26,7 @@ struct change {
 struct site {
     writes heard;
     struct reg reg;
-    struct vector seen;
+    struct version_vector seen;
 };
 
 enum { STATES_MAX = 64, SPARE = 3 };
@@ -40,7 +40,7 @@ struct play {
     writes of[WRITES_MAX];
     /* For each RESOLVE, the replaced version in the model. */
     uint32_t first[WRITES_MAX];
-    struct writers writers;
+    struct writer_table writers;
     struct buf meta, room;
     struct site sites[STATES_MAX], spare[SPARE];
     uint32_t histories;

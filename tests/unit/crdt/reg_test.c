@@ -34,7 +34,7 @@ static const struct reg *outcome(const struct history *h, bool lww)
 static void assert_outcome(const struct history *h, bool lww, int64_t now_ms, const char *want)
 {
     const struct reg *r = outcome(h, lww);
-    const struct version *shown = reg_shown(r, now_ms);
+    const struct value_version *shown = reg_visible_version(r, now_ms);
     char text[WRITES_MAX + 8] = {shown != NULL ? (char)*shown->value.at : '-', 0};
 
     if (r->n > 1) strcat(text, " of ");
@@ -47,7 +47,7 @@ static int64_t shown_until(const struct history *h, bool lww)
 {
     const struct reg *r = outcome(h, lww);
 
-    return reg_deadline_ms(r, reg_shown(r, 0)->dot);
+    return reg_expires_at_ms(r, reg_visible_version(r, 0)->dot);
 }
 
 /* Returns `h` extended by two concurrent writes on A and B, which are then delivered to
@@ -200,14 +200,14 @@ static void a_version_that_is_over_hides_no_other(void **state)
 
 /* ---- one register ---- */
 
-static struct version version(uint64_t writer, uint64_t n, const char *value)
+static struct value_version version(uint64_t writer, uint64_t n, const char *value)
 {
-    return (struct version){{writer, n}, (int64_t)n, false, bytes_of_str(value), {0}};
+    return (struct value_version){{writer, n}, (int64_t)n, false, bytes_of_str(value), {0}};
 }
 
-static void put(struct reg *r, struct version v, const struct dot *context, uint32_t n)
+static void put(struct reg *r, struct value_version v, const struct dot *context, uint32_t n)
 {
-    reg_put(r, &v, context, n);
+    reg_apply_write(r, &v, context, n);
 }
 
 static void a_context_replaces_what_its_client_saw(void **state)
@@ -221,10 +221,10 @@ static void a_context_replaces_what_its_client_saw(void **state)
     put(&r, version(1, 2, "v2"), NULL, 0);
     assert_int_equal(r.n, 2);
 
-    struct version gone = {.dot = {1, 3}, .gone = true}; /* Scenario VV10. */
-    reg_put(&r, &gone, &a1, 1);
+    struct value_version gone = {.dot = {1, 3}, .is_tombstone = true}; /* Scenario VV10. */
+    reg_apply_write(&r, &gone, &a1, 1);
     assert_int_equal(r.n, 1);
-    assert_int_equal(dot_order(r.at[0].dot, a2), 0);
+    assert_int_equal(dot_compare(r.at[0].dot, a2), 0);
 
     put(&r, version(1, 4, "v4"), NULL, 0);
     put(&r, version(1, 5, "v5"), (struct dot[]){a2, {1, 4}}, 2); /* Scenario VV2. */
@@ -278,24 +278,24 @@ static void a_write_may_change_its_own_version(void **state)
 
     for (int lww = 0; lww <= 1; lww++) {
         struct reg r = reg_new(&mem, lww);
-        struct deadline d = {{1, 1}, {1, 1}, 1, 50};
+        struct part_expiry d = {{1, 1}, {1, 1}, 1, 50};
 
         put(&r, version(1, 1, "a"), NULL, 0);
-        reg_deadline(&r, &d, NULL, 0);
-        d.ms = 40;
-        reg_deadline(&r, &d, NULL, 0);
-        assert_int_equal(reg_deadline_ms(&r, d.of), 40);
+        reg_set_expiry(&r, &d, NULL, 0);
+        d.expires_at_ms = 40;
+        reg_set_expiry(&r, &d, NULL, 0);
+        assert_int_equal(reg_expires_at_ms(&r, d.part), 40);
         put(&r, version(1, 1, "b"), NULL, 0);
         assert_int_equal(r.n, 1);
         assert_true(bytes_equal(r.at[0].value, BYTES_OF("b")));
-        assert_true(reg_deadline_ms(&r, d.of) == INT64_MAX);
+        assert_true(reg_expires_at_ms(&r, d.part) == INT64_MAX);
 
-        const struct version gone = {.dot = {1, 1}, .time = 1, .gone = true};
-        reg_put(&r, &gone, NULL, 0);
-        assert_null(reg_shown(&r, 0));
+        const struct value_version gone = {.dot = {1, 1}, .time = 1, .is_tombstone = true};
+        reg_apply_write(&r, &gone, NULL, 0);
+        assert_null(reg_visible_version(&r, 0));
         assert_int_equal(r.n, lww);
         put(&r, version(1, 1, "c"), NULL, 0);
-        assert_true(bytes_equal(reg_shown(&r, 0)->value, BYTES_OF("c")));
+        assert_true(bytes_equal(reg_visible_version(&r, 0)->value, BYTES_OF("c")));
         reg_free(&r);
     }
 }
@@ -311,15 +311,15 @@ static void a_value_that_one_side_let_go_is_gone(void **state)
     struct site *a = &p.sites[0], *b = &p.sites[1], *out = p.spare;
     for (uint32_t i = 0; i < 2; i++) {
         put(&p.sites[i].reg, version(1, 1, "a"), NULL, 0);
-        vector_raise(&p.sites[i].seen, (struct dot){1, 1});
+        version_vector_advance(&p.sites[i].seen, (struct dot){1, 1});
     }
-    reg_deadline(&b->reg, &(struct deadline){{1, 1}, {2, 1}, 2, 50}, NULL, 0);
-    vector_raise(&b->seen, (struct dot){2, 1});
-    a->reg.at[0].gone = true;
+    reg_set_expiry(&b->reg, &(struct part_expiry){{1, 1}, {2, 1}, 2, 50}, NULL, 0);
+    version_vector_advance(&b->seen, (struct dot){2, 1});
+    a->reg.at[0].is_tombstone = true;
     a->reg.at[0].value = (struct bytes){0};
 
-    reg_join(&out[0].reg, &a->reg, &a->seen, &b->reg, &b->seen);
-    reg_join(&out[1].reg, &b->reg, &b->seen, &a->reg, &a->seen);
+    reg_merge(&out[0].reg, &a->reg, &a->seen, &b->reg, &b->seen);
+    reg_merge(&out[1].reg, &b->reg, &b->seen, &a->reg, &a->seen);
     assert_true(is_same_reg(&out[0].reg, &out[1].reg));
     assert_true(is_same_reg(&out[0].reg, &a->reg));
     play_end(&p);
@@ -334,8 +334,8 @@ static void one_version_takes_few_bytes_and_no_memory(void **state)
 
     play_begin(&p, true);
     for (uint64_t i = 0; i < 8192; i++)
-        writers_place(&p.writers, i << 32);
-    struct version v = version(UINT64_C(8191) << 32, (UINT64_C(1) << 35) - 1, "value");
+        writer_table_intern(&p.writers, i << 32);
+    struct value_version v = version(UINT64_C(8191) << 32, (UINT64_C(1) << 35) - 1, "value");
     put(&p.spare[0].reg, v, NULL, 0);
     assert_true(comes_back(&p, &p.spare[0].reg));
     assert_int_equal(p.meta.len, 15);
@@ -360,10 +360,10 @@ static void each_policy_refuses_what_only_the_other_keeps(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct reg latest = reg_new(&mem, true), all = reg_new(&mem, false);
-    struct writers w = writers_new(&mem);
+    struct writer_table w = writer_table_new(&mem);
     struct buf meta = buf_new(&mem), room = buf_new(&mem);
 
-    reg_put(&latest, &(struct version){.dot = {1, 1}, .gone = true}, NULL, 0);
+    reg_apply_write(&latest, &(struct value_version){.dot = {1, 1}, .is_tombstone = true}, NULL, 0);
     struct bytes value = reg_encode(&meta, &room, &latest, &w);
     assert_true(reg_decode(buf_bytes(&meta), value, &w, &latest));
     assert_false(reg_decode(buf_bytes(&meta), value, &w, &all));
@@ -377,7 +377,7 @@ static void each_policy_refuses_what_only_the_other_keeps(void **state)
 
     reg_free(&latest);
     reg_free(&all);
-    writers_free(&w);
+    writer_table_free(&w);
     buf_free(&meta);
     buf_free(&room);
     assert_int_equal(mem.used, 0);
@@ -390,7 +390,7 @@ static void check_bytes(struct play *p, struct bytes meta, struct bytes value)
     struct reg *r = &p->spare[1].reg;
 
     if (!reg_decode(meta, value, &p->writers, r)) {
-        assert_int_equal(r->n + r->deadlines.n, 0);
+        assert_int_equal(r->n + r->expiries.n, 0);
         return;
     }
     struct buf again = buf_new(&p->mem), room = buf_new(&p->mem);
@@ -426,7 +426,7 @@ static void bytes_that_are_cut_or_changed_are_refused_or_mean_something(void **s
             bytes[at] ^= (uint8_t)prng_range(&r, 1, 255);
             const struct bytes bad = {bytes, whole.len};
             check_bytes(&p, meta.len > 0 ? bad : meta, meta.len > 0 ? value : bad);
-            p.spare[1].reg.n = p.spare[1].reg.deadlines.n = 0;
+            p.spare[1].reg.n = p.spare[1].reg.expiries.n = 0;
             mem_free(&p.mem, bytes, whole.len);
         }
         play_end(&p);

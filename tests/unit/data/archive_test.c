@@ -12,18 +12,18 @@ enum { T = 100, SHARDS = 4 };
 static unsigned included(const struct cut_entry *entries, unsigned n)
 {
     struct mem mem = mem_for_test();
-    struct cut c = cut_new(&mem, T);
+    struct restore_cut c = restore_cut_new(&mem, T);
     unsigned bits = 0;
 
     for (unsigned i = 0; i < n; i++)
-        cut_note_entry(&c, &entries[i]);
+        restore_cut_add_entry(&c, &entries[i]);
     for (uint32_t shard = 0; shard < SHARDS; shard++)
-        cut_note_limit(&c, shard, 50);
-    cut_note_source(&c, 2, 3);
-    cut_finish(&c);
+        restore_cut_set_shard_limit(&c, shard, 50);
+    restore_cut_add_successor(&c, 2, 3);
+    restore_cut_finish(&c);
     for (unsigned i = 0; i < n; i++)
-        bits |= (unsigned)cut_includes(&c, &entries[i]) << i;
-    cut_free(&c);
+        bits |= (unsigned)restore_cut_includes(&c, &entries[i]) << i;
+    restore_cut_free(&c);
     return bits;
 }
 
@@ -63,7 +63,7 @@ static void nothing_after_the_limit_is_included(void **state)
 
 static bool advance_with(struct horizon *h, struct horizon_info info)
 {
-    horizon_note_info(h, 1, &info);
+    horizon_on_stream_info(h, 1, &info);
     return horizon_advance(h);
 }
 
@@ -73,16 +73,16 @@ static void a_round_waits_for_prepared_transactions_and_their_entries(void **sta
     struct horizon h = horizon_new(&mem);
 
     (void)state;
-    horizon_add(&h, 1, true, 5);
+    horizon_add_stream(&h, 1, true, 5);
     h.from_ms = 10;
     horizon_begin_round(&h);
     assert_false(advance_with(&h, (struct horizon_info){0, 5, 0, false}));
     assert_false(advance_with(&h, (struct horizon_info){T, 5, 0, false}));
     assert_false(advance_with(&h, (struct horizon_info){T + 1, 6, 6, false}));
-    assert_true(horizon_wants_info(&h, 1));
+    assert_true(horizon_needs_stream_info(&h, 1));
     assert_false(advance_with(&h, (struct horizon_info){T + 2, 8, 7, false}));
-    assert_false(horizon_wants_info(&h, 1));
-    horizon_note_entry(&h, 1, 8, T + 2);
+    assert_false(horizon_needs_stream_info(&h, 1));
+    horizon_on_entry(&h, 1, 8, T + 2);
     assert_true(horizon_advance(&h));
     assert_int_equal(h.to_ms, T);
     horizon_free(&h);

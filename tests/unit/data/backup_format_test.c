@@ -45,10 +45,10 @@ static void put_sample(struct buf *out)
     put_whole(&w, out, BYTES_OF("exact"), BACKUP_PIECE_BYTES, 0);
     put_whole(&w, out, BYTES_OF("more"), 2 * BACKUP_PIECE_BYTES + 1, 17);
     put_whole(&w, out, BYTES_OF("two"), 2 * BACKUP_PIECE_BYTES, 0);
-    backup_put_beside(&w, out, 2);
+    backup_put_siblings(&w, out, 2);
     put_whole(&w, out, BYTES_OF("both"), 1, 0);
     put_whole(&w, out, BYTES_OF("both"), BACKUP_PIECE_BYTES + 1, 0);
-    backup_put_end(&w, out);
+    backup_put_trailer(&w, out);
 }
 
 /* Reads records from `in` until no more can be read, and returns the reader's last
@@ -60,7 +60,7 @@ static enum backup_result read_all(struct bytes in, struct backup_reader *r)
     size_t used = 0;
 
     *r = (struct backup_reader){0};
-    while ((result = backup_read(r, in, &record, &used)) == BACKUP_READ)
+    while ((result = backup_read_record(r, in, &record, &used)) == BACKUP_OK)
         in = (struct bytes){in.at + used, in.len - used};
     return result;
 }
@@ -76,11 +76,11 @@ static void a_stream_comes_back_as_it_was_put(void **state)
 
     put_sample(&out);
     struct bytes in = buf_bytes(&out);
-    assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
+    assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
     assert_int_equal(record.kind, BACKUP_HEAD);
-    assert_int_equal(record.of.group.v, 7);
-    assert_int_equal(record.of.term.v, 3);
-    assert_int_equal(record.of.index.v, 42);
+    assert_int_equal(record.origin.group.v, 7);
+    assert_int_equal(record.origin.term.v, 3);
+    assert_int_equal(record.origin.index.v, 42);
     static const struct {
         const char *key;
         size_t key_len, len;
@@ -92,34 +92,34 @@ static void a_stream_comes_back_as_it_was_put(void **state)
                   {"two", 3, 2 * BACKUP_PIECE_BYTES, 0}};
     for (size_t i = 0; i < sizeof wanted / sizeof wanted[0]; i++) {
         in = (struct bytes){in.at + used, in.len - used};
-        assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
+        assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
         assert_int_equal(record.kind, BACKUP_KEY);
         assert_true(bytes_equal(record.key,
                                 (struct bytes){(const uint8_t *)wanted[i].key, wanted[i].key_len}));
-        assert_int_equal(record.deadline_ms, wanted[i].deadline_ms);
+        assert_int_equal(record.expires_at_ms, wanted[i].deadline_ms);
         assert_int_equal(record.length, wanted[i].len);
         size_t at = record.value.len;
         assert_true(at == (wanted[i].len <= BACKUP_PIECE_BYTES ? wanted[i].len : 0));
         while (at < wanted[i].len) {
             in = (struct bytes){in.at + used, in.len - used};
-            assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
+            assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
             assert_int_equal(record.kind, BACKUP_PIECE);
             assert_memory_equal(record.value.at, value_of(wanted[i].len).at + at, record.value.len);
             at += record.value.len;
         }
     }
-    static const enum backup_kind then[] = {BACKUP_BESIDE, BACKUP_KEY,   BACKUP_KEY,
-                                            BACKUP_PIECE,  BACKUP_PIECE, BACKUP_TRAILER};
+    static const enum backup_kind then[] = {BACKUP_SIBLINGS, BACKUP_KEY,   BACKUP_KEY,
+                                            BACKUP_PIECE,    BACKUP_PIECE, BACKUP_TRAILER};
     for (size_t i = 0; i < sizeof then / sizeof then[0]; i++) {
         in = (struct bytes){in.at + used, in.len - used};
-        assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
+        assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
         assert_int_equal(record.kind, then[i]);
-        if (i == 0) assert_int_equal(record.values, 2);
+        if (i == 0) assert_int_equal(record.n_siblings, 2);
     }
-    assert_int_equal(record.keys, 6);
+    assert_int_equal(record.n_keys, 6);
     assert_int_equal(record.bytes, 5 + 5 * BACKUP_PIECE_BYTES + 1 + BACKUP_PIECE_BYTES + 2);
     assert_int_equal(used, in.len);
-    assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_DONE);
+    assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_DONE);
     buf_free(&out);
     assert_int_equal(mem.used, 0);
 }
@@ -133,8 +133,8 @@ static void a_stream_cut_anywhere_wants_more(void **state)
 
     put_sample(&out);
     for (size_t len = 0; len < out.len; len += len < 200 || len + 200 > out.len ? 1 : 4099) {
-        assert_int_equal(read_all((struct bytes){out.at, len}, &r), BACKUP_MORE);
-        assert_false(r.ended);
+        assert_int_equal(read_all((struct bytes){out.at, len}, &r), BACKUP_INCOMPLETE);
+        assert_false(r.has_trailer);
     }
     assert_int_equal(read_all(buf_bytes(&out), &r), BACKUP_DONE);
     buf_free(&out);
@@ -152,7 +152,7 @@ static void a_stream_changed_anywhere_is_not_read_to_its_end(void **state)
     for (size_t at = 0; at < out.len; at += at < 300 || at + 300 > out.len ? 1 : 5003) {
         out.at[at] ^= (uint8_t)(1 << at % 8);
         assert_true(read_all(buf_bytes(&out), &r) != BACKUP_DONE);
-        assert_false(r.ended);
+        assert_false(r.has_trailer);
         out.at[at] ^= (uint8_t)(1 << at % 8);
     }
     buf_free(&out);
@@ -176,8 +176,8 @@ static enum backup_result after_head(struct bytes body, struct bytes then)
     struct backup_reader r;
 
     backup_put_head(&w, &out, (struct group_id){1}, (struct term){1}, (struct log_index){1});
-    put_body(&out, &w.chain, body);
-    if (then.len > 0) put_body(&out, &w.chain, then);
+    put_body(&out, &w.prev_checksum, body);
+    if (then.len > 0) put_body(&out, &w.prev_checksum, then);
     const enum backup_result result = read_all(buf_bytes(&out), &r);
     buf_free(&out);
     return result;
@@ -189,44 +189,44 @@ static void what_checks_but_makes_no_sense_is_refused(void **state)
     const struct bytes none = {NULL, 0};
     const struct bytes key = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x01v");
 
-    assert_int_equal(after_head(key, none), BACKUP_MORE);
+    assert_int_equal(after_head(key, none), BACKUP_INCOMPLETE);
     /* An unknown record kind. */
-    assert_int_equal(after_head(BYTES_OF("\x06"), none), BACKUP_BROKEN);
+    assert_int_equal(after_head(BYTES_OF("\x06"), none), BACKUP_CORRUPT);
     /* A PIECE record that does not follow the KEY record of a large value. */
-    assert_int_equal(after_head(BYTES_OF("\x03x"), none), BACKUP_BROKEN);
-    assert_int_equal(after_head(key, BYTES_OF("\x03x")), BACKUP_BROKEN);
+    assert_int_equal(after_head(BYTES_OF("\x03x"), none), BACKUP_CORRUPT);
+    assert_int_equal(after_head(key, BYTES_OF("\x03x")), BACKUP_CORRUPT);
     /* An invalid item type. */
     assert_int_equal(after_head(BYTES_OF("\x02\x00\0\0\0\0\0\0\0\0\x01k\x01v"), none),
-                     BACKUP_BROKEN);
+                     BACKUP_CORRUPT);
     /* A value that is shorter than its declared length. */
     assert_int_equal(after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x02v"), none),
-                     BACKUP_BROKEN);
+                     BACKUP_CORRUPT);
     /* A declared length of 8 GB. */
     assert_int_equal(
         after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x80\x80\x80\x80\x20"), none),
-        BACKUP_BROKEN);
+        BACKUP_CORRUPT);
     const struct bytes large = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x81\x80\x10");
-    assert_int_equal(after_head(large, none), BACKUP_MORE);
+    assert_int_equal(after_head(large, none), BACKUP_INCOMPLETE);
     /* The PIECE records of the large value are missing. */
-    assert_int_equal(after_head(large, key), BACKUP_BROKEN);
+    assert_int_equal(after_head(large, key), BACKUP_CORRUPT);
     /* A PIECE record that is too short. */
-    assert_int_equal(after_head(large, BYTES_OF("\x03x")), BACKUP_BROKEN);
+    assert_int_equal(after_head(large, BYTES_OF("\x03x")), BACKUP_CORRUPT);
     const struct bytes end = BYTES_OF("\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0");
     assert_int_equal(after_head(end, none), BACKUP_DONE);
     /* The trailer counts no keys, but the stream has one. */
-    assert_int_equal(after_head(key, end), BACKUP_BROKEN);
-    assert_int_equal(after_head(large, end), BACKUP_BROKEN);
+    assert_int_equal(after_head(key, end), BACKUP_CORRUPT);
+    assert_int_equal(after_head(large, end), BACKUP_CORRUPT);
 
     const struct bytes two = BYTES_OF("\x05\x02");
-    assert_int_equal(after_head(two, none), BACKUP_MORE);
-    assert_int_equal(after_head(two, key), BACKUP_MORE);
+    assert_int_equal(after_head(two, none), BACKUP_INCOMPLETE);
+    assert_int_equal(after_head(two, key), BACKUP_INCOMPLETE);
     /* A BESIDE record must announce at least two siblings. */
-    assert_int_equal(after_head(BYTES_OF("\x05\x01"), none), BACKUP_BROKEN);
-    assert_int_equal(after_head(BYTES_OF("\x05\x02x"), none), BACKUP_BROKEN);
-    assert_int_equal(after_head(two, two), BACKUP_BROKEN);
+    assert_int_equal(after_head(BYTES_OF("\x05\x01"), none), BACKUP_CORRUPT);
+    assert_int_equal(after_head(BYTES_OF("\x05\x02x"), none), BACKUP_CORRUPT);
+    assert_int_equal(after_head(two, two), BACKUP_CORRUPT);
     /* The announced siblings are missing. */
-    assert_int_equal(after_head(two, end), BACKUP_BROKEN);
-    assert_int_equal(after_head(large, two), BACKUP_BROKEN);
+    assert_int_equal(after_head(two, end), BACKUP_CORRUPT);
+    assert_int_equal(after_head(large, two), BACKUP_CORRUPT);
 }
 
 static void other_formats_are_told_from_damage(void **state)
@@ -238,12 +238,12 @@ static void other_formats_are_told_from_damage(void **state)
     uint64_t chain = 0;
 
     put_body(&out, &chain, BYTES_OF("\x01SNTCOPY\0\x02whatever comes then"));
-    assert_int_equal(read_all(buf_bytes(&out), &r), BACKUP_NEWER);
+    assert_int_equal(read_all(buf_bytes(&out), &r), BACKUP_NEWER_FORMAT);
     out.len = 0;
-    assert_int_equal(read_all(BYTES_OF("a text of somebody else"), &r), BACKUP_FOREIGN);
-    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x01SNTC0"), &r), BACKUP_FOREIGN);
-    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x01SNTC"), &r), BACKUP_MORE);
-    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x02"), &r), BACKUP_FOREIGN);
+    assert_int_equal(read_all(BYTES_OF("a text of somebody else"), &r), BACKUP_NOT_A_BACKUP);
+    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x01SNTC0"), &r), BACKUP_NOT_A_BACKUP);
+    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x01SNTC"), &r), BACKUP_INCOMPLETE);
+    assert_int_equal(read_all(BYTES_OF("\x10\0\0\0\x02"), &r), BACKUP_NOT_A_BACKUP);
     buf_free(&out);
 }
 

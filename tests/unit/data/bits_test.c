@@ -13,7 +13,7 @@
 static void expect_refusal(struct naive *n, const char *line, enum error_code o)
 {
     naive_run(n, line);
-    assert_string_equal(n->reply + 1, error_row(o)->text);
+    assert_string_equal(n->reply + 1, error_by_code(o)->text);
     assert_null(strstr(n->effects, "put"));
 }
 
@@ -62,7 +62,7 @@ static void it_stays_whole_where_there_are_no_trees(void **state)
 {
     struct naive *n = *state;
 
-    n->view.page = NULL;
+    n->view.get_page = NULL;
     naive_run(n, "SETBIT k 800000 1");
     assert_int_equal(n->entries[0].type, ITEM_STRING);
     assert_int_equal(n->entries[0].value.len, 100001);
@@ -103,7 +103,7 @@ static void any_registers_are_encoded_and_counted(void **state)
         memset(h.registers + (size_t)rank * 3, rank, rank);
         h.registers[HLL_REGISTERS - 1] = rank;
         hll_encode(&h, &value);
-        assert_true(hll_is_sketch(buf_bytes(&value)) && hll_merge(&back, buf_bytes(&value)));
+        assert_true(hll_has_valid_header(buf_bytes(&value)) && hll_merge(&back, buf_bytes(&value)));
         assert_memory_equal(h.registers, back.registers, HLL_REGISTERS);
         assert_int_equal(back.dense, rank > 32);
         memset(h.registers, rank, HLL_REGISTERS);

@@ -203,7 +203,7 @@ static void damaged_dumps_change_nothing(void **state)
     dump_put_length(&whole, 2);
     dump_put_length(&whole, 1);
     buf_put_u8(&whole, 'a');
-    dump_put_tail(&whole, KIND_SET, crc64(0, buf_bytes(&whole)));
+    dump_put_footer(&whole, KIND_SET, crc64(0, buf_bytes(&whole)));
     const size_t len = whole.len;
     memcpy(payload, whole.at, len);
     buf_free(&whole);
@@ -352,7 +352,8 @@ static void costs_grow_with_the_logarithm(void **state)
         }
         assert_in_range(few->pages_written, 1, 6);
         assert_in_range(many->pages_written, 1, few->pages_written + WRITES_MORE);
-        assert_in_range(many->written_bytes, 1, few->written_bytes + WRITES_MORE * TREE_FINE_MAX);
+        assert_in_range(many->written_bytes, 1,
+                        few->written_bytes + WRITES_MORE * TREE_DENSE_PAGE_MAX);
         assert_in_range(few->effect_bytes, 16, 60);
         assert_int_equal(many->effect_bytes, few->effect_bytes);
     }

@@ -26,7 +26,7 @@ static void every_row_is_found_by_its_name(void **state)
 {
     (void)state;
     for (int i = 1; i < COMMAND_END; i++) {
-        const struct command *c = command_row((enum command_id)i), *container;
+        const struct command *c = command_by_id((enum command_id)i), *container;
         char name[64], *sub;
 
         snprintf(name, sizeof name, "%s", c->name);
@@ -50,9 +50,9 @@ static void every_command_with_subcommands_has_help(void **state)
 {
     (void)state;
     for (int i = 1; i < COMMAND_END; i++) {
-        const struct command *c = command_row((enum command_id)i), *container;
+        const struct command *c = command_by_id((enum command_id)i), *container;
         const bool has_subs = i + 1 < COMMAND_END &&
-                              strchr(command_row((enum command_id)(i + 1))->name, '|') != NULL;
+                              strchr(command_by_id((enum command_id)(i + 1))->name, '|') != NULL;
         if (strchr(c->name, '|') != NULL || !has_subs) continue;
         const struct command *help = find(c->name, "help", &container);
         assert_non_null(help);
@@ -96,17 +96,17 @@ static void the_table_is_sound(void **state)
 {
     (void)state;
     for (int i = 1; i < COMMAND_END; i++) {
-        const struct command *c = command_row((enum command_id)i);
+        const struct command *c = command_by_id((enum command_id)i);
         const uint32_t kinds = CF_KEY_RO | CF_KEY_RW | CF_KEY_OW | CF_KEY_RM;
 
         assert_int_equal(c->id, i);
         assert_int_not_equal(c->arity, 0);
         assert_int_equal(c->first_key != 0 || c->next_key != NULL, (c->flags & kinds) != 0);
-        assert_int_equal(c->first_key != 0, c->step != 0);
+        assert_int_equal(c->first_key != 0, c->key_step != 0);
         assert_true(!(c->flags & CF_WRITE) || !(c->flags & CF_READ));
         assert_true(!(c->flags & CF_SHARD) || (c->flags & kinds) != 0);
         assert_true(!(c->flags & CF_FANOUT) || (c->flags & kinds) == 0);
-        assert_int_equal(c->eval != eval_none,
+        assert_int_equal(c->eval != eval_unreachable,
                          (c->flags & (CF_SHARD | CF_FANOUT | CF_KEYLESS)) != 0);
         assert_true((c->flags & (CF_SHARD | CF_FANOUT)) == 0 ||
                     (c->flags & (CF_WRITE | CF_READ)) != 0);
@@ -134,7 +134,7 @@ static void expect_keys(const struct command *c, const char *call, const char *p
 static void arity_and_keys_are_as_redis_counts_them(void **state)
 {
     (void)state;
-    const struct command *get = command_row(COMMAND_GET), *mset = command_row(COMMAND_MSET);
+    const struct command *get = command_by_id(COMMAND_GET), *mset = command_by_id(COMMAND_MSET);
 
     assert_true(command_arity_ok(get, 2));
     assert_false(command_arity_ok(get, 1));
@@ -145,11 +145,11 @@ static void arity_and_keys_are_as_redis_counts_them(void **state)
 
     expect_keys(get, "get a", "1");
     expect_keys(mset, "mset a 1 b 2 c 3", "1 3 5");
-    expect_keys(command_row(COMMAND_RENAME), "rename a b", "1 2");
-    expect_keys(command_row(COMMAND_COPY), "copy a b db 0 replace", "1 2");
-    expect_keys(command_row(COMMAND_DEL), "del a b c", "1 2 3");
-    expect_keys(command_row(COMMAND_MEMORY_USAGE), "memory usage a samples 5", "2");
-    expect_keys(command_row(COMMAND_PING), "ping a", "");
+    expect_keys(command_by_id(COMMAND_RENAME), "rename a b", "1 2");
+    expect_keys(command_by_id(COMMAND_COPY), "copy a b db 0 replace", "1 2");
+    expect_keys(command_by_id(COMMAND_DEL), "del a b c", "1 2 3");
+    expect_keys(command_by_id(COMMAND_MEMORY_USAGE), "memory usage a samples 5", "2");
+    expect_keys(command_by_id(COMMAND_PING), "ping a", "");
 }
 
 /* Returns the index of the first key after argument `after`, or 0 if there is none. The
@@ -237,7 +237,7 @@ static void command_lists_and_counts(void **state)
     char count[32];
 
     for (int i = 1; i < COMMAND_END; i++)
-        tops += strchr(command_row((enum command_id)i)->name, '|') == NULL;
+        tops += strchr(command_by_id((enum command_id)i)->name, '|') == NULL;
     snprintf(count, sizeof count, ":%d", tops);
     expect(n, "COMMAND COUNT", count, "");
     expect(n, "COMMAND LIST FILTERBY PATTERN config*",

@@ -17,7 +17,7 @@ static const struct effect samples[] = {
      .flags = EFFECT_CREATED,
      .type = ITEM_LIST,
      .key = {(const uint8_t *)"key", 3},
-     .deadline_ms = INT64_MAX,
+     .expires_at_ms = INT64_MAX,
      .field = {(const uint8_t *)"\3", 1},
      .value = {(const uint8_t *)"value", 5}},
     {.kind = EFFECT_ADD,
@@ -26,19 +26,19 @@ static const struct effect samples[] = {
      .delta = INT64_MIN,
      .value = {(const uint8_t *)"-9", 2}},
     {.kind = EFFECT_REMOVE, .key = {(const uint8_t *)"k", 1}, .field = {(const uint8_t *)"\3", 1}},
-    {.kind = EFFECT_DEADLINE, .key = {(const uint8_t *)"k", 1}, .deadline_ms = 17},
-    {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = {(const uint8_t *)"", 0}},
-    {.kind = EFFECT_WIPE},
+    {.kind = EFFECT_EXPIRY, .key = {(const uint8_t *)"k", 1}, .expires_at_ms = 17},
+    {.kind = EFFECT_DELETE, .flags = EFFECT_EXPIRED, .key = {(const uint8_t *)"", 0}},
+    {.kind = EFFECT_FLUSH},
     {.kind = EFFECT_PUT,
      .flags = EFFECT_SYSTEM | EFFECT_CREATED,
      .type = ITEM_STRING,
      .key = {(const uint8_t *)"\1id", 3},
      .value = {(const uint8_t *)"v", 1}},
-    {.kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = {(const uint8_t *)"\1id", 3}},
-    {.kind = EFFECT_CLEAR, .flags = EFFECT_ABSENT, .key = {(const uint8_t *)"k", 1}},
+    {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = {(const uint8_t *)"\1id", 3}},
+    {.kind = EFFECT_DELETE, .flags = EFFECT_WAS_TOMBSTONE, .key = {(const uint8_t *)"k", 1}},
     {.kind = EFFECT_PUT,
-     .flags = EFFECT_ENDED,
-     .type = ITEM_MARK,
+     .flags = EFFECT_TOMBSTONED,
+     .type = ITEM_TOMBSTONE,
      .key = {(const uint8_t *)"k", 1},
      .meta = {(const uint8_t *)"dot", 3}},
     {.kind = EFFECT_PUT,
@@ -46,8 +46,8 @@ static const struct effect samples[] = {
      .key = {(const uint8_t *)"k", 1},
      .meta = {(const uint8_t *)"dot", 3},
      .value = {(const uint8_t *)"v", 1}},
-    {.kind = EFFECT_CLEAR,
-     .flags = EFFECT_ABSENT,
+    {.kind = EFFECT_DELETE,
+     .flags = EFFECT_WAS_TOMBSTONE,
      .key = {(const uint8_t *)"k", 1},
      .meta = {(const uint8_t *)"dot", 3}},
 };
@@ -58,7 +58,7 @@ static void same(const struct effect *a, const struct effect *b)
     assert_int_equal(a->kind, b->kind);
     assert_int_equal(a->flags, b->flags);
     assert_int_equal(a->type, b->type);
-    assert_int_equal(a->deadline_ms, b->deadline_ms);
+    assert_int_equal(a->expires_at_ms, b->expires_at_ms);
     assert_int_equal(a->delta, b->delta);
     assert_true(bytes_equal(a->key, b->key));
     assert_true(bytes_equal(a->field, b->field));
@@ -109,7 +109,7 @@ static void a_clear_says_whether_there_was_a_key(void **state)
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
     assert_int_equal(e.flags, 0);
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
-    assert_int_equal(e.flags, EFFECT_ABSENT);
+    assert_int_equal(e.flags, EFFECT_WAS_TOMBSTONE);
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
 }
 
@@ -125,10 +125,10 @@ static void a_cut_effect_is_malformed(void **state)
             uint8_t *cut = malloc(len);
             memcpy(cut, out.at, len);
             struct cursor in = {cut, cut + len};
-            struct effect e = {.deadline_ms = 99};
+            struct effect e = {.expires_at_ms = 99};
             assert_int_equal(effect_decode(&in, &e), EFFECT_MALFORMED);
             assert_ptr_equal(in.at, cut);
-            assert_int_equal(e.deadline_ms, 99);
+            assert_int_equal(e.expires_at_ms, 99);
             free(cut);
         }
         buf_free(&out);
@@ -149,9 +149,9 @@ static void what_cannot_be_is_refused(void **state)
     malformed("\77\0\0", 3);                         /* Unknown kind. */
     malformed("\5\1\0", 3);                          /* CLEAR with EFFECT_CREATED. */
     malformed("\5\202\0", 3);                        /* Evicted and expired. */
-    malformed("\5\40\0", 3);                         /* CLEAR with EFFECT_ENDED. */
+    malformed("\5\40\0", 3);                         /* CLEAR with EFFECT_TOMBSTONED. */
     malformed("\5\12\0", 3);                         /* Both ABSENT and EXPIRED. */
-    malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* DEADLINE with EFFECT_ABSENT. */
+    malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* DEADLINE with EFFECT_WAS_TOMBSTONE. */
     malformed("\5\4\0", 3);                          /* System item with an empty key. */
     malformed("\5\6\1k", 4);                         /* Expired system item. */
     malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* TTL on a system item. */
@@ -172,7 +172,7 @@ static void meta_has_a_bound(void **state)
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
     static const uint8_t dots[ITEM_META_MAX + 1];
-    struct effect e = {.kind = EFFECT_WIPE, .meta = {dots, ITEM_META_MAX}};
+    struct effect e = {.kind = EFFECT_FLUSH, .meta = {dots, ITEM_META_MAX}};
 
     effect_encode(&out, &e);
     struct cursor in = cursor_of(buf_bytes(&out));
@@ -196,13 +196,13 @@ static void an_entry_may_begin_with_meta(void **state)
     struct effect e;
 
     effect_encode(&out, &samples[0]);
-    struct cursor in = entry_effects(buf_bytes(&out), &meta);
+    struct cursor in = entry_effects_cursor(buf_bytes(&out), &meta);
     assert_ptr_equal(in.at, out.at);
     assert_int_equal(meta.len, 0);
     out.len = 0;
-    entry_put_meta(&out, BYTES_OF("dot"));
+    entry_encode_meta(&out, BYTES_OF("dot"));
     effect_encode(&out, &samples[0]);
-    in = entry_effects(buf_bytes(&out), &meta);
+    in = entry_effects_cursor(buf_bytes(&out), &meta);
     assert_true(bytes_equal(meta, BYTES_OF("dot")));
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
     same(&e, &samples[0]);
@@ -210,7 +210,7 @@ static void an_entry_may_begin_with_meta(void **state)
     buf_free(&out);
 
     for (size_t i = 0; i < sizeof lens / sizeof *lens; i++) {
-        in = entry_effects((struct bytes){(const uint8_t *)malformed[i], lens[i]}, NULL);
+        in = entry_effects_cursor((struct bytes){(const uint8_t *)malformed[i], lens[i]}, NULL);
         assert_int_equal(effect_decode(&in, &e), EFFECT_MALFORMED);
     }
 }
@@ -219,21 +219,21 @@ static void a_place_is_slot_then_hash(void **state)
 {
     (void)state;
     const struct bytes key = BYTES_OF("{user}.name");
-    const struct key_place place = key_place_of(key);
+    const struct key_position place = key_position_of(key);
 
     assert_int_equal(place.v >> 48, key_slot(key));
     assert_int_equal(place.v & ((UINT64_C(1) << 48) - 1), hash64(key) >> 16);
-    assert_int_equal(place.v >> 48, key_place_of(BYTES_OF("{user}")).v >> 48);
+    assert_int_equal(place.v >> 48, key_position_of(BYTES_OF("{user}")).v >> 48);
 }
 
 static void outcomes_bear_code_and_text(void **state)
 {
     (void)state;
-    assert_string_equal(error_row(ERROR_SYNTAX)->text, "ERR syntax error");
-    assert_string_equal(error_row(ERROR_WRONGTYPE)->code, "WRONGTYPE");
-    assert_int_equal(error_row(ERROR_UNCERTAIN)->retry, ERROR_uncertain);
+    assert_string_equal(error_by_code(ERROR_SYNTAX)->text, "ERR syntax error");
+    assert_string_equal(error_by_code(ERROR_WRONGTYPE)->code, "WRONGTYPE");
+    assert_int_equal(error_by_code(ERROR_UNCERTAIN)->retry, ERROR_uncertain);
     for (int i = 1; i < ERROR_END; i++) {
-        const struct error_row *row = error_row((enum error_code)i);
+        const struct error_info *row = error_by_code((enum error_code)i);
         assert_memory_equal(row->text, row->code, strlen(row->code));
     }
 }

@@ -18,7 +18,7 @@ static void each_command_that_writes_keys_has_a_row(void **state)
 
     (void)state;
     for (enum command_id id = 1; id < COMMAND_END; id++) {
-        const struct command *c = command_row(id);
+        const struct command *c = command_by_id(id);
         const bool writes = (c->flags & (CF_WRITE | CF_SHARD | CF_LOCK)) == (CF_WRITE | CF_SHARD);
         if (writes && !command_is_script(c) && !has_row[id]) fail_msg("%s", c->name);
     }
@@ -30,8 +30,8 @@ static void all_flags_are_read_as_they_were_written(void **state)
     for (uint64_t flags = 0; flags < 2 * (uint64_t)EVENT_MISS; flags++) {
         char text[sizeof EVENT_LETTERS];
         uint64_t again = 0;
-        event_flags_text(flags, text);
-        assert_true(event_flags_read(bytes_of_str(text), &again));
+        event_flags_format(flags, text);
+        assert_true(event_flags_parse(bytes_of_str(text), &again));
         assert_int_equal(again, flags);
     }
 }

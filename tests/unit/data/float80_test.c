@@ -37,7 +37,7 @@ static void sums_have_the_digits_of_x86_64(void **state)
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct buf text = buf_new(&mem);
         const struct amount sum = {cases[i].whole, cases[i].part};
-        assert_int_equal(number_put_sum(&text, bytes_of_str(cases[i].base), sum),
+        assert_int_equal(number_format_counter(&text, bytes_of_str(cases[i].base), sum),
                          cases[i].text != NULL);
         buf_put_u8(&text, 0);
         if (cases[i].text != NULL) assert_string_equal(text.at, cases[i].text);
@@ -47,7 +47,8 @@ static void sums_have_the_digits_of_x86_64(void **state)
 
 static void expect_equal(struct float80 v, long double expected)
 {
-    if (float80_value(v) != expected) fail_msg("%La is not %La", float80_value(v), expected);
+    if (float80_to_long_double(v) != expected)
+        fail_msg("%La is not %La", float80_to_long_double(v), expected);
 }
 
 /* Writes a random number. Some are exactly between two neighbours, or just above that. */
@@ -80,12 +81,12 @@ static void results_equal_those_of_the_x87_unit(void **state)
         long double base;
         struct float80 v;
         random_text(&r, text);
-        assert_true(number_parse(bytes_of_str(text), &base));
+        assert_true(number_parse_long_double(bytes_of_str(text), &base));
         assert_true(float80_parse(bytes_of_str(text), &v));
         expect_equal(v, base);
 
-        const whole_t whole = (whole_t)(int64_t)prng_next(&r) *
-                              (int64_t)(prng_next(&r) >> (1 + prng_below(&r, 63)));
+        const counter_int_t whole = (counter_int_t)(int64_t)prng_next(&r) *
+                                    (int64_t)(prng_next(&r) >> (1 + prng_below(&r, 63)));
         const double part = i % 4 == 0 && fabsl(base) < 1e300L
                                 ? (double)-base
                                 : ldexp((double)(int32_t)prng_next(&r),

@@ -63,12 +63,12 @@ static struct naive_entry *entry_add(struct naive *n, struct bytes key)
 
 static void item_of(struct naive *n, const struct naive_entry *e, struct item *out)
 {
-    const bool stays = item_has_fields(e->type);
+    const bool stays = item_is_tree_type(e->type);
 
     *out = (struct item){.type = e->type,
-                         .deadline_ms = e->deadline_ms,
+                         .expires_at_ms = e->deadline_ms,
                          .value = stays ? e->value : lend(n, 1, e->value)};
-    if (e->value.len > NAIVE_FAR && !item_has_fields(e->type)) out->value.at = NULL;
+    if (e->value.len > NAIVE_FAR && !item_is_tree_type(e->type)) out->value.at = NULL;
 }
 
 static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
@@ -99,12 +99,12 @@ static struct block *on_share(void *ctx, struct bytes key, const struct item *it
 
     *waits = false;
     on_read(ctx, key, 0, item->value.len, &whole);
-    return block_take(&whole);
+    return block_from_buf(&whole);
 }
 
 static uint64_t place_of(const struct naive *n, struct bytes key)
 {
-    return n->crowded ? UINT64_C(77) << 20 : key_place_of(key).v;
+    return n->crowded ? UINT64_C(77) << 20 : key_position_of(key).v;
 }
 
 /* Returns entry number `k` (from 0) among the keys at or after scan position `from`, or
@@ -127,7 +127,7 @@ static const struct naive_entry *nth(const struct naive *n, uint64_t from, uint3
     return NULL;
 }
 
-static bool on_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
+static bool on_walk(void *ctx, struct key_position from, uint32_t skip, struct key_position *place,
                     struct bytes *key, struct item *out)
 {
     struct naive *n = ctx;
@@ -176,12 +176,12 @@ static void put(struct naive *n, const struct effect *e)
     free((void *)(uintptr_t)entry->value.at);
     entry->value = owned(e->value);
     entry->type = e->type;
-    entry->deadline_ms = e->deadline_ms;
+    entry->deadline_ms = e->expires_at_ms;
 
     tell(n, e->kind == EFFECT_PUT ? "put" : "add", e->key);
     if (e->kind == EFFECT_ADD) tell_number(n, "", e->delta);
     tell_more(n, "", e->value);
-    if (e->deadline_ms != 0) tell_number(n, "until ", e->deadline_ms);
+    if (e->expires_at_ms != 0) tell_number(n, "until ", e->expires_at_ms);
     if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
 }
 
@@ -309,9 +309,9 @@ static void apply_element(struct naive *n, const struct effect *e)
     buf_free(&value);
 
     static const char *const words[EFFECT_KIND_END] = {
-        [EFFECT_PUT] = "put", [EFFECT_REMOVE] = "remove", [EFFECT_CUT] = "cut"};
+        [EFFECT_PUT] = "put", [EFFECT_REMOVE] = "remove", [EFFECT_REMOVE_RANGE] = "cut"};
     tell(n, words[e->kind], e->key);
-    if (e->field.at[0] == PART_FIELDS) tell_more(n, "", part_member(e->field));
+    if (e->field.at[0] == PART_FIELDS) tell_more(n, "", tree_key_member(e->field));
     if (e->kind == EFFECT_PUT && entry->type != ITEM_ZSET && entry->type != ITEM_STREAM)
         tell_more(n, "= ", e->value);
     if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
@@ -322,8 +322,8 @@ static void clear(struct naive *n, struct naive_entry *entry, bool elements)
     struct tree_id id;
     bool has_pages;
 
-    check(elements == item_has_fields(entry->type));
-    if (elements && collection_id(entry->value, &id, &has_pages)) drop_pages(n, id);
+    check(elements == item_is_tree_type(entry->type));
+    if (elements && collection_read_id(entry->value, &id, &has_pages)) drop_pages(n, id);
     entry_remove(n, entry);
 }
 
@@ -338,23 +338,23 @@ static void apply(struct naive *n, const struct effect *e)
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD: put(n, e); break;
-    case EFFECT_DEADLINE:
+    case EFFECT_EXPIRY:
         check(entry != NULL);
-        entry->deadline_ms = e->deadline_ms;
+        entry->deadline_ms = e->expires_at_ms;
         tell(n, "deadline", e->key);
-        tell_number(n, "", e->deadline_ms);
+        tell_number(n, "", e->expires_at_ms);
         break;
-    case EFFECT_CLEAR:
+    case EFFECT_DELETE:
         check(entry != NULL);
         check(!(e->flags & EFFECT_EXPIRED) ||
-              item_is_over(&(struct item){.type = entry->type,
-                                          .deadline_ms = entry->deadline_ms,
-                                          .value = entry->value},
-                           n->now));
-        clear(n, entry, (e->flags & EFFECT_ELEMENTS) != 0);
+              item_is_fully_expired(&(struct item){.type = entry->type,
+                                                   .expires_at_ms = entry->deadline_ms,
+                                                   .value = entry->value},
+                                    n->now));
+        clear(n, entry, (e->flags & EFFECT_WAS_COLLECTION) != 0);
         tell(n, e->flags & EFFECT_EXPIRED ? "expired" : "clear", e->key);
         break;
-    case EFFECT_WIPE:
+    case EFFECT_FLUSH:
         while (n->n > 0)
             entry_remove(n, &n->entries[0]);
         tell(n, "wipe", BYTES_OF(""));
@@ -367,8 +367,8 @@ static void apply(struct naive *n, const struct effect *e)
         tell_more(n, "", e->value);
         break;
     case EFFECT_REMOVE:
-    case EFFECT_CUT:
-    case EFFECT_SWEEP:
+    case EFFECT_REMOVE_RANGE:
+    case EFFECT_FREE_PAGES:
     case EFFECT_IMPORT:
     case EFFECT_KIND_END: check(false);
     }
@@ -412,16 +412,16 @@ void naive_init(struct naive *n)
         .ctx = n,
         .find = on_find,
         .emit = on_emit,
-        .walk = on_walk,
-        .count = on_count,
-        .read = on_read,
-        .page = on_page,
-        .chunk = on_page,
+        .next_key = on_walk,
+        .count_keys = on_count,
+        .read_value = on_read,
+        .get_page = on_page,
+        .get_string_page = on_page,
         .read_page = on_read_page,
-        .share = on_share,
-        .touch = on_touch,
+        .share_value = on_share,
+        .check_undeclared_key = on_touch,
     };
-    n->scripts = command_scripts(&n->mem);
+    n->scripts = command_new_script_cache(&n->mem);
 }
 
 void naive_free(struct naive *n)
@@ -433,7 +433,7 @@ void naive_free(struct naive *n)
     for (size_t i = 0; i < n->n_pages; i++)
         free((void *)(uintptr_t)n->pages[i].value.at);
     free(n->pages);
-    scripts_free(n->scripts);
+    script_cache_free(n->scripts);
     check(n->mem.used == 0);
 }
 
@@ -480,17 +480,17 @@ void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args)
             .prng = &n->prng,
             .view = &n->view,
             .reply = &reply,
-            .reply_from = n->reply_from,
+            .reply_start = n->reply_from,
             .may_write = !n->replica,
-            .steps_max = n->steps_max,
-            .many_write = n->many_write,
-            .full = n->full ? ERROR_FULL_DISK : ERROR_NONE,
+            .scan_keys_max = n->steps_max,
+            .is_multi_master = n->many_write,
+            .full_error = n->full ? ERROR_FULL_DISK : ERROR_NONE,
             .scripts = n->scripts,
-            .stopped = &n->stopped,
+            .aborted = &n->stopped,
         };
         command_run(&call);
     } else {
-        command_reply(&reply, c, args, n_args);
+        command_table_reply(&reply, c, args, n_args);
     }
     take_back(n);
     keep_reply(n, &out);

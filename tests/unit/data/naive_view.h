@@ -53,12 +53,12 @@ struct naive {
 
     struct view view;
     struct prng prng;
-    struct wall now;
+    struct wall_time now;
     uint8_t version;
     bool replica;
     bool many_write;
     bool full;
-    struct scripts *scripts;
+    struct script_cache *scripts;
     bool stopped; /* The last command or its script was aborted. */
     /* Result to return when a script or SORT accesses a key that is not among the
      * command's key arguments. */

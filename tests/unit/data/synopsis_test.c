@@ -34,7 +34,7 @@ static void expect(const char *text, const char *want)
     struct reply r = {&out, 2};
     struct synopsis s;
 
-    synopsis_read(&s, text);
+    synopsis_parse(&s, text);
     synopsis_reply(&r, &s);
     words_of(buf_bytes(&out), &words);
     assert_string_equal((const char *)words.at, want);
@@ -94,7 +94,7 @@ static bool value_skip(struct cursor *in)
     uint64_t left = 1;
 
     while (left > 0) {
-        if (cursor_left(in) < 3) return false;
+        if (cursor_remaining(in) < 3) return false;
         const uint8_t kind = *in->at++;
         char *end;
         const long n = strtol((const char *)in->at, &end, 10);
@@ -126,11 +126,11 @@ static void every_command_is_told_in_one_whole_value(void **state)
         const struct bytes args[] = {BYTES_OF("COMMAND"), BYTES_OF("x")};
         struct buf out = buf_new(&mem);
         struct reply r = {&out, 2};
-        command_reply(&r, command_row(ids[i]), args, ids[i] == COMMAND_COMMAND ? 1 : 2);
+        command_table_reply(&r, command_by_id(ids[i]), args, ids[i] == COMMAND_COMMAND ? 1 : 2);
         buf_put_u8(&out, 0);
         struct cursor in = cursor_of((struct bytes){out.at, out.len - 1});
         assert_true(value_skip(&in));
-        assert_int_equal(cursor_left(&in), 0);
+        assert_int_equal(cursor_remaining(&in), 0);
         buf_free(&out);
     }
 }

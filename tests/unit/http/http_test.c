@@ -304,7 +304,7 @@ static void scrapes_get_a_tenth_of_the_time_and_delay_no_probe(void **state)
     const uint64_t start_ns = rig->s.now.ns;
 
     (void)state;
-    rig->metrics_cost_ns = COST_MS * MS_NS;
+    rig->metrics_cost_ns = COST_MS * NS_PER_MS;
     for (uint64_t id = 1; id <= SCRAPERS; id++)
         start(id, GET("/metrics") GET("/metrics"));
     while (rig->n_scrapes < SCRAPERS) {
@@ -317,7 +317,7 @@ static void scrapes_get_a_tenth_of_the_time_and_delay_no_probe(void **state)
         assert_true(http_wake(&rig->s).ns > rig->s.now.ns);
         server_http_closed(&rig->s, (struct conn_id){0});
     }
-    assert_in_range((rig->s.now.ns - start_ns) / MS_NS, 9 * SCRAPERS * COST_MS,
+    assert_in_range((rig->s.now.ns - start_ns) / NS_PER_MS, 9 * SCRAPERS * COST_MS,
                     11 * SCRAPERS * COST_MS);
     for (uint64_t id = 1; id <= SCRAPERS; id++)
         assert_has(output(id), "200 OK");

@@ -46,7 +46,7 @@ struct rig *rig_new(const char *password)
         .clock = read_clock,
         .world = r,
     };
-    context_begin(&r->s, &config, (struct instant){SEC_NS}, (struct wall){0});
+    context_begin(&r->s, &config, (struct instant){NS_PER_SEC}, (struct wall_time){0});
     users_begin(&r->s, NULL);
     r->s.phase = PHASE_RUNNING;
     add_keyspace(r, &r->up, BYTES_OF("up"));
@@ -104,7 +104,7 @@ bool rig_iterate(struct rig *r, uint64_t ms)
     struct server_actions actions;
     size_t taken = 0;
 
-    r->s.now.ns += r->busy_ns + ms * MS_NS;
+    r->s.now.ns += r->busy_ns + ms * NS_PER_MS;
     r->busy_ns = 0;
     http_end_iteration(&r->s);
     context_hand_out(&r->s, &actions);

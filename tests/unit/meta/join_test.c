@@ -30,7 +30,7 @@ static bool rejoin(struct meta_world *w, struct call c, uint64_t absent_ms, uint
                                        .zone = bytes_of_str(c.zone),
                                        .incarnation = {c.incarnation},
                                        .replace_lost = absent_ms != 0,
-                                       .absent_ns = absent_ms * MS_NS};
+                                       .absent_ns = absent_ms * NS_PER_MS};
     const bool ok = meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &got,
                               &why);
 

@@ -116,7 +116,7 @@ static void one_that_would_hide_keys_is_refused_with_their_number(void **state)
     assert_int_equal(k.state, KEYSPACE_REFUSED);
     assert_int_equal(k.hidden, 7);
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
-    assert_int_equal(e.kind, EFFECT_CLEAR);
+    assert_int_equal(e.kind, EFFECT_DELETE);
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
 
     w.hidden = 0;

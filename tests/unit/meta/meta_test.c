@@ -118,12 +118,12 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     meta_world_found(&w, "");
     const uint64_t version = w.meta.version;
     const struct effect wrong[] = {
-        {.kind = EFFECT_WIPE},
-        {.kind = EFFECT_CLEAR, .key = BYTES_OF("c")},
-        {.kind = EFFECT_CLEAR, .key = BYTES_OF("x/1")},
+        {.kind = EFFECT_FLUSH},
+        {.kind = EFFECT_DELETE, .key = BYTES_OF("c")},
+        {.kind = EFFECT_DELETE, .key = BYTES_OF("x/1")},
         {.kind = EFFECT_PUT, .type = ITEM_STRING, .key = BYTES_OF("s/2"), .value = BYTES_OF("\1")},
         {.kind = EFFECT_PUT, .type = ITEM_STRING, .key = BYTES_OF("s/2"), .field = BYTES_OF("f")},
-        {.kind = EFFECT_DEADLINE, .key = BYTES_OF("s/1"), .deadline_ms = 1},
+        {.kind = EFFECT_EXPIRY, .key = BYTES_OF("s/1"), .expires_at_ms = 1},
         {.kind = EFFECT_REMOVE, .key = BYTES_OF("s/1")},
     };
     for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++)

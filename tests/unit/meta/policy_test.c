@@ -290,7 +290,7 @@ static void assert_comes_back(const char *line)
     policy_encode(&text, &p);
     struct cursor c = cursor_of(buf_bytes(&text));
     assert_true(policy_decode(&c, &got));
-    assert_int_equal(cursor_left(&c), 0);
+    assert_int_equal(cursor_remaining(&c), 0);
     assert_same(&p, &got);
     memset(&got, 0x5a, sizeof got);
     memcpy(&before, &got, sizeof before);
@@ -342,7 +342,7 @@ static void the_extension_is_optional_and_checked(void **state)
     assert_memory_equal(text.at, "\xff\x02\x01", 3);
     struct cursor c = cursor_of(buf_bytes(&text));
     assert_true(policy_decode_extension(&c, &got));
-    assert_true(got.evict == EVICT_LFU && got.mirror && cursor_left(&c) == 0);
+    assert_true(got.evict == EVICT_LFU && got.mirror && cursor_remaining(&c) == 0);
     for (size_t i = 0; i < sizeof malformed / sizeof *malformed; i++) {
         c = cursor_of((struct bytes){malformed[i], sizeof malformed[i]});
         assert_false(policy_decode_extension(&c, &got));

@@ -27,12 +27,12 @@ static const int64_t unix_ms = INT64_C(1700000000000);
 
 static struct instant now_of(const struct one *o)
 {
-    return (struct instant){(uint64_t)(world_ms - o->behind_ms) * MS_NS};
+    return (struct instant){(uint64_t)(world_ms - o->behind_ms) * NS_PER_MS};
 }
 
-static struct wall wall_of(const struct one *o)
+static struct wall_time wall_of(const struct one *o)
 {
-    return (struct wall){unix_ms + world_ms + o->wall_ms};
+    return (struct wall_time){unix_ms + world_ms + o->wall_ms};
 }
 
 /* Returns how many ms the server's cluster time is ahead of the true time. */
@@ -359,9 +359,9 @@ static void words_stay_within_what_may_be_said(void **state)
     struct clock c;
 
     (void)state;
-    clock_begin(&c, (struct instant){0}, (struct wall){-5});
+    clock_begin(&c, (struct instant){0}, (struct wall_time){-5});
     assert_int_equal(clock_say(&c, (struct instant){0}).wall_ms, 0);
-    clock_begin(&c, (struct instant){0}, (struct wall){CLOCK_MS_END});
+    clock_begin(&c, (struct instant){0}, (struct wall_time){CLOCK_MS_END});
     assert_int_equal(clock_say(&c, (struct instant){0}).wall_ms, CLOCK_MS_END - 1);
 }
 

@@ -101,7 +101,7 @@ static void frames_of_any_size_arrive_unchanged(void **state)
         const size_t most = (size_t)COMPRESSION_BODY_MAX >> (i % 20);
         put_random(&p, i < 20 ? most : 1 + prng_below(&p, most), i % 3 == 0 ? 256 : 1 + i);
         compress_plain();
-        assert_in_range(body.len, 1, FRAME_MAX - FRAME_HEAD);
+        assert_in_range(body.len, 1, FRAME_BYTES_MAX - FRAME_HEADER_BYTES);
         expect_plain();
     }
 }

@@ -90,7 +90,7 @@ static void obey(struct lone *l, const struct server_action *a)
         server_wal_done(l->server, a->wal_op.id, 0, got);
         break;
     }
-    case SERVER_JOB: server_job_done(l->server, a->job, kv_memory_run(l->kv, a->job, 0)); break;
+    case SERVER_JOB: server_job_done(l->server, a->job, kv_memory_run_job(l->kv, a->job, 0)); break;
     case SERVER_LOG:
         if (a->level >= LOG_WARNING) snprintf(l->log, sizeof l->log, "%s", a->text);
         break;
@@ -126,8 +126,8 @@ static void turn(struct lone *l)
 static void run(struct lone *l, uint32_t ms)
 {
     for (uint32_t i = 0; i < ms; i++) {
-        l->now.ns += MS_NS;
-        server_time(l->server, l->now, (struct wall){1000000 + i});
+        l->now.ns += NS_PER_MS;
+        server_time(l->server, l->now, (struct wall_time){1000000 + i});
         for (uint32_t turns = 0; turns < 4; turns++)
             turn(l);
     }
@@ -154,12 +154,12 @@ static void lone_start(struct lone *l, const char *secret, uint32_t feature)
         .client_port = 7001,
         .seed = 7,
         .limits = server_limits_default(),
-        .kv = kv_memory_kv(l->kv),
+        .kv = kv_memory_as_kv(l->kv),
         .mem = &l->mem,
         .mac = mac_for_test,
     };
     config.limits.wal_segment_bytes = 1 << 20;
-    l->server = server_new(&config, l->now, (struct wall){1000000});
+    l->server = server_new(&config, l->now, (struct wall_time){1000000});
 }
 
 static void lone_stop(struct lone *l)
@@ -175,7 +175,7 @@ static struct lone *lone_of(const char *secret, uint32_t feature)
 
     assert_non_null(l);
     l->mem = l->outside = mem_for_test();
-    l->now.ns = SEC_NS;
+    l->now.ns = NS_PER_SEC;
     l->kv = kv_memory_new(&l->outside);
     for (uint32_t i = 0; i < CONNS_MAX; i++)
         l->sent[i] = buf_new(&l->outside);
@@ -244,7 +244,7 @@ static void answer_hello(struct lone *l, uint64_t conn, const struct frame *head
 {
     struct buf body = buf_new(&l->outside);
     const struct hello h = {
-        .name = BYTES_OF("s2"), .nonce = {1, 2, 3}, .secret = secret, .feature = feature};
+        .name = BYTES_OF("s2"), .nonce = {1, 2, 3}, .has_secret = secret, .feature_level = feature};
 
     hello_encode(&body, &h);
     give_frame(l, conn, head, buf_bytes(&body));
@@ -473,8 +473,8 @@ static void a_server_proves_that_it_knows_the_secret(void **state)
 
     hello_encode(&body, &(struct hello){.name = BYTES_OF("s2"),
                                         .nonce = {1, 2, 3},
-                                        .secret = true,
-                                        .feature = META_FEATURE});
+                                        .has_secret = true,
+                                        .feature_level = META_FEATURE});
     hello.body = buf_bytes(&body);
     digest_hello(l, &hello, message + 33);
     hello.body = BYTES_OF("");
@@ -519,7 +519,7 @@ static void who_does_not_speak_the_clusters_level_is_refused(void **state)
     give_hello_of(l, 1, &head, false, 1);
     expect_refused(l, 1, "start a newer version");
     assert_true(got_frame(l, 1, FRAME_REFUSED, 0, &f));
-    assert_int_equal(f.body.at[0], REFUSED_OLD);
+    assert_int_equal(f.body.at[0], REFUSED_OLD_VERSION);
     give_hello_of(l, 3, &head, false, 4);
     expect_refused(l, 3, "more than one ahead");
     for (uint32_t feature = 2; feature <= 3; feature++) {
@@ -536,21 +536,21 @@ static void who_does_not_speak_the_clusters_level_is_refused(void **state)
 static bool joins(struct lone *l, uint64_t conn, uint32_t feature, char text[300])
 {
     struct buf body = buf_new(&l->outside);
-    const struct join ask = {.name = BYTES_OF("s2"),
-                             .client = BYTES_OF("127.0.0.1:7002"),
-                             .peer = BYTES_OF("127.0.0.1:8002")};
+    const struct join_request ask = {.name = BYTES_OF("s2"),
+                                     .client = BYTES_OF("127.0.0.1:7002"),
+                                     .peer = BYTES_OF("127.0.0.1:8002")};
     struct frame head = {.kind = FRAME_HELLO, .incarnation = {99}}, f;
-    struct joined answer;
+    struct join_reply answer;
 
     give_hello_of(l, conn, &head, false, feature);
     run(l, 3);
     head.kind = FRAME_JOIN;
-    join_encode(&body, &ask);
+    join_request_encode(&body, &ask);
     give_frame(l, conn, &head, buf_bytes(&body));
     buf_free(&body);
     run(l, 20);
     assert_true(got_frame(l, conn, FRAME_JOINED, 0, &f));
-    assert_true(joined_decode(f.body, &answer));
+    assert_true(join_reply_decode(f.body, &answer));
     snprintf(text, 300, "%.*s", (int)answer.text.len, (const char *)answer.text.at);
     return answer.ok;
 }
@@ -676,7 +676,7 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
     assert_int_equal(level_of(l), 2);
     /* After the level has risen to 2, the level 1 server is disconnected. */
     assert_true(got_frame(l, 1, FRAME_REFUSED, 0, &f));
-    assert_int_equal(f.body.at[0], REFUSED_OLD);
+    assert_int_equal(f.body.at[0], REFUSED_OLD_VERSION);
     lone_stop(l);
 
     l->may_end = true;
@@ -731,7 +731,7 @@ static void give_forward(struct lone *l, uint64_t conn, uint64_t id, struct term
 {
     const struct frame head = head_of(l, FRAME_BATCH);
     const struct forward f = {
-        .id = id, .kind = FORWARD_COMMANDS, .term = term, .resp = 2, .n_commands = 1};
+        .id = id, .kind = FORWARD_COMMANDS, .term = term, .resp_version = 2, .n_commands = 1};
     const struct bytes args[] = {BYTES_OF("INCR"), BYTES_OF("n")};
     struct buf batch = buf_new(&l->outside);
     const size_t at = message_begin(&batch, data_group(l), MESSAGE_FORWARD);
@@ -852,7 +852,7 @@ static bool got_forward(const struct lone *l, uint64_t conn, uint32_t nth, struc
             if (m.kind != MESSAGE_FORWARD || !forward_decode(m.body, out)) continue;
             if (nth-- > 0) continue;
             struct forward copy = *out;
-            const uint32_t n = forward_peek_args(&copy);
+            const uint32_t n = forward_peek_n_args(&copy);
             assert_in_range(n, 1, 8);
             forward_next_command(&copy, args);
             *last = args[n - 1];
@@ -1028,7 +1028,7 @@ static void a_large_request_goes_on_as_it_began(void **state)
     turn(l);
     assert_in_range(bytes_in_pieces(l, 3), 1, LARGE - 1);
     dial_comes_through(l);
-    for (uint32_t i = 0; i < LARGE / PIECE_BYTES; i++) {
+    for (uint32_t i = 0; i < LARGE / PIECE_BYTES_MAX; i++) {
         give_append(l, 3, &head, 99, term);
         turn(l);
     }
@@ -1164,8 +1164,8 @@ static void what_moves_puts_an_end_off_and_not_away(void **state)
     piece_encode(&body, &piece);
     give_frame(l, 3, &head, buf_bytes(&body));
     for (; ms < GIVEN_UP_MS && l->sent[21].len == 0; ms++) {
-        l->now.ns += MS_NS;
-        server_time(l->server, l->now, (struct wall){2000000 + ms});
+        l->now.ns += NS_PER_MS;
+        server_time(l->server, l->now, (struct wall_time){2000000 + ms});
         if (ms % 100 == 0) {
             give_append(l, 3, &hello, 99, term);
             give_frame(l, l->dialed.v, &pong, (struct bytes){0});
@@ -1200,7 +1200,7 @@ static void busy_notices_keep_a_connection_until_the_limit(void **state)
 {
     struct lone *l = lone_new("");
     const struct frame head = head_of(l, FRAME_BUSY);
-    const uint64_t limit_s = server_limits_default().busy_timeout_ns / SEC_NS;
+    const uint64_t limit_s = server_limits_default().busy_timeout_ns / NS_PER_SEC;
     const uint8_t id[4] = {2};
     uint64_t seconds = 0;
     (void)state;
@@ -1208,7 +1208,7 @@ static void busy_notices_keep_a_connection_until_the_limit(void **state)
     connect_as_peer(l, 1);
     for (; !l->closed[1] && seconds < 2 * limit_s; seconds++) {
         give_frame(l, 1, &head, (struct bytes){id, sizeof id});
-        l->now.ns += SEC_NS;
+        l->now.ns += NS_PER_SEC;
         run(l, 1);
     }
     assert_in_range(seconds, limit_s, limit_s + 10);
@@ -1327,7 +1327,7 @@ static uint64_t open_tunnel(struct lone *l, uint32_t sender)
     struct buf out = buf_new(&l->outside);
     const size_t at = frame_begin(&out, &head);
 
-    hello_encode(&out, &(struct hello){.name = BYTES_OF("s3"), .feature = META_FEATURE});
+    hello_encode(&out, &(struct hello){.name = BYTES_OF("s3"), .feature_level = META_FEATURE});
     frame_end(&out, at);
     give_relayed(l, 1, (struct relayed){.kind = RELAY_OPEN, .from = 3, .to = 1});
     assert_int_equal(count_relayed(l, 1, RELAY_ACCEPT), 1);

@@ -23,12 +23,12 @@ struct link {
 
 static void add_sender(struct link *l)
 {
-    window_begin(&l->senders[l->n_senders++].window, l->rtt_ms * MS_NS);
+    window_begin(&l->senders[l->n_senders++].window, l->rtt_ms * NS_PER_MS);
 }
 
 static struct link link_of(uint64_t mbit, uint64_t rtt_ms)
 {
-    struct link l = {.now_ns = SEC_NS, .mbit = mbit, .rtt_ms = rtt_ms};
+    struct link l = {.now_ns = NS_PER_SEC, .mbit = mbit, .rtt_ms = rtt_ms};
 
     add_sender(&l);
     return l;
@@ -40,27 +40,27 @@ static void mark_if_due(struct link *l, struct sender *x, bool has_data)
 
     if (!window_mark_is_due(&x->window, now)) return;
     x->arrives_ns[window_mark(&x->window, now, has_data) % WINDOW_MARKS_MAX] =
-        l->free_at_ns + l->rtt_ms * MS_NS / 2;
+        l->free_at_ns + l->rtt_ms * NS_PER_MS / 2;
 }
 
 static void step(struct link *l, struct sender *x, bool has_data)
 {
-    const uint64_t clock_offset_ns = UINT64_MAX - 20 * SEC_NS;
+    const uint64_t clock_offset_ns = UINT64_MAX - 20 * NS_PER_SEC;
     const struct instant now = {l->now_ns};
     struct send_window *w = &x->window;
 
     while (w->n_confirmed < w->n_marked) {
         const uint64_t at_ns = x->arrives_ns[(w->n_confirmed + 1) % WINDOW_MARKS_MAX];
-        if (at_ns + l->rtt_ms * MS_NS / 2 > now.ns) break;
+        if (at_ns + l->rtt_ms * NS_PER_MS / 2 > now.ns) break;
         assert_true(window_receipt(w, w->n_confirmed + 1, at_ns + clock_offset_ns, now));
     }
-    window_tick(w, now, (struct wall){(int64_t)(now.ns / MS_NS)});
+    window_tick(w, now, (struct wall_time){(int64_t)(now.ns / NS_PER_MS)});
     mark_if_due(l, x, has_data);
     while (has_data && window_space(w, now) > 0) {
         const uint64_t bytes = window_slice(w);
         window_sent(w, bytes);
         x->bytes += bytes;
-        l->free_at_ns += bytes * MS_NS / (l->mbit * MBIT_BYTES_PER_MS);
+        l->free_at_ns += bytes * NS_PER_MS / (l->mbit * MBIT_BYTES_PER_MS);
         mark_if_due(l, x, true);
     }
 }
@@ -73,11 +73,11 @@ static uint64_t run(struct link *l, uint64_t ms, bool has_data)
     l->queue_max_ms = 0;
     for (uint32_t i = 0; i < l->n_senders; i++)
         l->senders[i].bytes = 0;
-    for (uint64_t t = 0; t < ms; t++, l->now_ns += MS_NS) {
+    for (uint64_t t = 0; t < ms; t++, l->now_ns += NS_PER_MS) {
         if (l->free_at_ns < l->now_ns) l->free_at_ns = l->now_ns;
         for (uint32_t i = 0; i < l->n_senders; i++)
             step(l, &l->senders[i], has_data);
-        const uint64_t queue_ms = (l->free_at_ns - l->now_ns) / MS_NS;
+        const uint64_t queue_ms = (l->free_at_ns - l->now_ns) / NS_PER_MS;
         if (queue_ms > l->queue_max_ms) l->queue_max_ms = queue_ms;
     }
     for (uint32_t i = 0; i < l->n_senders; i++)
@@ -154,7 +154,7 @@ static void small_messages_may_exceed_a_full_window(void **state)
 
 static void only_an_awaited_receipt_is_accepted(void **state)
 {
-    const struct instant now = {SEC_NS};
+    const struct instant now = {NS_PER_SEC};
     struct send_window w;
 
     (void)state;

@@ -19,7 +19,7 @@ static void fill(struct subscriptions *r)
     char text[16];
 
     for (uint32_t i = 0; i < CHANNELS; i++)
-        for (enum channel_kind kind = CHANNEL_NAME; kind < CHANNEL_KINDS; kind++)
+        for (enum subscription_kind kind = CHANNEL_NAME; kind < N_CHANNEL_KINDS; kind++)
             subscriptions_add(r, kind, name_of(text, i))->n = i + 1;
 }
 

@@ -14,7 +14,7 @@ static const struct resp_limits usual = {
     .bulk_max = 512 << 20, .args_max = 1024 * 1024, .inline_max = 64 * 1024};
 
 /* The results of parsing a stream, as text. In "[a|bc] [d] - !error", each bracket is a
- * command, '-' is RESP_NOTHING, and '!' starts an error. */
+ * command, '-' is RESP_EMPTY, and '!' starts an error. */
 struct story {
     char text[4096];
     size_t len;
@@ -41,12 +41,12 @@ static void tell_parsed(struct story *s, const struct resp_parsed *got)
         }
         tell(s, "]", 1);
         break;
-    case RESP_NOTHING: tell(s, "-", 1); break;
-    case RESP_BROKEN:
+    case RESP_EMPTY: tell(s, "-", 1); break;
+    case RESP_PROTOCOL_ERROR:
         tell(s, "!", 1);
         tell(s, got->error, strlen(got->error));
         break;
-    case RESP_MORE: break;
+    case RESP_INCOMPLETE: break;
     }
 }
 
@@ -58,7 +58,7 @@ static struct story stories(const struct resp_limits *limits, const void *at, si
 {
     struct mem mem = mem_for_test();
     struct resp_parser p;
-    struct story s = {.last = RESP_MORE};
+    struct story s = {.last = RESP_INCOMPLETE};
     size_t from = 0, to = 0;
 
     resp_parser_init(&p, &mem);
@@ -67,7 +67,7 @@ static struct story stories(const struct resp_limits *limits, const void *at, si
         assert_int_equal(
             resp_parse(&p, &usual, BYTES_OF("*1\r\n$0\r\n\r\n"), &(struct resp_parsed){0}),
             RESP_COMMAND);
-    while (to < len && s.last != RESP_BROKEN) {
+    while (to < len && s.last != RESP_PROTOCOL_ERROR) {
         to = len - to < step ? len : to + step;
         do {
             uint8_t *run = malloc(to - from + (to == from));
@@ -75,15 +75,15 @@ static struct story stories(const struct resp_limits *limits, const void *at, si
             struct resp_parsed got;
             s.last = resp_parse(&p, limits, (struct bytes){run, to - from}, &got);
             assert_true(got.used <= to - from);
-            if (s.last == RESP_MORE) {
-                assert_true(got.want > to - from);
-                s.want = got.want;
+            if (s.last == RESP_INCOMPLETE) {
+                assert_true(got.min_input_len > to - from);
+                s.want = got.min_input_len;
             } else {
                 tell_parsed(&s, &got);
             }
             from += got.used;
             free(run);
-        } while (s.last == RESP_COMMAND || s.last == RESP_NOTHING);
+        } while (s.last == RESP_COMMAND || s.last == RESP_EMPTY);
     }
     resp_parser_free(&p);
     assert_int_equal(mem.used, 0);
@@ -193,7 +193,7 @@ static void want_names_the_length_that_is_needed(void **state)
     const char head[] = "*2\r\n$3\r\nSET\r\n$1000000\r\nab";
     const struct story s = stories(&usual, head, sizeof head - 1, sizeof head - 1);
 
-    assert_int_equal(s.last, RESP_MORE);
+    assert_int_equal(s.last, RESP_INCOMPLETE);
     assert_int_equal(s.want, sizeof head - 1 - 2 + 1000000 + 2);
 }
 
@@ -206,7 +206,7 @@ static void announced_arguments_cost_nothing(void **state)
 
     resp_parser_init(&p, &mem);
     assert_int_equal(resp_parse(&p, &usual, BYTES_OF("*1048576\r\n$500000000\r\n"), &got),
-                     RESP_MORE);
+                     RESP_INCOMPLETE);
     assert_true(mem.used < 1024);
     resp_parser_free(&p);
 }
@@ -227,8 +227,8 @@ static void large_commands_leave_no_large_table(void **state)
     assert_int_equal(got.n_args, 5000);
     assert_int_equal(got.used, in.len);
     buf_free(&in);
-    assert_int_equal(resp_parse(&p, &usual, BYTES_OF(""), &got), RESP_MORE);
-    assert_int_equal(got.want, 1);
+    assert_int_equal(resp_parse(&p, &usual, BYTES_OF(""), &got), RESP_INCOMPLETE);
+    assert_int_equal(got.min_input_len, 1);
     assert_true(mem.used < 1024);
     resp_parser_free(&p);
     assert_int_equal(mem.used, 0);
@@ -238,7 +238,7 @@ static void peek(const char *in, size_t used, const char *argument)
 {
     struct resp_peeked got = {0};
 
-    assert_int_equal(resp_peek(bytes_of_str(in), &got), used);
+    assert_int_equal(resp_peek_command(bytes_of_str(in), &got), used);
     if (used > 0) assert_true(bytes_equal(got.key, bytes_of_str(argument)));
 }
 
@@ -246,7 +246,7 @@ static void peek_behind(const char *in, const char *next, const char *last)
 {
     struct resp_peeked got;
 
-    assert_int_equal(resp_peek(bytes_of_str(in), &got), strlen(in));
+    assert_int_equal(resp_peek_command(bytes_of_str(in), &got), strlen(in));
     assert_memory_equal(got.name.at, strchr(in + strlen("*1\r\n"), '\n') + 1, got.name.len);
     assert_true(got.name.len > 0);
     assert_true(bytes_equal(got.next, bytes_of_str(next)));

@@ -107,13 +107,13 @@ static void a_whole_reply_is_told_from_the_next(void **state)
         strcat(all, replies[i]);
     struct cursor in = cursor_of(bytes_of_str(all));
     for (size_t i = 0; i < N; i++) {
-        assert_true(reply_read_whole(&in, &one));
+        assert_true(reply_read_any(&in, &one));
         assert_true(bytes_equal(one, bytes_of_str(replies[i])));
     }
-    assert_false(reply_read_whole(&in, &one));
+    assert_false(reply_read_any(&in, &one));
     for (size_t len = 1; len < strlen(replies[6]); len++) {
         in = cursor_of((struct bytes){(const uint8_t *)replies[6], len});
-        assert_false(reply_read_whole(&in, &one));
+        assert_false(reply_read_any(&in, &one));
     }
 }
 

@@ -79,7 +79,7 @@ static void assert_recognized(const struct pinned *all, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         for (size_t k = 0; k < COUNT(level_4); k++)
-            assert_int_equal(error_is_reply(level_4[k].code, bytes_of_str(all[i].reply)),
+            assert_int_equal(error_matches_reply(level_4[k].code, bytes_of_str(all[i].reply)),
                              level_4[k].code == all[i].code);
 }
 
@@ -98,9 +98,9 @@ static void older_peers_receive_the_released_errors(void **state)
     (void)state;
     for (size_t i = 0; i < COUNT(level_3); i++) {
         struct buf now = buf_new(&mem), out = buf_new(&mem);
-        buf_putf(&now, "-%s\r\n", error_row(level_3[i].code)->text);
-        assert_false(error_for_peer(buf_bytes(&now), 4, &out));
-        const bool translated = error_for_peer(buf_bytes(&now), 3, &out);
+        buf_putf(&now, "-%s\r\n", error_by_code(level_3[i].code)->text);
+        assert_false(error_translate_for_old_peer(buf_bytes(&now), 4, &out));
+        const bool translated = error_translate_for_old_peer(buf_bytes(&now), 3, &out);
         assert_true(
             bytes_equal(buf_bytes(translated ? &out : &now), bytes_of_str(level_3[i].reply)));
         buf_free(&now);
@@ -114,10 +114,10 @@ static void translation_keeps_an_appended_detail(void **state)
     struct buf now = buf_new(&mem), out = buf_new(&mem);
 
     (void)state;
-    assert_false(error_for_peer(BYTES_OF(""), 3, &out));
-    assert_false(error_for_peer(BYTES_OF("+OK\r\n"), 3, &out));
-    buf_putf(&now, "-%s: detail\r\n", error_row(ERROR_STALE)->text);
-    assert_true(error_for_peer(buf_bytes(&now), 3, &out));
+    assert_false(error_translate_for_old_peer(BYTES_OF(""), 3, &out));
+    assert_false(error_translate_for_old_peer(BYTES_OF("+OK\r\n"), 3, &out));
+    buf_putf(&now, "-%s: detail\r\n", error_by_code(ERROR_STALE)->text);
+    assert_true(error_translate_for_old_peer(buf_bytes(&now), 3, &out));
     assert_true(
         bytes_equal(buf_bytes(&out), BYTES_OF("-STALE this replica can't be recent enough in "
                                               "time; read elsewhere or try again: detail\r\n")));

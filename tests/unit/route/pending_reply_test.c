@@ -65,7 +65,7 @@ static void a_later_command_does_not_delay_an_earlier_reply(void **state)
                                        second = condition_at(2, true);
 
     reply_behind(c, "one", &first);
-    h->s.now.ns += MS_NS;
+    h->s.now.ns += NS_PER_MS;
     reply_behind(c, "two", &second);
     h->applied.v = 1;
     pending_replies_check(&h->s, &h->gs);
@@ -89,7 +89,7 @@ static void a_lost_gate_costs_one_error_for_each_reply(void **state)
     pending_replies_check(&h->s, &h->gs);
     struct buf out = buf_new(&h->mem);
     half_turn(h, &out, SIZE_MAX);
-    const char *text = error_row(ERROR_UNCERTAIN)->text;
+    const char *text = error_by_code(ERROR_UNCERTAIN)->text;
     assert_int_equal(out.len, 2 * (strlen(text) + 3));
     assert_memory_equal(out.at + 1, text, strlen(text));
     assert_int_equal(h->s.stats.uncertain, 2);
@@ -108,7 +108,7 @@ static void a_read_that_is_lost_was_surely_not_applied(void **state)
     reply_behind(c, "one", &read);
     h->gs.shard = NULL;
     pending_replies_check(&h->s, &h->gs);
-    snprintf(text, sizeof text, "-%s\r\n", error_row(ERROR_NOLEADER)->text);
+    snprintf(text, sizeof text, "-%s\r\n", error_by_code(ERROR_NOLEADER)->text);
     expect_bytes(h, text);
     half_free(h);
 }

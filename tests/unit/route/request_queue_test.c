@@ -177,7 +177,7 @@ static void ask(uint32_t i)
     w.requests[i] = (struct request){.origin = FROM_CLIENT,
                                      .serial = ++w.next_serial,
                                      .answer = &w.answers[i],
-                                     .timer.place = 1};
+                                     .timer.position = 1};
 }
 
 static void ask_as_peer(uint32_t i, uint32_t peer, uint64_t client)
@@ -185,7 +185,7 @@ static void ask_as_peer(uint32_t i, uint32_t peer, uint64_t client)
     w.requests[i] = (struct request){.origin = FROM_PEER,
                                      .serial = ++w.next_serial,
                                      .peer = {peer},
-                                     .timer.place = 1,
+                                     .timer.position = 1,
                                      .peer_id = client << FORWARD_COUNT_BITS | i};
 }
 

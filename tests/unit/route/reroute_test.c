@@ -161,12 +161,12 @@ void blocked_follow_metadata(struct server *s)
 
 static void pass_ms(uint64_t ms)
 {
-    w.s.now.ns += ms * MS_NS;
+    w.s.now.ns += ms * NS_PER_MS;
 }
 
 static uint64_t left_ms(void)
 {
-    return (w.write.deadline.ns - w.s.now.ns) / MS_NS;
+    return (w.write.deadline.ns - w.s.now.ns) / NS_PER_MS;
 }
 
 /* Creates a client's write to SOURCE that times out after `timeout_ms`. */
@@ -175,7 +175,7 @@ static void begin(uint64_t timeout_ms)
     memset(&w, 0, sizeof w);
     w.mem = mem_for_test();
     w.s.mem = &w.mem;
-    w.s.config.limits.request_timeout_ns = TIMEOUT_MS * MS_NS;
+    w.s.config.limits.request_timeout_ns = TIMEOUT_MS * NS_PER_MS;
     rooms_give(&w.rooms, &w.s, &w.gs);
     w.rooms.route.timers = heap_new(&w.mem);
     w.queue.client_ctx = &w.client_ctx;
@@ -186,10 +186,10 @@ static void begin(uint64_t timeout_ms)
                                .state = REQUEST_WAITING,
                                .group = {SOURCE},
                                .writes = true,
-                               .deadline = {timeout_ms * MS_NS},
+                               .deadline = {timeout_ms * NS_PER_MS},
                                .body = buf_new(&w.mem)};
     forward_encode(&w.write.body,
-                   &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
+                   &(struct forward){.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1});
     forward_put_command(&w.write.body, &BYTES_OF("INCR"), 1);
 }
 

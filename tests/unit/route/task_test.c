@@ -135,7 +135,7 @@ static void begin(void)
     memset(&w, 0, sizeof w);
     w.mem = mem_for_test();
     w.s.mem = &w.mem;
-    w.s.now.ns = SEC_NS;
+    w.s.now.ns = NS_PER_SEC;
     rooms_give(&w.rooms, &w.s, NULL);
 }
 
@@ -174,18 +174,18 @@ static void a_task_ends_once_at_its_deadline(void **state)
     begin();
     struct count *c = start(0, &plain, 1);
     c->waits = true;
-    c->task.deadline.ns = 2 * SEC_NS;
+    c->task.deadline.ns = 2 * NS_PER_SEC;
     task_start(&w.s, &c->task);
     /* While a request is in flight, that request's timeout applies instead of the task's
      * deadline. */
-    w.s.now.ns = 3 * SEC_NS;
+    w.s.now.ns = 3 * NS_PER_SEC;
     tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0);
-    w.s.now.ns = SEC_NS;
+    w.s.now.ns = NS_PER_SEC;
     tell(&w.requests[0]);
     tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0);
-    w.s.now.ns = 2 * SEC_NS;
+    w.s.now.ns = 2 * NS_PER_SEC;
     tasks_on_iteration(&w.s);
     tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 1);

@@ -15,20 +15,20 @@ static int open_nothing(lua_State *L)
 
 struct fixture {
     struct mem mem;
-    struct scripts *scripts;
+    struct script_cache *scripts;
     struct buf why;
 };
 
 static void begin(struct fixture *f)
 {
     f->mem = mem_for_test();
-    f->scripts = scripts_new(&f->mem, open_nothing);
+    f->scripts = script_cache_new(&f->mem, open_nothing);
     f->why = buf_new(&f->mem);
 }
 
 static void end(struct fixture *f)
 {
-    scripts_free(f->scripts);
+    script_cache_free(f->scripts);
     buf_free(&f->why);
     assert_int_equal(f->mem.used, 0);
 }
@@ -41,7 +41,7 @@ static struct script *keep(struct fixture *f, int number, size_t len)
 
     buf_putf(&text, "return %d --", number);
     if (text.len < len) memset(buf_extend(&text, len - text.len), ' ', len - text.len);
-    struct script *script = scripts_keep(f->scripts, buf_bytes(&text), &f->why);
+    struct script *script = script_cache_add(f->scripts, buf_bytes(&text), &f->why);
     buf_free(&text);
     return script;
 }
@@ -52,17 +52,17 @@ static void a_script_is_found_by_the_sha1_of_its_text(void **state)
 
     (void)state;
     begin(&f);
-    struct script *script = scripts_keep(f.scripts, BYTES_OF("return 1"), &f.why);
+    struct script *script = script_cache_add(f.scripts, BYTES_OF("return 1"), &f.why);
     assert_string_equal(script->sha, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
-    assert_ptr_equal(scripts_find(f.scripts, bytes_of_str(script->sha)), script);
-    assert_ptr_equal(scripts_find(f.scripts, BYTES_OF("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB")),
-                     script);
-    assert_ptr_equal(scripts_keep(f.scripts, BYTES_OF("return 1"), &f.why), script);
-    assert_null(scripts_find(f.scripts, BYTES_OF("e0e1")));
-    assert_null(scripts_keep(f.scripts, BYTES_OF("no Lua"), &f.why));
+    assert_ptr_equal(script_cache_find(f.scripts, bytes_of_str(script->sha)), script);
+    assert_ptr_equal(
+        script_cache_find(f.scripts, BYTES_OF("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB")), script);
+    assert_ptr_equal(script_cache_add(f.scripts, BYTES_OF("return 1"), &f.why), script);
+    assert_null(script_cache_find(f.scripts, BYTES_OF("e0e1")));
+    assert_null(script_cache_add(f.scripts, BYTES_OF("no Lua"), &f.why));
     assert_true(f.why.len > 0);
-    scripts_forget(f.scripts);
-    assert_null(scripts_find(f.scripts, BYTES_OF("e0e1f9fabfc9d4800c877a703b823ac0578ff8db")));
+    script_cache_clear(f.scripts);
+    assert_null(script_cache_find(f.scripts, BYTES_OF("e0e1f9fabfc9d4800c877a703b823ac0578ff8db")));
     end(&f);
 }
 
@@ -77,7 +77,7 @@ static void boxes_are_few_and_come_back(void **state)
     for (int i = 1; i <= SCRIPT_SANDBOXES_MAX; i++)
         keep(&f, i, 0);
     assert_null(first->sandbox);
-    assert_non_null(script_sandbox(f.scripts, first));
+    assert_non_null(script_get_sandbox(f.scripts, first));
     for (const struct script *s = f.scripts->oldest; s != NULL; s = s->newer)
         sandboxed += s->sandbox != NULL;
     assert_int_equal(sandboxed, SCRIPT_SANDBOXES_MAX);
@@ -86,7 +86,7 @@ static void boxes_are_few_and_come_back(void **state)
 
 static void the_texts_unused_for_longest_go(void **state)
 {
-    enum { N = SCRIPTS_BYTES_MAX / SCRIPT_TEXT_MAX };
+    enum { N = SCRIPT_CACHE_BYTES_MAX / SCRIPT_TEXT_MAX };
     struct fixture f;
     char first[SCRIPT_SHA_LEN + 1], second[SCRIPT_SHA_LEN + 1];
 
@@ -96,10 +96,10 @@ static void the_texts_unused_for_longest_go(void **state)
     memcpy(second, keep(&f, 1, SCRIPT_TEXT_MAX)->sha, sizeof second);
     for (int i = 2; i <= N; i++) {
         keep(&f, i, SCRIPT_TEXT_MAX);
-        assert_non_null(scripts_find(f.scripts, bytes_of_str(first)));
+        assert_non_null(script_cache_find(f.scripts, bytes_of_str(first)));
     }
-    assert_null(scripts_find(f.scripts, bytes_of_str(second)));
-    assert_true(f.scripts->bytes <= SCRIPTS_BYTES_MAX);
+    assert_null(script_cache_find(f.scripts, bytes_of_str(second)));
+    assert_true(f.scripts->bytes <= SCRIPT_CACHE_BYTES_MAX);
     assert_null(keep(&f, 0, SCRIPT_TEXT_MAX + 1));
     end(&f);
 }

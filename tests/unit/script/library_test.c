@@ -8,7 +8,7 @@
 #include "script/library.h"
 #include "script/sandbox.h"
 
-static const struct sandbox_bound bound = {1000 * 1000, 16 << 20};
+static const struct sandbox_limits bound = {1000 * 1000, 16 << 20};
 
 struct fixture {
     struct mem mem;
@@ -23,8 +23,8 @@ static int begin(void **state)
     f->mem = mem_for_test();
     f->said = buf_new(&f->mem);
     f->sandbox = sandbox_new(&f->mem);
-    sandbox_add(f->sandbox, library_open_rest);
-    sandbox_add(f->sandbox, cjson_open);
+    sandbox_add_globals(f->sandbox, library_open_nondeterministic);
+    sandbox_add_globals(f->sandbox, cjson_open);
     *state = f;
     return 0;
 }
@@ -61,7 +61,7 @@ static int call(lua_State *L)
 static const char *run(struct fixture *f, const char *text)
 {
     f->said.len = 0;
-    assert_true(sandbox_load(f->sandbox, "test", bytes_of_str(text), &f->said));
+    assert_true(sandbox_compile(f->sandbox, "test", bytes_of_str(text), &f->said));
     assert_true(sandbox_run(f->sandbox, bound, call, &f->said, &f->said) || f->said.len > 0);
     buf_put_u8(&f->said, 0);
     return (const char *)f->said.at;
@@ -72,7 +72,7 @@ static const char *run(struct fixture *f, const char *text)
 static void expect_stop(struct fixture *f, const char *text, const char *why)
 {
     if (strstr(run(f, text), why) == NULL) fail_msg("%s", (const char *)f->said.at);
-    assert_true(sandbox_was_stopped(f->sandbox));
+    assert_true(sandbox_was_aborted(f->sandbox));
 }
 
 static void settings_of_json_last_for_one_run(void **state)

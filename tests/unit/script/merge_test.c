@@ -39,18 +39,18 @@ static int end(void **state)
     return 0;
 }
 
-static struct merge *rule(struct fixture *f, const char *program)
+static struct merge_function *rule(struct fixture *f, const char *program)
 {
     f->why.len = 0;
-    struct merge *m = merge_new(&f->mem, bytes_of_str(program), &f->why);
+    struct merge_function *m = merge_function_new(&f->mem, bytes_of_str(program), &f->why);
     if (m == NULL) fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
     return m;
 }
 
-static bool run(struct fixture *f, struct merge *m)
+static bool run(struct fixture *f, struct merge_function *m)
 {
     f->out.len = f->why.len = 0;
-    return merge_run(m, BYTES_OF("the key"), f->values, f->n, &f->out, &f->why);
+    return merge_function_run(m, BYTES_OF("the key"), f->values, f->n, &f->out, &f->why);
 }
 
 /* Sets the values to merge. `values` lists them, separated by `|`. */
@@ -73,19 +73,19 @@ static void expect_text(struct buf *b, const char *text)
 
 static void expect(struct fixture *f, const char *program, const char *values, const char *answer)
 {
-    struct merge *m = rule(f, program);
+    struct merge_function *m = rule(f, program);
 
     give(f, values);
     for (int i = 0; i < 2; i++) {
         if (!run(f, m)) fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
         expect_text(&f->out, answer);
     }
-    merge_free(m);
+    merge_function_free(m);
 }
 
 static void expect_error(struct fixture *f, const char *program, const char *why)
 {
-    struct merge *m = rule(f, program);
+    struct merge_function *m = rule(f, program);
 
     give(f, "");
     for (int i = 0; i < 2; i++) {
@@ -93,13 +93,13 @@ static void expect_error(struct fixture *f, const char *program, const char *why
         expect_text(&f->why, why);
         assert_int_equal(f->out.len, 0);
     }
-    merge_free(m);
+    merge_function_free(m);
 }
 
 static void expect_refused(struct fixture *f, struct bytes program, const char *why)
 {
     f->why.len = 0;
-    assert_null(merge_new(&f->mem, program, &f->why));
+    assert_null(merge_function_new(&f->mem, program, &f->why));
     expect_text(&f->why, why);
 }
 
@@ -124,14 +124,14 @@ static void values_are_folded_as_the_program_says(void **state)
 static void values_are_bytes(void **state)
 {
     struct fixture *f = *state;
-    struct merge *m = rule(f, "return values[1] .. values[2]");
+    struct merge_function *m = rule(f, "return values[1] .. values[2]");
 
     f->n = 2;
     f->values[0] = BYTES_OF("a\0\r\n");
     f->values[1] = (struct bytes){NULL, 0};
     assert_true(run(f, m));
     assert_true(bytes_equal(buf_bytes(&f->out), f->values[0]));
-    merge_free(m);
+    merge_function_free(m);
 }
 
 static void only_a_string_or_a_number_is_an_answer(void **state)
@@ -170,7 +170,7 @@ static void programs_that_cannot_be_judged_are_refused(void **state)
     expect_refused(f, (struct bytes){(uint8_t *)text, sizeof text},
                    "merge: script too long: at most 16384 bytes");
     text[MERGE_TEXT_MAX] = 0;
-    merge_free(rule(f, text));
+    merge_function_free(rule(f, text));
 }
 
 static void every_run_ends(void **state)
@@ -200,7 +200,7 @@ static void every_run_ends(void **state)
 static void large_values_do_not_count(void **state)
 {
     struct fixture *f = *state;
-    struct merge *m = rule(f, "return #values[1] > #values[2] and values[1] or values[2]");
+    struct merge_function *m = rule(f, "return #values[1] > #values[2] and values[1] or values[2]");
     const size_t len = 2 * MERGE_BYTES_MAX;
     uint8_t *large = test_calloc(1, len);
 
@@ -209,7 +209,7 @@ static void large_values_do_not_count(void **state)
     f->values[1] = (struct bytes){large, len};
     assert_true(run(f, m));
     assert_int_equal(f->out.len, len);
-    merge_free(m);
+    merge_function_free(m);
     test_free(large);
 }
 
@@ -320,7 +320,7 @@ static void sites_with_the_same_values_answer_the_same(void **state)
     for (int site = 0; site < 5; site++) {
         /* An extra allocation gives each sandbox different memory addresses. */
         void *other = mem_alloc(&f->mem, 1 + 1000 * (size_t)site);
-        struct merge *m = rule(f, busy);
+        struct merge_function *m = rule(f, busy);
         for (int i = 0; i < site; i++) {
             /* The program fails if there are no values. */
             give(f, i % 2 == 0 ? "" : "some other text");
@@ -330,7 +330,7 @@ static void sites_with_the_same_values_answer_the_same(void **state)
         assert_true(run(f, m));
         if (site == 0) buf_put(&first, f->out.at, f->out.len);
         assert_true(bytes_equal(buf_bytes(&f->out), buf_bytes(&first)));
-        merge_free(m);
+        merge_function_free(m);
         mem_free(&f->mem, other, 1 + 1000 * (size_t)site);
     }
     buf_free(&first);

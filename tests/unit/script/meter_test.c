@@ -15,14 +15,15 @@ static bool succeeds(bool legacy, const char *program)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem), why = buf_new(&mem);
-    struct merge *m = (legacy ? merge_new_legacy : merge_new)(&mem, bytes_of_str(program), &why);
+    struct merge_function *m = (legacy ? merge_function_new_legacy
+                                       : merge_function_new)(&mem, bytes_of_str(program), &why);
 
     assert_non_null(m);
-    const bool done = merge_run(m, BYTES_OF("key"), NULL, 0, &out, &why);
+    const bool done = merge_function_run(m, BYTES_OF("key"), NULL, 0, &out, &why);
     buf_put_u8(&why, 0);
     if (!done && strstr((const char *)why.at, "too many steps") == NULL)
         fail_msg("%s: %s", program, (const char *)why.at);
-    merge_free(m);
+    merge_function_free(m);
     buf_free(&out);
     buf_free(&why);
     return done;
@@ -141,12 +142,12 @@ static bool ends_in_time(const char *program)
     struct buf why = buf_new(&mem);
     struct sandbox *sandbox = sandbox_new(&mem);
 
-    assert_true(sandbox_load(sandbox, "test", bytes_of_str(program), &why));
+    assert_true(sandbox_compile(sandbox, "test", bytes_of_str(program), &why));
     sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});
-    const bool done = sandbox_run(sandbox, (struct sandbox_bound){SIZE_MAX, 64 << 20}, call_program,
-                                  NULL, &why);
+    const bool done = sandbox_run(sandbox, (struct sandbox_limits){SIZE_MAX, 64 << 20},
+                                  call_program, NULL, &why);
     buf_put_u8(&why, 0);
-    assert_int_equal(sandbox_was_stopped(sandbox), !done);
+    assert_int_equal(sandbox_was_aborted(sandbox), !done);
     if (!done) assert_non_null(strstr((const char *)why.at, "more than 200 ms;"));
     sandbox_free(sandbox);
     buf_free(&why);

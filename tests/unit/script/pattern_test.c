@@ -39,7 +39,7 @@ static const char all_of_it[] =
 
 struct both {
     struct mem mem;
-    struct merge *ours;
+    struct merge_function *ours;
     lua_State *lua;
     struct buf answer, why;
 };
@@ -49,7 +49,7 @@ static void begin(struct both *b)
     b->mem = mem_for_test();
     b->answer = buf_new(&b->mem);
     b->why = buf_new(&b->mem);
-    b->ours = merge_new(&b->mem, BYTES_OF(all_of_it), &b->why);
+    b->ours = merge_function_new(&b->mem, BYTES_OF(all_of_it), &b->why);
     assert_non_null(b->ours);
     b->lua = luaL_newstate();
     assert_non_null(b->lua);
@@ -60,7 +60,7 @@ static void begin(struct both *b)
 static void end(struct both *b)
 {
     lua_close(b->lua);
-    merge_free(b->ours);
+    merge_function_free(b->ours);
     buf_free(&b->answer);
     buf_free(&b->why);
     assert_int_equal(b->mem.used, 0);
@@ -72,7 +72,7 @@ static void expect_same(struct both *b, const char *text, const char *pattern)
     lua_State *L = b->lua;
 
     b->answer.len = b->why.len = 0;
-    if (!merge_run(b->ours, BYTES_OF(""), values, 2, &b->answer, &b->why))
+    if (!merge_function_run(b->ours, BYTES_OF(""), values, 2, &b->answer, &b->why))
         fail_msg("%.*s", (int)b->why.len, (const char *)b->why.at);
     lua_createtable(L, 2, 0);
     lua_pushstring(L, text);

@@ -6,7 +6,7 @@
 #include "mem_test_alloc.h"
 #include "script/sandbox.h"
 
-static const struct sandbox_bound wide = {1000 * 1000, 16 << 20};
+static const struct sandbox_limits wide = {1000 * 1000, 16 << 20};
 
 struct fixture {
     struct mem mem;
@@ -19,7 +19,7 @@ static void begin(struct fixture *f, const char *text)
     f->mem = mem_for_test();
     f->why = buf_new(&f->mem);
     f->sandbox = sandbox_new(&f->mem);
-    if (!sandbox_load(f->sandbox, "test", bytes_of_str(text), &f->why))
+    if (!sandbox_compile(f->sandbox, "test", bytes_of_str(text), &f->why))
         fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
 }
 
@@ -40,7 +40,7 @@ static int call(lua_State *L)
     return 0;
 }
 
-static bool run(struct fixture *f, struct sandbox_bound bound, lua_Number *answer)
+static bool run(struct fixture *f, struct sandbox_limits bound, lua_Number *answer)
 {
     f->why.len = 0;
     return sandbox_run(f->sandbox, bound, call, answer, &f->why);
@@ -74,7 +74,7 @@ static void any_allocation_may_fail(void **state)
     size_t bytes = 0;
 
     begin(&f, all_kinds_of_things);
-    while (!run(&f, (struct sandbox_bound){wide.steps, bytes}, &answer)) {
+    while (!run(&f, (struct sandbox_limits){wide.steps, bytes}, &answer)) {
         assert_true(why_ends_with(&f, "not enough memory"));
         bytes += 8;
     }
@@ -91,7 +91,7 @@ static void steps_are_counted(void **state)
     size_t steps = 0;
 
     begin(&f, "local n = 0 for i = 1, 20000 do n = n + i end return n");
-    while (!run(&f, (struct sandbox_bound){steps, wide.bytes}, &answer)) {
+    while (!run(&f, (struct sandbox_limits){steps, wide.bytes}, &answer)) {
         assert_true(why_ends_with(&f, "too many steps"));
         steps += 1000;
     }
@@ -121,8 +121,8 @@ static void programs_are_added_to_those_there(void **state)
 
     begin(&f, "return 1");
     assert_true(run(&f, wide, &answer));
-    assert_false(sandbox_load(f.sandbox, "test", BYTES_OF("return return"), &f.why));
-    assert_true(sandbox_load(f.sandbox, "other", BYTES_OF("return 10"), &f.why));
+    assert_false(sandbox_compile(f.sandbox, "test", BYTES_OF("return return"), &f.why));
+    assert_true(sandbox_compile(f.sandbox, "other", BYTES_OF("return 10"), &f.why));
     assert_true(sandbox_run(f.sandbox, wide, call_both, &answer, &f.why));
     assert_true(answer == 11);
     end(&f);
@@ -138,9 +138,9 @@ static void a_text_that_takes_too_long_to_compile_is_refused(void **state)
     buf_putf(&text, "local floor return floor");
     for (int i = 0; i < 8192; i++)
         buf_putf(&text, " or floor");
-    assert_true(sandbox_load(f.sandbox, "most", buf_bytes(&text), &f.why));
+    assert_true(sandbox_compile(f.sandbox, "most", buf_bytes(&text), &f.why));
     buf_putf(&text, " or(1)");
-    assert_false(sandbox_load(f.sandbox, "more", buf_bytes(&text), &f.why));
+    assert_false(sandbox_compile(f.sandbox, "more", buf_bytes(&text), &f.why));
     buf_put_u8(&f.why, 0);
     assert_non_null(strstr((const char *)f.why.at, "at most 8192"));
     buf_free(&text);
@@ -167,13 +167,13 @@ static void an_overflow_within_an_overflow_is_an_error(void **state)
               "deep(19995)\n");
     while (most - least > 1) {
         const size_t bytes = (least + most) / 2;
-        assert_false(run(&f, (struct sandbox_bound){wide.steps, bytes}, &answer));
+        assert_false(run(&f, (struct sandbox_limits){wide.steps, bytes}, &answer));
         if (why_ends_with(&f, "not enough memory"))
             least = bytes;
         else
             most = bytes;
     }
-    assert_false(run(&f, (struct sandbox_bound){wide.steps, most}, &answer));
+    assert_false(run(&f, (struct sandbox_limits){wide.steps, most}, &answer));
     assert_true(why_ends_with(&f, "error in error handling"));
     end(&f);
 }

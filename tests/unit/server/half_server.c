@@ -30,9 +30,9 @@ struct half *half_new(void)
         .client_output_pause_bytes = 1 << 14,
         .client_input_bytes_max = 1 << 20,
         .value_bytes_max = 1 << 20,
-        .request_timeout_ns = 5 * SEC_NS,
+        .request_timeout_ns = 5 * NS_PER_SEC,
     };
-    h->s.now.ns = SEC_NS;
+    h->s.now.ns = NS_PER_SEC;
     h->s.scripts = &h->scripts;
     rooms_give(&h->rooms, &h->s, &h->gs);
     clients_prepare(&h->s);
@@ -235,7 +235,7 @@ bool session_wants_keys(const struct command *command)
     return command != NULL && command->id == COMMAND_GET;
 }
 
-void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply)
 {
     (void)s;
     (void)group;

@@ -16,7 +16,7 @@ enum { HALF_ACTIONS_MAX = 4096 };
 struct half {
     struct mem mem;
     struct server s;
-    struct scripts scripts;
+    struct script_cache scripts;
     struct rooms rooms;
     struct group_state gs;
     struct server_action actions[HALF_ACTIONS_MAX];

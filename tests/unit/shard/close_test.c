@@ -196,7 +196,7 @@ static void a_count_is_of_the_prefix_and_goes_on_where_it_was(void **state)
     shards_expect(w, id, "SET {cart:x}1 1", "+OK\r\n");
     shards_expect(w, id, "SET cart 1", "+OK\r\n");
     shards_expect(w, id, "SET cart:due 1 PX 10", "+OK\r\n");
-    const struct wall later = {w->wall.ms + 1000};
+    const struct wall_time later = {w->wall.ms + 1000};
     while (!c.done) {
         shard_count_prefix(w->at[id].shard, CART, later, 7, &c);
         turns++;

@@ -154,9 +154,9 @@ static bool apply(struct side *s, struct bytes effects)
     snprintf(new, sizeof new, "1-%u", (unsigned)s->cursor + 1);
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("APPLY"), BYTES_OF(NAME),
                                  bytes_of_str(old),  bytes_of_str(new), effects};
-    const uint64_t keys = store_count(shard_store(s->shard));
+    const uint64_t keys = store_key_count(shard_store(s->shard));
     const bool applied = run(s, args, 6).at[0] == '+';
-    if (!applied) assert_int_equal(store_count(shard_store(s->shard)), keys);
+    if (!applied) assert_int_equal(store_key_count(shard_store(s->shard)), keys);
     s->cursor += applied;
     return applied;
 }
@@ -241,7 +241,7 @@ static void corrupt(struct bytes effects, struct buf *out)
     if (how == 0) all[at] = other;
     if (how == 1 || how == 2) corrupt_effect(&all[at], &other);
     for (uint32_t i = 0; i < n; i++)
-        if ((i != at || how != 3) && effect_is_sound(&all[i])) effect_encode(out, &all[i]);
+        if ((i != at || how != 3) && effect_is_valid(&all[i])) effect_encode(out, &all[i]);
     if (how >= 4 && out->len > 0)
         out->at[prng_below(&prng, out->len)] ^= (uint8_t)(1U << prng_below(&prng, 8));
 }
@@ -253,7 +253,7 @@ static void assert_usable(struct side *s)
         for (size_t i = 0; i < sizeof reads / sizeof *reads; i++) {
             struct cursor in = cursor_of(run_pattern(s, reads[i], key));
             struct bytes whole;
-            assert_true(reply_read_whole(&in, &whole) && cursor_left(&in) == 0);
+            assert_true(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
         }
     }
 }
@@ -289,7 +289,7 @@ static void corrupted_effects_leave_a_usable_shard(void **state)
 static void expect_refusal(struct side *s, const struct effect *effects, size_t n,
                            enum error_code code)
 {
-    const char *text = error_row(code)->text;
+    const char *text = error_by_code(code)->text;
     struct buf encoded = buf_new(&s->w->mem);
 
     for (size_t i = 0; i < n; i++)

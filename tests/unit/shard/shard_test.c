@@ -291,7 +291,8 @@ static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
         }
         if (round == 1) /* Only this replica writes a checkpoint. */
             shard_want_checkpoint(w->at[id].shard);
-        while (shard_expire(w->at[id].shard, (struct wall){w->wall.ms + w->at[id].wall_ms}, w->now))
+        while (shard_expire(w->at[id].shard, (struct wall_time){w->wall.ms + w->at[id].wall_ms},
+                            w->now))
             shards_run(w, 20);
         shards_assert_equal(w);
         shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, round % 2)},
@@ -324,7 +325,7 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
     }
     shards_run(w, 200);
     assert_int_equal(r->n_effects, 20);
-    const uint64_t base = store_base(shard_store(r->shard)).index.v;
+    const uint64_t base = store_checkpoint_base(shard_store(r->shard)).index.v;
     const uint64_t commit = shards_info(w, follower).commit.v;
     assert_true(base > 1 && base < commit);
     shards_crash(w, follower);
@@ -397,18 +398,18 @@ static void a_checkpoint_that_fails_is_made_later(void **state)
 
     shards_lead(w);
     shards_expect(w, 1, "SET a 1", "+OK\r\n");
-    const uint64_t base = store_base(shard_store(s)).index.v;
+    const uint64_t base = store_checkpoint_base(shard_store(s)).index.v;
     w->at[1].job_error = 28; /* ENOSPC */
     shard_want_checkpoint(s);
     shards_run(w, 50);
-    assert_int_equal(store_base(shard_store(s)).index.v, base);
+    assert_int_equal(store_checkpoint_base(shard_store(s)).index.v, base);
     assert_non_null(shard_problem(s));
     assert_int_equal(shards_ask(w, 1, "SET b 1"), SHARD_NO_ROOM);
     shards_expect(w, 1, "GET a", "$1\r\n1\r\n");
     shards_expect(w, 1, "DEL a", ":1\r\n");
     w->at[1].job_error = 0;
     shards_run(w, 1500);
-    assert_true(store_base(shard_store(s)).index.v > base);
+    assert_true(store_checkpoint_base(shard_store(s)).index.v > base);
     assert_null(shard_problem(s));
     shards_expect(w, 1, "SET b 1", "+OK\r\n");
     shards_free(w);
@@ -657,7 +658,7 @@ static void R81_who_answers_and_does_not_get_on_is_given_up(void **state)
 
     leave_behind(w, away);
     fill(w, leader, 40);
-    const struct log_index first = store_base(shard_store(w->at[leader].shard)).index;
+    const struct log_index first = store_checkpoint_base(shard_store(w->at[leader].shard)).index;
     r->jobs_held = true;
     shards_isolate(w, away, false);
     shards_run(w, 1000);
@@ -709,7 +710,7 @@ static void install_by_hand(struct shards *w, struct replica *r)
         if (job == NULL)
             shards_run(w, 10);
         else
-            shard_job_done(r->shard, job, kv_memory_run(r->kv, job, 0), w->now);
+            shard_job_done(r->shard, job, kv_memory_run_job(r->kv, job, 0), w->now);
     }
     assert_true(r->shard->log_base_wanted);
 }
@@ -738,7 +739,7 @@ static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
     shards_isolate(w, first, false);
     install_by_hand(w, r);
 
-    const struct log_index base = store_base(r->shard->store).index;
+    const struct log_index base = store_checkpoint_base(r->shard->store).index;
     struct raft_entry next;
     assert_true(raft_entry_at(w->at[other].shard->raft, (struct log_index){base.v + 1}, &next));
     shard_receive(r->shard,
@@ -747,7 +748,7 @@ static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
                                      .to = {first},
                                      .term = shards_info(w, other).term,
                                      .index = base,
-                                     .log_term = store_base(r->shard->store).term,
+                                     .log_term = store_checkpoint_base(r->shard->store).term,
                                      .n_entries = 1,
                                      .entries = &next},
                   w->now);
@@ -864,7 +865,7 @@ static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
     shards_run(w, 3000);
     assert_int_equal(w->at[4].counts.snapshots_installed, 1);
     struct raft_config then;
-    const struct bytes extra = store_base(shard_store(w->at[4].shard)).extra;
+    const struct bytes extra = store_checkpoint_base(shard_store(w->at[4].shard)).extra;
     assert_true(raft_config_decode(extra, &then));
     const struct raft_members members = raft_config_members(&then);
     /* The snapshot's membership does not include the new replica. */
@@ -988,10 +989,10 @@ static void an_age_allows_for_a_clock_that_is_slow(void **state)
     assert_true(at.ns > 0);
     /* These clocks may drift by 50 ms per second, so only 950 ms of a 1 s lag limit can
      * be used. */
-    at.ns += 950 * MS_NS;
-    assert_true(shard_is_fresh(s, at, SEC_NS));
+    at.ns += 950 * NS_PER_MS;
+    assert_true(shard_is_fresh(s, at, NS_PER_SEC));
     at.ns++;
-    assert_false(shard_is_fresh(s, at, SEC_NS));
+    assert_false(shard_is_fresh(s, at, NS_PER_SEC));
     shards_free(w);
 }
 

@@ -47,9 +47,9 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
         .raft =
             {
                 .self = {r->id},
-                .election_ns = SEC_NS,
-                .heartbeat_ns = 100 * MS_NS,
-                .drift_ns = 50 * MS_NS,
+                .election_ns = NS_PER_SEC,
+                .heartbeat_ns = 100 * NS_PER_MS,
+                .drift_ns = 50 * NS_PER_MS,
                 .append_entries_max = 64,
                 .append_bytes_max = 1 << 16,
                 .inflight_max = 8,
@@ -59,7 +59,7 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
                 .seed = 100 + r->id, /* Each replica draws different random numbers. */
                 .mem = &r->mem,
             },
-        .kv = kv_memory_kv(r->kv),
+        .kv = kv_memory_as_kv(r->kv),
         .mem = &r->mem,
         .table_bytes_max = 1 << 20,
         .log_keep_bytes = w->log_keep_bytes,
@@ -67,16 +67,16 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
         .causal =
             {
                 .start = prng_next(&w->starts),
-                .beat_ns = 200 * MS_NS,
-                .ask_ns = 50 * MS_NS,
-                .seen_ns = 5 * MS_NS,
-                .resend_ns = 200 * MS_NS,
+                .beat_ns = 200 * NS_PER_MS,
+                .ask_ns = 50 * NS_PER_MS,
+                .seen_ns = 5 * NS_PER_MS,
+                .resend_ns = 200 * NS_PER_MS,
                 .ahead_us_max = 1000000,
                 .flight_bytes_max = 1 << 20,
                 .message_bytes_max = 1 << 14,
                 .mark_entries = 16,
             },
-        .paxos = {.self = {r->id}, .resend_ns = 100 * MS_NS, .pause_ns = MS_NS},
+        .paxos = {.self = {r->id}, .resend_ns = 100 * NS_PER_MS, .pause_ns = NS_PER_MS},
         .clock_skew_ms = 100,
         .rate = &w->rate,
         .counts = &r->counts,
@@ -131,7 +131,8 @@ void shards_start(struct shards *w, uint32_t id, bool doubt)
     r->shard = shard_new(&config, w->now);
     for (size_t i = 0; i < r->log->recovered.n; i++) {
         const struct wal_record *record = &r->log->recovered.at[i].record;
-        if (record->kind != WAL_MARK && record->kind != WAL_FORGET) shard_restore(r->shard, record);
+        if (record->kind != WAL_WATERMARK && record->kind != WAL_REMOVE_GROUP)
+            shard_restore(r->shard, record);
     }
     if (doubt) shard_doubt(r->shard);
     shard_begin(r->shard, w->now);
@@ -167,9 +168,9 @@ void shards_crash(struct shards *w, uint32_t id)
         if (w->at[i].shard != NULL) shard_peer_lost(w->at[i].shard, (struct server_id){id}, w->now);
 }
 
-static struct wall wall_of(const struct shards *w, const struct replica *r)
+static struct wall_time wall_of(const struct shards *w, const struct replica *r)
 {
-    return (struct wall){w->wall.ms + r->wall_ms};
+    return (struct wall_time){w->wall.ms + r->wall_ms};
 }
 
 static void post(struct shards *w, uint32_t from, const struct raft_msg *m)
@@ -186,7 +187,8 @@ static void post_letter(struct shards *w, uint32_t from, const struct causal_msg
     struct packet *p = &w->wire[w->n_wire++];
     *p = (struct packet){from, m->to.v, buf_new(&w->mem), true};
     buf_put(&p->bytes, m->body.at, m->body.len);
-    if (m->far.block != NULL) buf_put(&p->bytes, m->far.block->bytes.at + m->far.from, m->far.len);
+    if (m->far.block != NULL)
+        buf_put(&p->bytes, m->far.block->bytes.at + m->far.block_offset, m->far.len);
 }
 
 static void load(struct shards *w, struct replica *r, struct raft_load wanted)
@@ -197,7 +199,7 @@ static void load(struct shards *w, struct replica *r, struct raft_load wanted)
     world_read(r->log, GROUP, wanted.from.v, wanted.upto.v, wanted.bytes_max);
     for (size_t i = 0; i < r->log->read.n && n < 256; i++)
         records[n++] = r->log->read.at[i].record;
-    const struct wal_read_done done = {
+    const struct wal_read_result done = {
         .records = records, .n_records = n, .failed = r->log->read_failed};
     r->loads++;
     shard_loaded(r->shard, &done, w->now);
@@ -217,7 +219,8 @@ static void turn(struct shards *w, struct replica *r)
     if (out.job != NULL) r->job = out.job;
     if (out.accused.v != 0) r->accused = out.accused;
     r->wake = out.wake;
-    if (out.released.v != 0) wal_release(r->log->wal, (struct group_id){GROUP}, out.released);
+    if (out.released.v != 0)
+        wal_release_entries(r->log->wal, (struct group_id){GROUP}, out.released);
     if (r->disk_held) {
         world_turn(r->log);
     } else {
@@ -231,7 +234,7 @@ static void turn(struct shards *w, struct replica *r)
     if (r->job != NULL && !r->jobs_held) {
         struct kv_job *job = r->job;
         r->job = NULL;
-        const int error = kv_memory_run(r->kv, job, r->job_error);
+        const int error = kv_memory_run_job(r->kv, job, r->job_error);
         shard_job_done(r->shard, job, error, w->now);
         r->wake = w->now;
     }
@@ -296,7 +299,7 @@ void shards_pump(struct shards *w)
 void shards_run(struct shards *w, uint64_t ms)
 {
     for (uint64_t at = 0; at < ms; at += STEP_MS) {
-        w->now.ns += STEP_MS * MS_NS;
+        w->now.ns += STEP_MS * NS_PER_MS;
         w->wall.ms += STEP_MS;
         for (uint32_t id = 1; id <= w->n; id++)
             if (w->at[id].shard != NULL)
@@ -357,13 +360,13 @@ static struct shards *world_of(uint32_t n, uint32_t founders, const struct polic
     w->starts = prng_seed(n);
     w->n = n;
     w->mem = mem_for_test();
-    w->now.ns = SEC_NS;
+    w->now.ns = NS_PER_SEC;
     w->wall.ms = 1000000;
     w->read = READ_LINEARIZABLE;
     w->dedup_max = 1000;
-    w->dedup_keep_ns = 10 * SEC_NS;
+    w->dedup_keep_ns = 10 * NS_PER_SEC;
     w->reply = buf_new(&w->mem);
-    w->scripts = command_scripts(&w->mem);
+    w->scripts = command_new_script_cache(&w->mem);
     for (uint32_t id = 1; id <= n; id++) {
         struct replica *r = &w->at[id];
         r->id = id;
@@ -404,7 +407,7 @@ void shards_free(struct shards *w)
         assert_int_equal(r->mem.used, 0);
     }
     buf_free(&w->reply);
-    scripts_free(w->scripts);
+    script_cache_free(w->scripts);
     assert_int_equal(w->mem.used, 0);
     free(w);
 }
@@ -456,7 +459,7 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         .position = w->position,
         .now = wall_of(w, &w->at[id]),
         .exec = w->txn == NULL && (n > 1 || n_watches > 0),
-        .log_behind = !wal_room(w->at[id].log->wal),
+        .log_behind = !wal_has_space(w->at[id].log->wal),
         .read = w->read,
         .imports = w->imports,
         .claims = w->txn != NULL,
@@ -538,7 +541,7 @@ struct raft_info shards_info(const struct shards *w, uint32_t id)
 uint64_t shards_digest(struct shards *w, uint32_t id)
 {
     struct shard *s = w->at[id].shard;
-    struct digest digest;
+    struct store_digest digest;
 
     shard_want_digest(s);
     for (uint32_t tries = 0; tries < 100 && !shard_digest(s, &digest); tries++)

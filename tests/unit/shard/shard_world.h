@@ -48,7 +48,7 @@ struct shards {
     uint32_t n;
     struct mem mem;
     struct instant now;
-    struct wall wall;
+    struct wall_time wall;
     bool cut[REPLICAS_MAX + 1][REPLICAS_MAX + 1];
     struct packet wire[PACKETS_MAX];
     uint32_t n_wire;
@@ -62,7 +62,7 @@ struct shards {
     /* Options of a MODE multi or MODE paxos shard. NULL for a Raft shard. */
     const struct policy *of_many;
     struct shard_rate rate; /* Rate limit for sending snapshots. */
-    struct scripts *scripts;
+    struct script_cache *scripts;
     uint32_t dedup_max;
     uint64_t dedup_keep_ns;
     /* The fields from `dedup` to `lines` are passed with every request until the test

@@ -27,7 +27,7 @@ struct rig {
 static void run(struct rig *r, struct kv_job *job)
 {
     assert_non_null(job);
-    store_job_done(r->store, job, kv_memory_run(r->engine, job, 0));
+    store_job_done(r->store, job, kv_memory_run_job(r->engine, job, 0));
 }
 
 static void reopen(struct rig *r)
@@ -41,7 +41,7 @@ static void reopen(struct rig *r)
 
 static void checkpoint(struct rig *r)
 {
-    run(r, store_checkpoint(r->store, &(struct store_base){.index = {r->index}, .term = {1}}));
+    run(r, store_checkpoint_job(r->store, &(struct store_base){.index = {r->index}, .term = {1}}));
     reopen(r);
 }
 
@@ -70,14 +70,14 @@ static void rig_open(struct rig *r, bool checksums, bool large)
 
     *r = (struct rig){.mem = mem_for_test()};
     r->engine = kv_memory_new(&r->mem);
-    r->kv = kv_memory_kv(r->engine);
+    r->kv = kv_memory_as_kv(r->engine);
     if (checksums) r->kv.ops->enable_checksums(r->kv.engine);
     reopen(r);
     put(r, (struct effect){.flags = EFFECT_CREATED,
                            .key = BYTES_OF("string"),
                            .meta = BYTES_OF("meta"),
                            .value = BYTES_OF("v"),
-                           .deadline_ms = 5});
+                           .expires_at_ms = 5});
     put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
     for (uint32_t i = 0; i < FIELDS; i++)
         put_field(r, (uint8_t)i, i == 0 ? EFFECT_CREATED : 0);
@@ -96,7 +96,7 @@ static void rig_close(struct rig *r)
 }
 
 /* Gets the key of the engine's record number `n`. Returns false if there is none. */
-static bool key_at(struct rig *r, uint32_t n, struct ekey *out)
+static bool key_at(struct rig *r, uint32_t n, struct engine_key *out)
 {
     struct kv_reader *reader = r->kv.ops->reader_open(r->kv.engine);
     struct bytes key, value;
@@ -104,7 +104,7 @@ static bool key_at(struct rig *r, uint32_t n, struct ekey *out)
 
     for (; any && n > 0; n--)
         any = r->kv.ops->next(reader, &key, &value);
-    if (any) ekey_set(out, key);
+    if (any) engine_key_set(out, key);
     r->kv.ops->reader_close(r->kv.engine, reader);
     return any;
 }
@@ -112,9 +112,9 @@ static bool key_at(struct rig *r, uint32_t n, struct ekey *out)
 /* Returns the hash of the last checkpoint, or 0 if the digest fails. */
 static uint64_t digest(struct rig *r)
 {
-    struct digest d;
+    struct store_digest d;
 
-    run(r, store_digest(r->store, NULL, false));
+    run(r, store_digest_job(r->store, NULL, false));
     return store_digest_result(r->store, &d) ? d.hash : 0;
 }
 
@@ -136,7 +136,7 @@ static uint32_t scrub(struct rig *r)
     store_scrub_start(r->store);
     while (store_is_scrubbing(r->store))
         run(r, store_scrub_job(r->store));
-    return store_corruption(r->store).count;
+    return store_corruption_status(r->store).count;
 }
 
 static void no_changed_byte_passes_for_valid_or_for_the_old_format(void **state)
@@ -164,7 +164,7 @@ static void no_changed_byte_passes_for_valid_or_for_the_old_format(void **state)
 }
 
 /* Checks the store while the record `key` has a changed byte. */
-static void expect_detection(struct rig *r, const struct ekey *key, uint64_t intact)
+static void expect_detection(struct rig *r, const struct engine_key *key, uint64_t intact)
 {
     const bool is_lost = key->at[0] == 'D' || key->at[0] == 'P';
     struct buf stream = buf_new(&r->mem);
@@ -173,7 +173,7 @@ static void expect_detection(struct rig *r, const struct ekey *key, uint64_t int
     assert_int_equal(digest(r), is_lost ? 0 : intact);
     reopen(r);
     assert_int_equal(snapshot(r, &stream), !is_lost);
-    assert_int_equal(store_corruption(r->store).count, is_lost);
+    assert_int_equal(store_corruption_status(r->store).count, is_lost);
     reopen(r);
     if (is_lost) assert_int_equal(scrub(r), 1);
     buf_free(&stream);
@@ -182,7 +182,7 @@ static void expect_detection(struct rig *r, const struct ekey *key, uint64_t int
 static void every_changed_byte_of_every_record_is_detected(void **state)
 {
     (void)state;
-    struct ekey key;
+    struct engine_key key;
     struct rig r;
     size_t len;
 
@@ -190,7 +190,7 @@ static void every_changed_byte_of_every_record_is_detected(void **state)
         rig_open(&r, true, large);
         const uint64_t intact = digest(&r);
         for (uint32_t n = 0; key_at(&r, n, &key); n++) {
-            uint8_t *stored = kv_memory_stored(r.engine, ekey_bytes(&key), &len);
+            uint8_t *stored = kv_memory_raw_record(r.engine, engine_key_bytes(&key), &len);
             /* Of the large value, only the short last piece is tried byte by byte. */
             if (large && (key.at[0] != 'P' || len > STORE_PIECE_BYTES)) continue;
             for (size_t i = 0; i < len; i++) {
@@ -205,11 +205,11 @@ static void every_changed_byte_of_every_record_is_detected(void **state)
 
 static uint8_t *stored_item(struct rig *r, struct bytes name)
 {
-    struct ekey key;
+    struct engine_key key;
     size_t len;
 
-    ekey_data(&key, 1, key_place_of(name).v, name);
-    return kv_memory_stored(r->engine, ekey_bytes(&key), &len) + len - 1;
+    engine_key_for_item(&key, 1, key_position_of(name).v, name);
+    return kv_memory_raw_record(r->engine, engine_key_bytes(&key), &len) + len - 1;
 }
 
 static void a_key_stays_unreadable_until_it_is_replaced(void **state)
@@ -222,18 +222,18 @@ static void a_key_stays_unreadable_until_it_is_replaced(void **state)
     rig_open(&r, true, false);
     *stored_item(&r, key) ^= 1;
     put_field(&r, FIELDS, 0);
-    assert_int_equal(store_failures(r.store), 1);
+    assert_int_equal(store_read_failure_count(r.store), 1);
     checkpoint(&r);
     *stored_item(&r, key) ^= 1;
     assert_false(store_find(r.store, key, &item));
-    assert_int_equal(store_failures(r.store), 1);
-    assert_true(store_is_readable(r.store, BYTES_OF("string")));
+    assert_int_equal(store_read_failure_count(r.store), 1);
+    assert_true(store_is_key_readable(r.store, BYTES_OF("string")));
 
     struct store_export *x = store_export_open(&r.mem, r.kv, (struct group_id){1});
     assert_true(store_export_failed(x, &corrupt));
     store_export_close(x);
     put(&r, (struct effect){.key = key, .value = BYTES_OF("new")});
-    assert_int_equal(store_corruption(r.store).count, 0);
+    assert_int_equal(store_corruption_status(r.store).count, 0);
     checkpoint(&r);
     assert_true(store_find(r.store, key, &item));
     assert_int_equal(scrub(&r), 0);
@@ -243,21 +243,21 @@ static void a_key_stays_unreadable_until_it_is_replaced(void **state)
 static void orphan_pages_count_as_corruption_until_accepted(void **state)
 {
     (void)state;
-    struct store_finding finding;
+    struct corruption_event finding;
     struct rig r;
 
     rig_open(&r, true, false);
-    store_note_orphan_pages(r.store);
+    store_flag_orphan_pages(r.store);
     put(&r, (struct effect){.key = BYTES_OF("string")});
     checkpoint(&r);
-    assert_int_equal(store_corruption(r.store).count, 1);
-    assert_false(store_next_finding(r.store, &finding));
-    assert_true(store_is_readable(r.store, BYTES_OF("hash")));
+    assert_int_equal(store_corruption_status(r.store).count, 1);
+    assert_false(store_next_corruption_event(r.store, &finding));
+    assert_true(store_is_key_readable(r.store, BYTES_OF("hash")));
     store_accept_orphan_pages(r.store);
-    assert_false(store_checkpoint_is_tainted(r.store));
+    assert_false(store_checkpoint_is_corrupt(r.store));
     put(&r, (struct effect){.key = BYTES_OF("string")});
     checkpoint(&r);
-    assert_int_equal(store_corruption(r.store).count, 0);
+    assert_int_equal(store_corruption_status(r.store).count, 0);
     rig_close(&r);
 }
 
@@ -270,12 +270,12 @@ static void expiry_skips_a_corrupt_key_and_its_outdated_entry(void **state)
 
     rig_open(&r, true, false);
     *stored_item(&r, key) ^= 1;
-    assert_false(store_due(r.store, (struct wall){10}, &steps, &due));
-    assert_int_equal(store_corruption(r.store).count, 1);
+    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &due));
+    assert_int_equal(store_corruption_status(r.store).count, 1);
     put(&r, (struct effect){.key = key, .value = BYTES_OF("no TTL")});
     checkpoint(&r);
-    assert_false(store_due(r.store, (struct wall){10}, &steps, &due));
-    assert_int_equal(store_ttls(r.store).keys, 0);
+    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &due));
+    assert_int_equal(store_ttl_totals(r.store).keys, 0);
     rig_close(&r);
 }
 
@@ -283,26 +283,26 @@ static void expiry_skips_a_corrupt_key_and_its_outdated_entry(void **state)
 
 struct removal {
     struct kv_job job;
-    struct ekey key;
+    struct engine_key key;
 };
 
 static int remove_record(struct kv_job *job, struct kv_txn *txn)
 {
-    return job->ops->remove(txn, ekey_bytes(&((struct removal *)(void *)job)->key));
+    return job->ops->remove(txn, engine_key_bytes(&((struct removal *)(void *)job)->key));
 }
 
 static void hide(struct rig *r, struct bytes name)
 {
     struct removal j = {.job = {.run = remove_record, .writes = true, .ops = r->kv.ops}};
 
-    ekey_data(&j.key, 1, key_place_of(name).v, name);
-    assert_int_equal(kv_memory_run(r->engine, &j.job, 0), 0);
+    engine_key_for_item(&j.key, 1, key_position_of(name).v, name);
+    assert_int_equal(kv_memory_run_job(r->engine, &j.job, 0), 0);
     reopen(r);
 }
 
 static struct kv_job *checkpoint_job(struct rig *r)
 {
-    return store_checkpoint(r->store, &(struct store_base){.index = {r->index}, .term = {1}});
+    return store_checkpoint_job(r->store, &(struct store_base){.index = {r->index}, .term = {1}});
 }
 
 static bool can_send_snapshot(struct rig *r)
@@ -319,16 +319,16 @@ static void create_again(struct rig *r)
 {
     static const uint8_t lock[] = {SYSTEM_LOCK, 'l'};
 
-    put(r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("string"), .deadline_ms = 9});
+    put(r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("string"), .expires_at_ms = 9});
     put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
 }
 
 static void expect_totals(struct rig *r, uint64_t keys)
 {
-    assert_int_equal(store_count(r->store), keys);
-    assert_int_equal(store_count_system(r->store), 1);
-    assert_int_equal(store_ttls(r->store).keys, 1);
-    assert_int_equal(store_ttls(r->store).expiry_sum_ms, 9);
+    assert_int_equal(store_key_count(r->store), keys);
+    assert_int_equal(store_system_item_count(r->store), 1);
+    assert_int_equal(store_ttl_totals(r->store).keys, 1);
+    assert_int_equal(store_ttl_totals(r->store).expiry_sum_ms, 9);
     store_verify(r->store);
 }
 
@@ -348,7 +348,7 @@ static void a_checkpoint_corrects_the_totals_after_wrong_flags(void **state)
                                  .key = BYTES_OF("staged")});
     run(&r, job);
     expect_totals(&r, 4);
-    store_drop_staged(r.store);
+    store_discard_staged(r.store);
     expect_totals(&r, 3);
     assert_true(can_send_snapshot(&r));
     checkpoint(&r);
@@ -364,10 +364,10 @@ static void deleting_absent_keys_does_not_abort(void **state)
     rig_open(&r, true, false);
     for (int i = 0; i < 5; i++)
         store_apply(r.store, (struct log_index){++r.index},
-                    &(struct effect){.kind = EFFECT_CLEAR, .key = BYTES_OF("absent")});
-    assert_int_equal(store_count(r.store), 0);
+                    &(struct effect){.kind = EFFECT_DELETE, .key = BYTES_OF("absent")});
+    assert_int_equal(store_key_count(r.store), 0);
     run(&r, checkpoint_job(&r));
-    assert_int_equal(store_count(r.store), 2);
+    assert_int_equal(store_key_count(r.store), 2);
     rig_close(&r);
 }
 
@@ -380,17 +380,17 @@ static void a_confirmed_digest_corrects_a_stored_count(void **state)
     create_again(&r);
     /* After a failed job, the checkpoint has to trust the flags. */
     struct kv_job *job = checkpoint_job(&r);
-    store_job_done(r.store, job, kv_memory_run(r.engine, job, ENOSPC));
+    store_job_done(r.store, job, kv_memory_run_job(r.engine, job, ENOSPC));
     checkpoint(&r);
-    assert_int_equal(store_count(r.store), 3);
+    assert_int_equal(store_key_count(r.store), 3);
     assert_false(can_send_snapshot(&r));
-    assert_true(store_corruption(r.store).lacks_records);
-    assert_false(store_corruption(r.store).halted);
+    assert_true(store_corruption_status(r.store).has_missing_records);
+    assert_false(store_corruption_status(r.store).is_halted);
 
     assert_true(digest(&r) != 0);
     assert_true(store_confirm_digest(r.store, (struct log_index){r.index}));
     run(&r, checkpoint_job(&r));
-    assert_false(store_corruption(r.store).lacks_records);
+    assert_false(store_corruption_status(r.store).has_missing_records);
     assert_false(store_confirm_digest(r.store, (struct log_index){r.index}));
     assert_true(can_send_snapshot(&r));
     expect_totals(&r, 2);
@@ -414,7 +414,7 @@ static void a_store_that_has_lost_a_record_sends_no_snapshot_or_backup(void **st
     struct store_export *x = store_export_open(&r.mem, r.kv, (struct group_id){1});
     assert_false(store_export_read(x, STREAM_BYTES, &stream));
     assert_true(store_export_failed(x, &ekey) && store_report_corrupt(r.store, ekey));
-    assert_true(store_corruption(r.store).lacks_records);
+    assert_true(store_corruption_status(r.store).has_missing_records);
     store_export_close(x);
     buf_free(&stream);
     rig_close(&r);
@@ -448,9 +448,9 @@ static void a_collection_that_the_leader_creates_again_stays_valid(void **state)
                             .key = BYTES_OF("hash"),
                             .field = {position, sizeof position}});
     assert_int_equal(count_elements(&r, ITEM_LIST), 1);
-    assert_true(store_dead(r.store, &dead));
+    assert_true(store_find_deleted_tree(r.store, &dead));
     checkpoint(&r);
-    assert_int_equal(store_count(r.store), 2);
+    assert_int_equal(store_key_count(r.store), 2);
     rig_close(&r);
 }
 
@@ -468,7 +468,7 @@ static int rewrite(struct kv_job *job, struct kv_txn *txn)
 
 static void verify_all(struct rig *r, struct scrub_step *step)
 {
-    step->next = (struct ekey){.len = 1};
+    step->next = (struct engine_key){.len = 1};
     scrub_step_open(step, r->kv);
     scrub_step_verify(step, r->kv.ops);
     scrub_step_close(step, r->kv);
@@ -488,7 +488,7 @@ static void adding_checksums_changes_no_data(void **state)
     j.step.records_max = UINT32_MAX;
     j.step.adds_checksums = true;
     verify_all(&r, &j.step);
-    assert_int_equal(j.step.unchecked, j.step.records);
+    assert_int_equal(j.step.n_unchecked, j.step.n_records);
 
     /* A checkpoint comes between the two jobs of the step, and then the disk is full. */
     r.kv.ops->enable_checksums(r.kv.engine);
@@ -496,10 +496,10 @@ static void adding_checksums_changes_no_data(void **state)
     checkpoint(&r);
     const uint64_t mixed = digest(&r);
     assert_true(snapshot(&r, &before));
-    assert_int_equal(kv_memory_run(r.engine, &j.job, ENOSPC), ENOSPC);
-    assert_int_equal(kv_memory_run(r.engine, &j.job, 0), 0);
+    assert_int_equal(kv_memory_run_job(r.engine, &j.job, ENOSPC), ENOSPC);
+    assert_int_equal(kv_memory_run_job(r.engine, &j.job, 0), 0);
     verify_all(&r, &j.step);
-    assert_int_equal(j.step.unchecked, 0);
+    assert_int_equal(j.step.n_unchecked, 0);
     assert_int_equal(digest(&r), mixed);
     assert_true(snapshot(&r, &after) && bytes_equal(buf_bytes(&before), buf_bytes(&after)));
     buf_free(&before);

@@ -28,7 +28,7 @@ static void open_store(void)
 
     store = store_open(
         &(struct store_config){
-            .group = {GROUP}, .kv = kv_memory_kv(engine), .mem = &mem, .shared = &shared},
+            .group = {GROUP}, .kv = kv_memory_as_kv(engine), .mem = &mem, .shared = &shared},
         &found);
 }
 
@@ -58,12 +58,12 @@ static int set_up(void **state)
     apply(put_string, EFFECT_CREATED);
     for (uint32_t i = 0; i < FIELDS; i++)
         apply(put_field((const uint8_t[]){PART_FIELDS, (uint8_t)i}), i == 0 ? EFFECT_CREATED : 0);
-    struct kv_job *job = store_checkpoint(store,
-                                          &(struct store_base){.index = last_index, .term = {1}});
-    store_job_done(store, job, kv_memory_run(engine, job, 0));
+    struct kv_job *job = store_checkpoint_job(
+        store, &(struct store_base){.index = last_index, .term = {1}});
+    store_job_done(store, job, kv_memory_run_job(engine, job, 0));
     store_free(store);
     open_store();
-    kv_memory_set_misses(engine, 1000, 1);
+    kv_memory_set_miss_rate(engine, 1000, 1);
     return 0;
 }
 
@@ -85,12 +85,12 @@ static void complete(uint64_t tag)
     struct bytes key = {0};
     uint64_t queued = 0;
 
-    assert_true(get_u64(&in, &queued) && get_blob(&in, &key) && cursor_left(&in) == 0);
+    assert_true(get_u64(&in, &queued) && get_blob(&in, &key) && cursor_remaining(&in) == 0);
     assert_int_equal(queued, tag);
     assert_true(store_fetch_is_running(&shared, tag));
     kv_memory_fetch(engine, key);
     shared.new_fetches.len = 0;
-    assert_int_equal(store_fetch_done(&shared, tag).v, GROUP);
+    assert_int_equal(store_finish_fetch(&shared, tag).v, GROUP);
     assert_false(store_fetch_is_running(&shared, tag));
 }
 
@@ -111,7 +111,7 @@ static void a_key_in_the_memtable_needs_no_fetch(void **state)
     (void)state;
     apply(put_string, 0);
     assert_int_equal(store_fetch_key(store, STRING), 0);
-    apply((struct effect){.kind = EFFECT_WIPE}, 0);
+    apply((struct effect){.kind = EFFECT_FLUSH}, 0);
     assert_int_equal(store_fetch_key(store, BYTES_OF("hash")), 0);
     assert_int_equal(shared.n_fetches, 0);
 }
@@ -121,10 +121,10 @@ static void a_lookup_does_not_depend_on_its_fetch(void **state)
     (void)state;
     struct item item;
 
-    assert_false(store_is_cold(store));
+    assert_false(store_recently_read_engine(store));
     assert_int_not_equal(store_fetch_key(store, STRING), 0);
     assert_true(store_find(store, STRING, &item));
-    assert_true(store_is_cold(store));
+    assert_true(store_recently_read_engine(store));
 }
 
 static void a_replacing_effect_needs_a_fetch_only_to_merge(void **state)
@@ -149,8 +149,8 @@ static void an_element_needs_its_key_and_then_its_pages(void **state)
     assert_true(rounds >= 2);
     apply(e, 0);
     assert_int_equal(shared.n_fetches, rounds);
-    assert_int_equal(store_failures(store), 0);
-    assert_int_equal(store_corruption(store).count, 0);
+    assert_int_equal(store_read_failure_count(store), 0);
+    assert_int_equal(store_corruption_status(store).count, 0);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)

@@ -41,10 +41,10 @@ static void put(struct bytes key, uint8_t flags)
 
 static void checkpoint(void)
 {
-    struct kv_job *job = store_checkpoint(store,
-                                          &(struct store_base){.index = last_index, .term = {1}});
+    struct kv_job *job = store_checkpoint_job(
+        store, &(struct store_base){.index = last_index, .term = {1}});
 
-    store_job_done(store, job, kv_memory_run(kv.engine, job, 0));
+    store_job_done(store, job, kv_memory_run_job(kv.engine, job, 0));
 }
 
 struct loss {
@@ -56,12 +56,12 @@ struct loss {
 static int lose_record(struct kv_job *job, struct kv_txn *txn)
 {
     const struct loss *loss = (struct loss *)(void *)job;
-    const uint64_t place = key_place_of(LOST).v;
-    struct ekey key;
+    const uint64_t place = key_position_of(LOST).v;
+    struct engine_key key;
     int rc = 0;
 
-    ekey_data(&key, 1, place, LOST);
-    if (loss->range.first == place) rc = job->ops->remove(txn, ekey_bytes(&key));
+    engine_key_for_item(&key, 1, place, LOST);
+    if (loss->range.first == place) rc = job->ops->remove(txn, engine_key_bytes(&key));
     for (uint32_t i = 0; rc == 0 && i < loss->times; i++)
         rc = lost_ranges_add(job->ops, txn, 1, loss->range);
     return rc;
@@ -71,20 +71,20 @@ static void lose(struct lost_range range, uint32_t times)
 {
     struct loss loss = {{.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
 
-    assert_int_equal(kv_memory_run(kv.engine, &loss.job, 0), 0);
+    assert_int_equal(kv_memory_run_job(kv.engine, &loss.job, 0), 0);
     reopen();
 }
 
 static void lose_key(void)
 {
-    lose((struct lost_range){key_place_of(LOST).v, key_place_of(LOST).v}, 1);
+    lose((struct lost_range){key_position_of(LOST).v, key_position_of(LOST).v}, 1);
 }
 
 static int set_up(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    kv = kv_memory_kv(kv_memory_new(&mem));
+    kv = kv_memory_as_kv(kv_memory_new(&mem));
     store = NULL;
     reopen();
     put(LOST, EFFECT_CREATED);
@@ -104,14 +104,14 @@ static int tear_down(void **state)
 
 static bool walk_fails(uint64_t from)
 {
-    const uint64_t before = store_failures(store);
-    struct key_place place = {from};
+    const uint64_t before = store_read_failure_count(store);
+    struct key_position place = {from};
     struct bytes key;
     struct item item;
 
-    while (store_walk(store, place, 0, &place, &key, &item))
+    while (store_next_key(store, place, 0, &place, &key, &item))
         place.v++;
-    return store_failures(store) != before;
+    return store_read_failure_count(store) != before;
 }
 
 static void only_reads_that_meet_the_range_fail(void **state)
@@ -120,12 +120,12 @@ static void only_reads_that_meet_the_range_fail(void **state)
     assert_false(lost_ranges_exist(kv));
     lose_key();
     assert_true(lost_ranges_exist(kv));
-    assert_int_equal(store_corruption(store).count, 1);
-    assert_false(store_is_readable(store, LOST));
-    assert_true(store_is_readable(store, KEPT));
-    assert_true(store_is_readable(store, BYTES_OF("absent")));
-    assert_true(walk_fails(0) && walk_fails(key_place_of(LOST).v));
-    assert_false(walk_fails(key_place_of(LOST).v + 1));
+    assert_int_equal(store_corruption_status(store).count, 1);
+    assert_false(store_is_key_readable(store, LOST));
+    assert_true(store_is_key_readable(store, KEPT));
+    assert_true(store_is_key_readable(store, BYTES_OF("absent")));
+    assert_true(walk_fails(0) && walk_fails(key_position_of(LOST).v));
+    assert_false(walk_fails(key_position_of(LOST).v + 1));
 }
 
 static void a_replaced_key_is_readable_but_the_loss_remains(void **state)
@@ -133,25 +133,25 @@ static void a_replaced_key_is_readable_but_the_loss_remains(void **state)
     (void)state;
     lose_key();
     put(LOST, 0);
-    assert_true(store_is_readable(store, LOST));
+    assert_true(store_is_key_readable(store, LOST));
     checkpoint();
     reopen();
-    assert_true(store_is_readable(store, LOST));
-    assert_true(store_checkpoint_is_tainted(store) && walk_fails(0));
+    assert_true(store_is_key_readable(store, LOST));
+    assert_true(store_checkpoint_is_corrupt(store) && walk_fails(0));
 }
 
 static void a_wipe_ends_the_loss(void **state)
 {
     (void)state;
     lose_key();
-    apply((struct effect){.kind = EFFECT_WIPE});
-    assert_true(store_is_readable(store, LOST));
+    apply((struct effect){.kind = EFFECT_FLUSH});
+    assert_true(store_is_key_readable(store, LOST));
     assert_false(walk_fails(0));
     checkpoint();
-    assert_false(store_checkpoint_is_tainted(store));
-    struct kv_job *job = store_sweep(store);
+    assert_false(store_checkpoint_is_corrupt(store));
+    struct kv_job *job = store_sweep_job(store);
     assert_non_null(job);
-    store_job_done(store, job, kv_memory_run(kv.engine, job, 0));
+    store_job_done(store, job, kv_memory_run_job(kv.engine, job, 0));
     assert_false(lost_ranges_exist(kv));
 }
 
@@ -159,8 +159,8 @@ static void an_empty_range_needs_a_repair_but_fails_no_lookup(void **state)
 {
     (void)state;
     lose(LOST_RANGE_EMPTY, 1);
-    assert_true(store_checkpoint_is_tainted(store));
-    assert_true(store_is_readable(store, BYTES_OF("absent")));
+    assert_true(store_checkpoint_is_corrupt(store));
+    assert_true(store_is_key_readable(store, BYTES_OF("absent")));
     assert_false(walk_fails(0));
 }
 
@@ -168,29 +168,29 @@ static void too_many_ranges_become_one_that_halts_the_store(void **state)
 {
     (void)state;
     lose((struct lost_range){5, 6}, LOST_RANGES_MAX);
-    assert_int_equal(store_corruption(store).count, LOST_RANGES_MAX);
-    assert_false(store_corruption(store).halted);
+    assert_int_equal(store_corruption_status(store).count, LOST_RANGES_MAX);
+    assert_false(store_corruption_status(store).is_halted);
     lose((struct lost_range){5, 6}, 1);
-    assert_int_equal(store_corruption(store).count, 1);
-    assert_true(store_corruption(store).halted);
+    assert_int_equal(store_corruption_status(store).count, 1);
+    assert_true(store_corruption_status(store).is_halted);
 }
 
 static void an_accepted_loss_deletes_the_missing_keys(void **state)
 {
     (void)state;
-    struct accept_loss_job j = accept_loss_job(kv, &mem, (struct group_id){2});
+    struct accept_loss_job j = accept_loss_job_new(kv, &mem, (struct group_id){2});
 
     lose_key();
-    assert_int_equal(kv_memory_run(kv.engine, &j.job, 0), ENOENT);
+    assert_int_equal(kv_memory_run_job(kv.engine, &j.job, 0), ENOENT);
     for (int i = 0; i < 2; i++) {
-        j = accept_loss_job(kv, &mem, GROUP);
-        assert_int_equal(kv_memory_run(kv.engine, &j.job, 0), 0);
+        j = accept_loss_job_new(kv, &mem, GROUP);
+        assert_int_equal(kv_memory_run_job(kv.engine, &j.job, 0), 0);
         assert_int_equal(j.had_loss, i == 0);
     }
     reopen();
-    assert_false(store_checkpoint_is_tainted(store));
-    assert_true(store_is_readable(store, LOST));
-    assert_int_equal(store_count(store), 1);
+    assert_false(store_checkpoint_is_corrupt(store));
+    assert_true(store_is_key_readable(store, LOST));
+    assert_int_equal(store_key_count(store), 1);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)

@@ -42,10 +42,10 @@ static struct store *open_store(struct world *w, uint32_t group)
     bool found;
 
     return store_open(&(struct store_config){.group = {group},
-                                             .kv = kv_memory_kv(w->engine),
+                                             .kv = kv_memory_as_kv(w->engine),
                                              .mem = &w->mem,
-                                             .kept = &w->kept,
-                                             .part_keys = 6},
+                                             .read_cache = &w->kept,
+                                             .part_keys_max = 6},
                       &found);
 }
 
@@ -70,7 +70,7 @@ static struct bytes on_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct world *w = ctx;
 
-    return store_page(w->store, id, number);
+    return store_get_page(w->store, id, number);
 }
 
 static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
@@ -84,14 +84,14 @@ static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, st
 {
     const struct world *w = ctx;
 
-    store_read(w->store, key, from, len, out);
+    store_read_value(w->store, key, from, len, out);
 }
 
 static uint64_t on_count(void *ctx)
 {
     const struct world *w = ctx;
 
-    return store_count(w->store);
+    return store_key_count(w->store);
 }
 
 static struct world *world_new(uint64_t seed)
@@ -106,10 +106,10 @@ static struct world *world_new(uint64_t seed)
     w->view = (struct view){.ctx = w,
                             .find = on_find,
                             .emit = on_emit,
-                            .count = on_count,
-                            .read = on_read,
-                            .chunk = on_page,
-                            .page = on_page,
+                            .count_keys = on_count,
+                            .read_value = on_read,
+                            .get_string_page = on_page,
+                            .get_page = on_page,
                             .read_page = on_read_page};
     w->store = open_store(w, 1);
     return w;
@@ -136,7 +136,7 @@ static void run(struct world *w, uint32_t n, const struct bytes *args, struct bu
                                       .view = &w->view,
                                       .reply = &reply,
                                       .may_write = true,
-                                      .steps_max = 1000};
+                                      .scan_keys_max = 1000};
     check(c != NULL);
     command_run(&call);
 }
@@ -225,7 +225,7 @@ static void enter(struct world *w)
     for (uint64_t n = prng_range(&w->prng, 1, 3); n > 0; n--)
         act(w);
     if (tries) {
-        store_unstage(w->store, (struct log_index){w->index});
+        store_discard_staged_from(w->store, (struct log_index){w->index});
         w->made.len = 0;
         act(w);
     }
@@ -239,14 +239,14 @@ static void apply(struct store *s, uint64_t index, struct bytes effects)
 
     while (effect_decode(&in, &e) == EFFECT_OK)
         store_apply(s, (struct log_index){index}, &e);
-    assert_int_equal(cursor_left(&in), 0);
+    assert_int_equal(cursor_remaining(&in), 0);
 }
 
 /* ---- disk ---- */
 
 static void job(struct world *w, struct store *s, struct kv_job *j)
 {
-    assert_int_equal(kv_memory_run(w->engine, j, 0), 0);
+    assert_int_equal(kv_memory_run_job(w->engine, j, 0), 0);
     store_job_done(s, j, 0);
 }
 
@@ -260,8 +260,8 @@ static void checkpoint(struct world *w, struct store *s, uint64_t index)
     const struct store_base base = base_at(index);
 
     do {
-        job(w, s, store_checkpoint(s, &base));
-    } while (store_is_frozen(s));
+        job(w, s, store_checkpoint_job(s, &base));
+    } while (store_has_frozen_memtable(s));
 }
 
 /* Simulates a crash: reopens the store and replays the log from the last checkpoint. */
@@ -269,17 +269,17 @@ static void crash(struct world *w)
 {
     store_free(w->store);
     w->store = open_store(w, 1);
-    for (uint64_t i = store_base(w->store).index.v + 1; i <= w->index; i++)
+    for (uint64_t i = store_checkpoint_base(w->store).index.v + 1; i <= w->index; i++)
         apply(w->store, i, buf_bytes(&entries[i].effects));
 }
 
 /* ---- comparing ---- */
 
-static struct digest digest_of(struct world *w, struct store *s)
+static struct store_digest digest_of(struct world *w, struct store *s)
 {
-    struct digest d;
+    struct store_digest d;
 
-    job(w, s, store_digest(s, NULL, false));
+    job(w, s, store_digest_job(s, NULL, false));
     assert_true(store_digest_result(s, &d));
     return d;
 }
@@ -295,8 +295,8 @@ static void assert_same(struct world *w, struct world *other)
         run(other, 2, args, &b);
     }
     assert_true(bytes_equal(buf_bytes(&a), buf_bytes(&b)));
-    assert_int_equal(store_count(w->store), store_count(other->store));
-    assert_int_equal(store_count_system(w->store), store_count_system(other->store));
+    assert_int_equal(store_key_count(w->store), store_key_count(other->store));
+    assert_int_equal(store_system_item_count(w->store), store_system_item_count(other->store));
     buf_free(&a);
     buf_free(&b);
 }
@@ -316,15 +316,15 @@ static void copy(struct world *w)
         piece.len = 0;
         store_snapshot_read(snap, at, 100000, &piece, &end);
         at += piece.len;
-        assert_int_not_equal(store_install_take(to, buf_bytes(&piece)), STORE_INSTALL_BROKEN);
+        assert_int_not_equal(store_install_receive(to, buf_bytes(&piece)), STORE_INSTALL_INVALID);
         struct kv_job *j = store_install_job(to);
         if (j != NULL) job(w, to, j);
     }
-    assert_true(store_installed(to));
+    assert_true(store_poll_installed(to));
     buf_free(&piece);
     store_snapshot_close(snap);
     assert_int_equal(digest_of(w, to).hash, digest_of(w, w->store).hash);
-    job(w, to, store_drop(to));
+    job(w, to, store_drop_job(to));
     store_free(to);
 }
 
@@ -332,13 +332,13 @@ static void sweep(struct world *w)
 {
     struct bytes dead;
 
-    if (!store_dead(w->store, &dead)) return;
+    if (!store_find_deleted_tree(w->store, &dead)) return;
     uint8_t key[SYSTEM_KEY_MAX];
     memcpy(key, dead.at, dead.len);
     w->index++;
     w->made.len = 0;
-    on_emit(w,
-            &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = {key, dead.len}});
+    on_emit(w, &(struct effect){
+                   .kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = {key, dead.len}});
     buf_put(&entries[w->index].effects, w->made.at, w->made.len);
 }
 
@@ -350,7 +350,7 @@ static void problem(struct world *w)
     case 0: checkpoint(w, w->store, w->index); break;
     case 1: /* Write some parts of a checkpoint, and then usually crash. */
         for (uint64_t n = prng_range(&w->prng, 1, 3); n > 0; n--)
-            job(w, w->store, store_checkpoint(w->store, &base));
+            job(w, w->store, store_checkpoint_job(w->store, &base));
         if (prng_chance(&w->prng, 700)) crash(w);
         break;
     case 2: crash(w); break;
@@ -370,7 +370,7 @@ static void follow(struct world *w, uint64_t upto)
  * checkpoint is completed first. */
 static void assert_same_digest(struct world *w, struct world *other)
 {
-    if (store_is_frozen(w->store)) checkpoint(w, w->store, w->index);
+    if (store_has_frozen_memtable(w->store)) checkpoint(w, w->store, w->index);
     checkpoint(w, w->store, w->index);
     checkpoint(other, other->store, w->index);
     assert_int_equal(digest_of(w, w->store).hash, digest_of(other, other->store).hash);
@@ -395,7 +395,7 @@ static void expect(struct world *w, const char *reply, uint32_t n, const struct 
 static uint64_t kept_at_rest(struct world *w)
 {
     checkpoint(w, w->store, w->index);
-    while (!store_rest(w->store))
+    while (!store_trim_idle(w->store))
         continue;
     store_verify(w->store);
     return store_read_cache_bytes(w->store);
@@ -485,15 +485,15 @@ static uint64_t counted_bytes(struct world *w)
 {
     struct data_size size = {0};
 
-    while (size.upto != DATA_SIZE_COMPLETE)
-        data_size_count(w->store, &size, 1000);
+    while (size.counted_upto != DATA_SIZE_COMPLETE)
+        data_size_continue_count(w->store, &size, 1000);
     return size.bytes;
 }
 
 /* Discards the entries from `from` on, as a leader does when it loses leadership. */
 static void discard(struct world *w, uint64_t from)
 {
-    store_unstage(w->store, (struct log_index){from});
+    store_discard_staged_from(w->store, (struct log_index){from});
     for (; w->index >= from; w->index--)
         entries[w->index].effects.len = 0;
 }
@@ -502,7 +502,7 @@ static void discard(struct world *w, uint64_t from)
  * uncommitted edits. Returns the number of such checkpoints. */
 static uint32_t lead_with_lag(struct world *w, struct world *plain)
 {
-    struct data_size size = {.upto = DATA_SIZE_COMPLETE};
+    struct data_size size = {.counted_upto = DATA_SIZE_COMPLETE};
     uint64_t committed = 0;
     uint32_t overlaps = 0;
 
@@ -519,14 +519,14 @@ static uint32_t lead_with_lag(struct world *w, struct world *plain)
             size.bytes = counted_bytes(w);
         }
         if (committed == 0 || !prng_chance(&w->prng, 20)) continue;
-        if (store_is_frozen(w->store)) {
+        if (store_has_frozen_memtable(w->store)) {
             checkpoint(w, w->store, plain->index);
             checkpoint(plain, plain->store, plain->index);
             assert_int_equal(digest_of(w, w->store).hash, digest_of(plain, plain->store).hash);
         } else {
             const struct store_base base = base_at(committed);
             overlaps += !page_undo_is_empty(w->store);
-            store_freeze(w->store, &base);
+            store_freeze_memtable(w->store, &base);
             follow(plain, committed);
         }
         store_verify(w->store);
@@ -585,11 +585,11 @@ static void a_sweep_that_is_lost_is_due_again(void **state)
     run(w, 3, (struct bytes[]){BYTES_OF("RPUSH"), BYTES_OF("l"), {apart, sizeof apart}}, &out);
     run(w, 2, (struct bytes[]){BYTES_OF("DEL"), BYTES_OF("l")}, &out);
     store_commit(w->store, (struct log_index){w->index++});
-    assert_true(store_dead(w->store, &dead));
-    on_emit(w, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = dead});
-    assert_false(store_dead(w->store, &dead));
-    store_drop_staged(w->store);
-    assert_true(store_dead(w->store, &dead));
+    assert_true(store_find_deleted_tree(w->store, &dead));
+    on_emit(w, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = dead});
+    assert_false(store_find_deleted_tree(w->store, &dead));
+    store_discard_staged(w->store);
+    assert_true(store_find_deleted_tree(w->store, &dead));
     buf_free(&out);
     world_free(w);
 }
@@ -601,9 +601,9 @@ static struct bytes on_peek_page(void *ctx, struct tree_id id, uint64_t number)
     return store_peek_page(((struct world *)ctx)->store, id, number);
 }
 
-static struct tree_finger *on_finger(void *ctx)
+static struct tree_search_cache *on_finger(void *ctx)
 {
-    return store_finger(((struct world *)ctx)->store);
+    return store_search_cache(((struct world *)ctx)->store);
 }
 
 struct drawn {
@@ -632,12 +632,12 @@ static void draw_command(struct prng *prng, struct drawn *d, uint32_t nth, bool 
 
 static void run_batch(struct world *w, const struct drawn *batch, uint32_t n, struct buf *out)
 {
-    for (uint32_t i = 0; w->view.finger != NULL && i < n; i++) {
+    for (uint32_t i = 0; w->view.search_cache != NULL && i < n; i++) {
         const struct bytes *args = batch[i].args;
         store_prefetch_command(
             w->store, &(struct resp_peeked){args[0], args[1], args[2], args[batch[i].n - 1]});
     }
-    store_expected(w->store);
+    store_finish_prefetch(w->store);
     w->index++;
     w->made.len = out->len = 0;
     for (uint32_t i = 0; i < n; i++)
@@ -656,7 +656,7 @@ static void prefetching_changes_no_result(void **state)
     uint32_t predicted = 0;
     (void)state;
 
-    w->view.finger = on_finger;
+    w->view.search_cache = on_finger;
     w->view.peek_page = on_peek_page;
     for (uint32_t done = 0; done < ALL;) {
         for (uint32_t i = 0; i < BATCH; i++, done++)
@@ -667,7 +667,7 @@ static void prefetching_changes_no_result(void **state)
         assert_true(bytes_equal(buf_bytes(&got), buf_bytes(&wanted)));
     }
     for (uint32_t i = 0; i < BATCH; i++)
-        predicted += store_finger(w->store)->expected[i].number != 0;
+        predicted += store_search_cache(w->store)->predicted[i].leaf_number != 0;
     assert_int_equal(predicted, BATCH);
     store_commit(w->store, (struct log_index){w->index});
     store_commit(plain->store, (struct log_index){plain->index});

@@ -75,7 +75,7 @@ static void make_keys(void)
         /* The first byte is the kind of system item. */
         if (is_system(i)) keys[i].at[0] = (uint8_t)(1 + i % 3);
         const struct bytes key = {keys[i].at, len};
-        keys[i].place = is_system(i) ? system_place_of(key).v : key_place_of(key).v;
+        keys[i].place = is_system(i) ? system_item_position(key).v : key_position_of(key).v;
     }
     qsort(keys, KEYS, sizeof keys[0], by_place);
 }
@@ -129,7 +129,7 @@ struct staged {
 /* Returns by how much the operation changes the number of keys: -1, 0 or 1. */
 static int more_by(const struct staged *op)
 {
-    const bool ends = op->kind == EFFECT_CLEAR || op->mark;
+    const bool ends = op->kind == EFFECT_DELETE || op->mark;
 
     return (ends ? 0 : 1) - op->was_key;
 }
@@ -168,24 +168,24 @@ static void model_do(struct model *m, const struct staged *op)
         *c = (struct cell){true,      op->mark, false,   op->deadline_ms,
                            op->index, op->seed, op->len, op->meta_len};
         break;
-    case EFFECT_DEADLINE:
+    case EFFECT_EXPIRY:
         if (!c->there) break;
         c->deadline_ms = op->deadline_ms;
         if (op->meta_len > 0) c->meta_len = op->meta_len;
         c->change = op->index;
         break;
-    case EFFECT_CLEAR:
+    case EFFECT_DELETE:
         *(is_system(op->key) ? &m->system : &m->count) += (uint64_t)(int64_t)more_by(op);
         c->there = c->mark = false;
         break;
-    case EFFECT_WIPE:
+    case EFFECT_FLUSH:
         m->count = 0;
         memset(m->cells, 0, USER_KEYS * sizeof m->cells[0]);
         break;
     case EFFECT_REMOVE:
-    case EFFECT_CUT:
+    case EFFECT_REMOVE_RANGE:
     case EFFECT_RENAME:
-    case EFFECT_SWEEP:
+    case EFFECT_FREE_PAGES:
     case EFFECT_IMPORT:
     case EFFECT_KIND_END: abort();
     }
@@ -214,8 +214,8 @@ static void open_store(struct world *w)
     const struct store_config config = {.group = w->group,
                                         .kv = w->engine.kv,
                                         .mem = &w->mem,
-                                        .kept = &w->kept,
-                                        .part_keys = w->part_keys};
+                                        .read_cache = &w->kept,
+                                        .part_keys_max = w->part_keys};
     bool found;
 
     w->store = store_open(&config, &found);
@@ -288,7 +288,7 @@ static struct store_base base_of(const struct model *m)
 
 static void check_base(const struct world *w)
 {
-    const struct store_base base = store_base(w->store);
+    const struct store_base base = store_checkpoint_base(w->store);
 
     assert_int_equal(base.index.v, w->base.index);
     assert_int_equal(base.term.v, w->base.index / 100);
@@ -315,13 +315,13 @@ static struct staged random_op(struct world *w, uint64_t index)
     if (is_system(op.key)) {
         op.len = prng_below(rng, dice % 10 == 0 ? SYSTEM_VALUE_MAX + 1 : 100);
         op.deadline_ms = 0;
-        op.kind = dice < (c->there ? 350 : 50) ? EFFECT_CLEAR : EFFECT_PUT;
+        op.kind = dice < (c->there ? 350 : 50) ? EFFECT_DELETE : EFFECT_PUT;
     } else if (dice < 4)
-        op.kind = EFFECT_WIPE;
+        op.kind = EFFECT_FLUSH;
     else if (dice < (c->there ? 250 : 50))
-        op.kind = EFFECT_CLEAR;
+        op.kind = EFFECT_DELETE;
     else if (dice < 400 && c->there)
-        op.kind = EFFECT_DEADLINE;
+        op.kind = EFFECT_EXPIRY;
     else
         op.kind = dice < 500 ? EFFECT_ADD : EFFECT_PUT;
     op.mark = op.kind == EFFECT_PUT && !is_system(op.key) && dice > 900;
@@ -331,21 +331,21 @@ static struct staged random_op(struct world *w, uint64_t index)
 static struct effect effect_of(const struct staged *op)
 {
     const bool has_value = op->kind == EFFECT_PUT || op->kind == EFFECT_ADD;
-    const bool wipes = op->kind == EFFECT_WIPE;
+    const bool wipes = op->kind == EFFECT_FLUSH;
     const int system = is_system(op->key) && !wipes ? EFFECT_SYSTEM : 0;
     const int more = more_by(op);
     const int created = has_value && more > 0 ? EFFECT_CREATED : 0;
-    const int ended = has_value && more < 0 ? EFFECT_ENDED : 0;
-    const int absent = op->kind == EFFECT_CLEAR && more == 0 ? EFFECT_ABSENT : 0;
+    const int ended = has_value && more < 0 ? EFFECT_TOMBSTONED : 0;
+    const int absent = op->kind == EFFECT_DELETE && more == 0 ? EFFECT_WAS_TOMBSTONE : 0;
 
     return (struct effect){
         .kind = op->kind,
         .flags = (uint8_t)(created | ended | absent | system),
         .type = !has_value ? ITEM_NONE
-                : op->mark ? ITEM_MARK
+                : op->mark ? ITEM_TOMBSTONE
                            : ITEM_STRING,
         .key = wipes ? (struct bytes){NULL, 0} : key_bytes(op->key),
-        .deadline_ms = op->deadline_ms,
+        .expires_at_ms = op->deadline_ms,
         .meta = meta_of(op->meta_len),
         .value = has_value ? value_of(op->seed, op->len) : (struct bytes){NULL, 0},
     };
@@ -360,7 +360,7 @@ static void stage(struct world *w, struct staged op)
     w->queue[w->queued++] = op;
     model_do(&w->newest, &op);
     w->newest.cells[op.key].staged = true;
-    if (op.kind == EFFECT_WIPE) w->wipe_staged = true;
+    if (op.kind == EFFECT_FLUSH) w->wipe_staged = true;
 }
 
 /* Recomputes the model's newest state from the committed state and the staged
@@ -372,7 +372,7 @@ static void restage(struct world *w)
     for (uint32_t i = 0; i < w->queued; i++) {
         model_do(&w->newest, &w->queue[i]);
         w->newest.cells[w->queue[i].key].staged = true;
-        if (w->queue[i].kind == EFFECT_WIPE) w->wipe_staged = true;
+        if (w->queue[i].kind == EFFECT_FLUSH) w->wipe_staged = true;
     }
 }
 
@@ -390,14 +390,14 @@ static void commit(struct world *w, uint64_t upto)
 
 static void drop(struct world *w)
 {
-    store_drop_staged(w->store);
+    store_discard_staged(w->store);
     w->queued = 0;
     restage(w);
 }
 
 static void unstage(struct world *w, uint64_t from)
 {
-    store_unstage(w->store, (struct log_index){from});
+    store_discard_staged_from(w->store, (struct log_index){from});
     while (w->queued > 0 && w->queue[w->queued - 1].index >= from)
         w->queued--;
     restage(w);
@@ -417,7 +417,7 @@ static struct kv_job *begin_checkpoint(struct world *w)
     const struct store_base base = base_of(&w->committed);
 
     if (!w->has_frozen) w->frozen = w->committed;
-    struct kv_job *job = store_checkpoint(w->store, &base);
+    struct kv_job *job = store_checkpoint_job(w->store, &base);
     assert_non_null(job);
     w->has_frozen = true;
     return job;
@@ -433,7 +433,7 @@ static void end_checkpoint(struct world *w)
     w->has_frozen = false;
     w->has_base = true;
     w->kept.bytes_max = bounds[prng_below(&w->rng, 4)];
-    if (prng_chance(&w->rng, 300)) store_trim(w->store);
+    if (prng_chance(&w->rng, 300)) store_trim_memory(w->store);
 }
 
 static void checkpoint(struct world *w)
@@ -457,17 +457,17 @@ static void crash(struct world *w)
 
 static void sweep(struct world *w, struct store *s)
 {
-    for (struct kv_job *job; (job = store_sweep(s)) != NULL;)
+    for (struct kv_job *job; (job = store_sweep_job(s)) != NULL;)
         do_job(w, s, job);
 }
 
 static uint64_t digest_of(struct world *w, struct store *s, uint64_t *n)
 {
-    struct digest digest;
+    struct store_digest digest;
 
-    do_job(w, s, store_digest(s, NULL, false));
+    do_job(w, s, store_digest_job(s, NULL, false));
     assert_true(store_digest_result(s, &digest));
-    assert_int_equal(digest.index.v, store_base(s).index.v);
+    assert_int_equal(digest.index.v, store_checkpoint_base(s).index.v);
     *n = digest.keys;
     return digest.hash;
 }
@@ -482,10 +482,10 @@ static void same_far_value(struct store *s, uint32_t k, struct bytes value)
     struct buf read = buf_new(&mem);
     const uint64_t from = value.len / 3, len = value.len / 2;
 
-    store_read(s, key_bytes(k), 0, value.len, &read);
+    store_read_value(s, key_bytes(k), 0, value.len, &read);
     assert_true(bytes_equal(buf_bytes(&read), value));
     read.len = 0;
-    store_read(s, key_bytes(k), from, len, &read);
+    store_read_value(s, key_bytes(k), from, len, &read);
     assert_true(bytes_equal(buf_bytes(&read), (struct bytes){value.at + from, len}));
     buf_free(&read);
 }
@@ -494,9 +494,9 @@ static void same_item(struct store *s, uint32_t k, const struct cell *c, const s
 {
     const struct bytes value = value_of(c->seed, c->len);
 
-    assert_int_equal(item->type, c->mark ? ITEM_MARK : ITEM_STRING);
-    assert_int_equal(item->deadline_ms, c->deadline_ms);
-    assert_int_equal(item->change.v, c->change);
+    assert_int_equal(item->type, c->mark ? ITEM_TOMBSTONE : ITEM_STRING);
+    assert_int_equal(item->expires_at_ms, c->deadline_ms);
+    assert_int_equal(item->changed_at_index.v, c->change);
     assert_true(bytes_equal(item->meta, meta_of(c->meta_len)));
     assert_int_equal(item->value.len, value.len);
     if (item->value.at != NULL || value.len == 0)
@@ -509,43 +509,43 @@ static void compare_finds(struct store *s, const struct model *m)
 {
     for (uint32_t k = 0; k < KEYS; k++) {
         struct item item;
-        assert_int_equal(is_system(k) ? store_find_system(s, key_bytes(k), &item)
+        assert_int_equal(is_system(k) ? store_find_system_item(s, key_bytes(k), &item)
                                       : store_find(s, key_bytes(k), &item),
                          m->cells[k].there);
         if (m->cells[k].there) same_item(s, k, &m->cells[k], &item);
     }
-    assert_int_equal(store_count(s), m->count);
-    assert_int_equal(store_count_system(s), m->system);
+    assert_int_equal(store_key_count(s), m->count);
+    assert_int_equal(store_system_item_count(s), m->system);
 }
 
 static void compare_walk_over(struct store *s, const struct model *m, uint32_t first, uint32_t end,
-                              struct key_place from)
+                              struct key_position from)
 {
     uint32_t skip = 0;
 
     for (uint32_t k = first; k < end; k++) {
-        struct key_place place;
+        struct key_position place;
         struct bytes key;
         struct item item;
 
         if (!is_key(&m->cells[k])) continue;
-        assert_true(store_walk(s, from, skip, &place, &key, &item));
+        assert_true(store_next_key(s, from, skip, &place, &key, &item));
         assert_int_equal(place.v, keys[k].place);
         assert_true(bytes_equal(key, key_bytes(k)));
         same_item(s, k, &m->cells[k], &item);
         skip = place.v == from.v ? skip + 1 : 1;
         from = place;
     }
-    struct key_place place;
+    struct key_position place;
     struct bytes key;
     struct item item;
-    assert_false(store_walk(s, from, skip, &place, &key, &item));
+    assert_false(store_next_key(s, from, skip, &place, &key, &item));
 }
 
 static void compare_walk(struct store *s, const struct model *m)
 {
-    compare_walk_over(s, m, 0, USER_KEYS, (struct key_place){0});
-    compare_walk_over(s, m, USER_KEYS, KEYS, system_kind_place(0));
+    compare_walk_over(s, m, 0, USER_KEYS, (struct key_position){0});
+    compare_walk_over(s, m, USER_KEYS, KEYS, system_kind_start(0));
 }
 
 /* Checks that the storage engine holds exactly the records of the last checkpoint and no
@@ -560,7 +560,7 @@ static void compare_engine(struct world *w)
     for (uint32_t k = 0; k < KEYS; k++) {
         const struct cell *c = &w->base.cells[k];
         records += c->there;
-        if (c->there && c->len > STORE_PIECE_BYTES) pieces += piece_count(c->len);
+        if (c->there && c->len > STORE_PIECE_BYTES) pieces += value_piece_count(c->len);
         if (c->there && c->deadline_ms > 0) deadlines++;
     }
     bool any = kv.ops->seek(r, BYTES_OF("A"), &key, &value);
@@ -593,16 +593,16 @@ static void compare_due(struct world *w)
 {
     uint32_t steps = UINT32_MAX;
     struct bytes key;
-    struct wall next;
+    struct wall_time next;
     int64_t least = INT64_MAX;
 
     for (uint32_t k = 0; k < KEYS; k++)
         if (may_be_due(w, k) && w->committed.cells[k].deadline_ms < least)
             least = w->committed.cells[k].deadline_ms;
-    const bool any = store_next_deadline(w->store, &next);
+    const bool any = store_next_expiry_time(w->store, &next);
     if (least < INT64_MAX) assert_true(any && next.ms <= least);
 
-    assert_int_equal(store_due(w->store, (struct wall){w->now_ms}, &steps, &key),
+    assert_int_equal(store_next_expired_key(w->store, (struct wall_time){w->now_ms}, &steps, &key),
                      least <= w->now_ms);
     if (least > w->now_ms) return;
     const uint32_t k = key_named(key);
@@ -650,11 +650,11 @@ static void expire(struct world *w)
     struct bytes key;
     uint32_t left = 2 * KEYS, steps = UINT32_MAX;
 
-    while (store_due(w->store, (struct wall){w->now_ms}, &steps, &key)) {
+    while (store_next_expired_key(w->store, (struct wall_time){w->now_ms}, &steps, &key)) {
         assert_true(left-- > 0);
         const uint32_t k = key_named(key);
         stage(w, (struct staged){.index = top(w) + 1,
-                                 .kind = EFFECT_CLEAR,
+                                 .kind = EFFECT_DELETE,
                                  .key = k,
                                  .was_key = is_key(&w->newest.cells[k])});
     }
@@ -692,10 +692,10 @@ static void random_job(struct world *w)
     const uint64_t during = prng_below(rng, 12);
     const uint64_t end = prng_below(rng, 10);
 
-    assert_null(store_checkpoint(w->store, &(struct store_base){0}));
+    assert_null(store_checkpoint_job(w->store, &(struct store_base){0}));
     for (uint64_t i = 0; i < during; i++)
         random_step(w);
-    store_renew(w->store);
+    store_renew_reader(w->store);
     compare(w);
     if (end == 0) {
         fail_job(w, w->store, job);
@@ -762,14 +762,14 @@ static void what_is_staged_is_seen_and_can_be_forgotten(void **state)
     for (uint32_t k = 0; k < 40; k++)
         put(w, k, 10, 0);
     checkpoint(w);
-    stage(w, (struct staged){.index = 41, .kind = EFFECT_CLEAR, .key = 1, .was_key = true});
-    stage(w, (struct staged){.index = 42, .kind = EFFECT_WIPE});
+    stage(w, (struct staged){.index = 41, .kind = EFFECT_DELETE, .key = 1, .was_key = true});
+    stage(w, (struct staged){.index = 42, .kind = EFFECT_FLUSH});
     stage(w, (struct staged){.index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
-    assert_int_equal(store_count(w->store), 1);
+    assert_int_equal(store_key_count(w->store), 1);
     compare(w);
     checkpoint(w); /* The checkpoint contains none of the staged changes. */
     drop(w);
-    assert_int_equal(store_count(w->store), 40);
+    assert_int_equal(store_key_count(w->store), 40);
     compare(w);
     crash(w);
     compare(w);
@@ -785,7 +785,7 @@ static void a_trial_that_is_taken_back_costs_nothing(void **state)
     struct buf large = buf_new(&w->mem);
 
     memset(buf_extend(&large, VALUE_LARGEST), 1, VALUE_LARGEST);
-    struct block *block = block_take(&large);
+    struct block *block = block_from_buf(&large);
     for (uint32_t i = 0; i < 50; i++)
         stage(w, random_op(w, i / 5 + 1));
     const uint64_t bytes = store_memtable_bytes(w->store);
@@ -824,13 +824,13 @@ static void a_wipe_is_one_write_and_what_it_leaves_is_swept(void **state)
     for (uint32_t k = USER_KEYS; k < KEYS - 2; k++)
         put(w, k, k == USER_KEYS ? SYSTEM_VALUE_MAX : 50, 0);
     checkpoint(w);
-    assert_null(store_sweep(w->store));
+    assert_null(store_sweep_job(w->store));
     put(w, KEYS - 2, 50, 0);
-    apply(w, (struct staged){.index = top(w) + 1, .kind = EFFECT_WIPE});
+    apply(w, (struct staged){.index = top(w) + 1, .kind = EFFECT_FLUSH});
     put(w, 5, 50, 0);
     put(w, KEYS - 1, 50, 0);
-    assert_int_equal(store_count(w->store), 1); /* A wipe does not remove system items. */
-    assert_int_equal(store_count_system(w->store), KEYS - USER_KEYS);
+    assert_int_equal(store_key_count(w->store), 1); /* A wipe does not remove system items. */
+    assert_int_equal(store_system_item_count(w->store), KEYS - USER_KEYS);
     compare(w);
     checkpoint(w);
     compare(w);
@@ -838,7 +838,7 @@ static void a_wipe_is_one_write_and_what_it_leaves_is_swept(void **state)
     compare_engine(w);
     compare(w);
     crash(w);
-    assert_null(store_sweep(w->store));
+    assert_null(store_sweep_job(w->store));
     compare(w);
     world_free(w);
 }
@@ -849,24 +849,24 @@ static void what_is_due_is_named_until_it_is_dealt_with(void **state)
     struct world *w = world_new(suite, 1);
     uint32_t steps = 100;
     struct bytes key, again;
-    struct wall at;
+    struct wall_time at;
 
-    assert_false(store_next_deadline(w->store, &at));
+    assert_false(store_next_expiry_time(w->store, &at));
     for (uint32_t k = 0; k < USER_KEYS; k++)
         put(w, k, 10, 2000 + k % 7);
-    assert_true(store_next_deadline(w->store, &at));
+    assert_true(store_next_expiry_time(w->store, &at));
     assert_int_equal(at.ms, 2000);
-    assert_false(store_due(w->store, (struct wall){1999}, &steps, &key));
-    assert_true(store_due(w->store, (struct wall){2000}, &steps, &key));
-    assert_true(store_due(w->store, (struct wall){2000}, &steps, &again));
+    assert_false(store_next_expired_key(w->store, (struct wall_time){1999}, &steps, &key));
+    assert_true(store_next_expired_key(w->store, (struct wall_time){2000}, &steps, &key));
+    assert_true(store_next_expired_key(w->store, (struct wall_time){2000}, &steps, &again));
     assert_true(bytes_equal(key, again));
-    const uint64_t due = store_count_due(w->store, (struct wall){2002}, 1000);
+    const uint64_t due = store_count_expired(w->store, (struct wall_time){2002}, 1000);
     assert_in_range(due, USER_KEYS / 7 * 3, USER_KEYS / 7 * 3 + 3);
 
     checkpoint(w);
-    assert_int_equal(store_count_due(w->store, (struct wall){1999}, 1000), 0);
-    assert_int_equal(store_count_due(w->store, (struct wall){2002}, 1000), due);
-    assert_int_equal(store_count_due(w->store, (struct wall){2002}, 2), 2);
+    assert_int_equal(store_count_expired(w->store, (struct wall_time){1999}, 1000), 0);
+    assert_int_equal(store_count_expired(w->store, (struct wall_time){2002}, 1000), due);
+    assert_int_equal(store_count_expired(w->store, (struct wall_time){2002}, 2), 2);
     w->now_ms = 2003;
     expire(w);
     compare(w);
@@ -878,15 +878,15 @@ static void what_is_due_is_named_until_it_is_dealt_with(void **state)
     commit(w, UINT64_MAX);
     compare(w);
 
-    /* After discarding, store_due() scans the already deleted keys again, but takes at
+    /* After discarding, store_next_expired_key() scans the already deleted keys again, but takes at
      * most `steps` steps. */
     w->now_ms = 2004;
     expire(w);
     drop(w);
     steps = 1;
-    assert_false(store_due(w->store, (struct wall){2004}, &steps, &key));
+    assert_false(store_next_expired_key(w->store, (struct wall_time){2004}, &steps, &key));
     assert_int_equal(steps, 0);
-    assert_true(store_next_deadline(w->store, &at));
+    assert_true(store_next_expiry_time(w->store, &at));
     assert_true(at.ms <= 2003);
     compare(w);
 
@@ -895,8 +895,8 @@ static void what_is_due_is_named_until_it_is_dealt_with(void **state)
     w->now_ms = 2007;
     expire(w);
     commit(w, UINT64_MAX);
-    assert_int_equal(store_count(w->store), 0);
-    assert_false(store_next_deadline(w->store, &at));
+    assert_int_equal(store_key_count(w->store), 0);
+    assert_false(store_next_expiry_time(w->store, &at));
     world_free(w);
 }
 
@@ -915,7 +915,7 @@ static const struct group_id copy_group = {4};
 static struct store *open_copy(struct world *w, bool expect)
 {
     const struct store_config config = {
-        .group = copy_group, .kv = w->engine.kv, .mem = &w->mem, .kept = &w->kept};
+        .group = copy_group, .kv = w->engine.kv, .mem = &w->mem, .read_cache = &w->kept};
     bool found;
     struct store *s = store_open(&config, &found);
 
@@ -951,8 +951,8 @@ static bool transfer_step(struct transfer *t)
     }
     assert_true(out.len == max || t->end);
     assert_int_equal(store_install_offset(t->to), t->offset);
-    const enum store_install_result r = store_install_take(t->to, buf_bytes(&out));
-    assert_int_equal(r, t->end ? STORE_INSTALL_WHOLE : STORE_INSTALL_MORE);
+    const enum store_install_result r = store_install_receive(t->to, buf_bytes(&out));
+    assert_int_equal(r, t->end ? STORE_INSTALL_COMPLETE : STORE_INSTALL_MORE);
     t->offset += out.len;
     buf_free(&out);
     buf_free(&again);
@@ -971,15 +971,15 @@ static void transfer_all(struct world *w, struct store *to)
     for (bool more = true; more;) {
         more = transfer_step(&t);
         for (struct kv_job *job; (job = store_install_job(to)) != NULL;) {
-            assert_false(store_installed(to));
+            assert_false(store_poll_installed(to));
             if (prng_chance(&w->rng, 200))
                 fail_job(w, to, job);
             else
                 do_job(w, to, job);
         }
     }
-    assert_true(store_installed(to));
-    assert_false(store_installed(to));
+    assert_true(store_poll_installed(to));
+    assert_false(store_poll_installed(to));
     transfer_end(&t);
 }
 
@@ -987,7 +987,7 @@ static void fill(struct world *w)
 {
     for (int i = 0; i < 600; i++) {
         struct staged op = random_op(w, top(w) + 1);
-        if (op.kind != EFFECT_WIPE) apply(w, op);
+        if (op.kind != EFFECT_FLUSH) apply(w, op);
         if (i % 200 == 100) checkpoint(w);
     }
     put(w, USER_KEYS - 1, VALUE_LARGEST, 0);
@@ -1008,7 +1008,7 @@ static void a_snapshot_makes_an_equal_replica(void **state)
     compare_walk(copy, &w->base);
     assert_int_equal(digest_of(w, copy, &n_copy), digest_of(w, w->store, &n));
     assert_int_equal(n, n_copy);
-    assert_int_equal(n, store_count(w->store));
+    assert_int_equal(n, store_key_count(w->store));
 
     /* Install a second snapshot over the first, whose data is then swept. The copy is
      * independent of the source. */
@@ -1026,8 +1026,8 @@ static void a_snapshot_makes_an_equal_replica(void **state)
     crash(w);
     copy = open_copy(w, true);
     compare_walk(copy, &w->base);
-    do_job(w, copy, store_drop(copy));
-    assert_int_equal(store_count(copy), 0);
+    do_job(w, copy, store_drop_job(copy));
+    assert_int_equal(store_key_count(copy), 0);
     sweep(w, w->store);
     store_free(copy);
     store_free(open_copy(w, false));
@@ -1061,9 +1061,9 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
 {
     switch (r->kind) {
     case BACKUP_HEAD:
-        assert_int_equal(r->of.group.v, 3);
-        assert_int_equal(r->of.index.v, m->index);
-        assert_int_equal(r->of.term.v, m->index / 100);
+        assert_int_equal(r->origin.group.v, 3);
+        assert_int_equal(r->origin.index.v, m->index);
+        assert_int_equal(r->origin.term.v, m->index / 100);
         return;
     case BACKUP_KEY:
         *k = key_index(r->key);
@@ -1072,15 +1072,15 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
         assert_true(m->cells[*k].there);
         m->cells[*k].there = false; /* Each key may appear only once. */
         assert_int_equal(r->type, ITEM_STRING);
-        assert_int_equal(r->deadline_ms, m->cells[*k].deadline_ms);
+        assert_int_equal(r->expires_at_ms, m->cells[*k].deadline_ms);
         assert_int_equal(r->length, m->cells[*k].len);
         break;
     case BACKUP_PIECE: break;
     /* These record kinds do not occur: the shard is not MODE multi and has only
      * strings. */
-    case BACKUP_BESIDE:
+    case BACKUP_SIBLINGS:
     case BACKUP_PART: fail(); return;
-    case BACKUP_TRAILER: assert_int_equal(r->keys, m->count); return;
+    case BACKUP_TRAILER: assert_int_equal(r->n_keys, m->count); return;
     }
     check_value(&m->cells[*k], *at, r->value);
     *at += r->value.len;
@@ -1097,8 +1097,8 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
     struct model m = w->base;
     struct store_export *x = store_export_open(&w->mem, w->engine.kv, w->group);
     assert_int_equal(store_export_base(x).index.v, m.index);
-    assert_int_equal(store_export_keys(x), m.count);
-    apply(w, (struct staged){.index = w->committed.index + 1, .kind = EFFECT_WIPE});
+    assert_int_equal(store_export_key_count(x), m.count);
+    apply(w, (struct staged){.index = w->committed.index + 1, .kind = EFFECT_FLUSH});
     put(w, 5, 99, 0);
     checkpoint(w);
     sweep(w, w->store);
@@ -1113,13 +1113,13 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
         while (in.len > 0) {
             struct backup_record record;
             size_t used = 0;
-            assert_int_equal(backup_read(&reader, in, &record, &used), BACKUP_READ);
+            assert_int_equal(backup_read_record(&reader, in, &record, &used), BACKUP_OK);
             check_record(&m, &record, &k, &at);
             in = (struct bytes){in.at + used, in.len - used};
         }
         piece.len = 0;
     }
-    assert_true(reader.ended);
+    assert_true(reader.has_trailer);
     for (uint32_t i = 0; i < KEYS; i++)
         assert_true(is_system(i) || !is_key(&m.cells[i]));
     buf_free(&piece);
@@ -1146,7 +1146,7 @@ static void equal_logs_give_equal_digests(void **state)
     }
     checkpoint(w);
     const struct store_base base = base_of(&w->committed);
-    do_job(w, copy, store_checkpoint(copy, &base));
+    do_job(w, copy, store_checkpoint_job(copy, &base));
     uint64_t n, n_copy;
     assert_int_equal(digest_of(w, copy, &n_copy), digest_of(w, w->store, &n));
     assert_int_equal(n, n_copy);
@@ -1172,7 +1172,7 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
         do_job(w, copy, job);
         batches++;
         /* The receiving store does not sweep an incoming snapshot. */
-        assert_null(store_sweep(copy));
+        assert_null(store_sweep_job(copy));
         sweep(w, w->store); /* Other stores do not sweep the incoming snapshot either. */
     }
     assert_int_equal(batches, 2);
@@ -1185,8 +1185,8 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
     compare_walk(copy, &was);
     /* Another shard's store cannot know that the transfer has ended, so it does not sweep
      * the partial snapshot. */
-    assert_null(store_sweep(w->store));
-    struct kv_job *job = store_sweep(copy);
+    assert_null(store_sweep_job(w->store));
+    struct kv_job *job = store_sweep_job(copy);
     do_job(w, copy, job);
     sweep(w, copy);
     compare_walk(copy, &was);
@@ -1210,7 +1210,7 @@ static void an_install_can_be_given_up_under_way(void **state)
     transfer_end(&t);
     assert_int_equal(run(w, job), 0);
     store_job_done(copy, job, 0);
-    assert_false(store_installed(copy));
+    assert_false(store_poll_installed(copy));
     sweep(w, copy);
     compare_engine(w);
     transfer_all(w, copy);
@@ -1239,17 +1239,18 @@ static void a_damaged_stream_is_refused(void **state)
     for (size_t at = 0; at < stream.len; at++) {
         stream.at[at] ^= (uint8_t)(1u << (at % 8));
         store_install_begin(copy, &base);
-        assert_int_not_equal(store_install_take(copy, buf_bytes(&stream)), STORE_INSTALL_WHOLE);
+        assert_int_not_equal(store_install_receive(copy, buf_bytes(&stream)),
+                             STORE_INSTALL_COMPLETE);
         assert_null(store_install_job(copy));
         stream.at[at] ^= (uint8_t)(1u << (at % 8));
     }
     struct store_base other = base;
     other.index.v++;
     store_install_begin(copy, &other);
-    assert_int_equal(store_install_take(copy, buf_bytes(&stream)), STORE_INSTALL_BROKEN);
+    assert_int_equal(store_install_receive(copy, buf_bytes(&stream)), STORE_INSTALL_INVALID);
     store_install_begin(copy, &base);
-    assert_int_equal(store_install_take(copy, buf_bytes(&stream)), STORE_INSTALL_WHOLE);
-    assert_int_equal(store_install_take(copy, BYTES_OF("x")), STORE_INSTALL_BROKEN);
+    assert_int_equal(store_install_receive(copy, buf_bytes(&stream)), STORE_INSTALL_COMPLETE);
+    assert_int_equal(store_install_receive(copy, BYTES_OF("x")), STORE_INSTALL_INVALID);
     store_snapshot_close(from);
     buf_free(&stream);
     store_free(copy);
@@ -1295,16 +1296,16 @@ static void a_stream_that_lies_does_no_harm(void **state)
             seal_stream(&bad);
             store_install_begin(copy, &base);
             tries++;
-            if (store_install_take(copy, buf_bytes(&bad)) == STORE_INSTALL_BROKEN) {
+            if (store_install_receive(copy, buf_bytes(&bad)) == STORE_INSTALL_INVALID) {
                 refused++;
                 assert_null(store_install_job(copy));
                 continue;
             }
             if (i % 16 == 0) do_job(w, copy, store_install_job(copy));
-            struct key_place place;
+            struct key_position place;
             struct bytes key;
             struct item item;
-            (void)store_walk(copy, (struct key_place){0}, 1, &place, &key, &item);
+            (void)store_next_key(copy, (struct key_position){0}, 1, &place, &key, &item);
         }
     }
     assert_true(refused > tries / 4);
@@ -1449,12 +1450,12 @@ enum { PART_OPS = 300 };
 static bool is_mixed(const struct world *w)
 {
     struct term term;
-    const struct log_index at = store_mixed(w->store, &term);
+    const struct log_index at = store_partial_checkpoint_index(w->store, &term);
 
     if (at.v != 0) {
         assert_int_equal(at.v, w->frozen.index);
         assert_null(store_snapshot_open(w->store));
-        assert_null(store_digest(w->store, NULL, false));
+        assert_null(store_digest_job(w->store, NULL, false));
     }
     return at.v != 0;
 }
@@ -1465,13 +1466,13 @@ static bool write_part(struct world *w)
 {
     struct kv_job *job = begin_checkpoint(w);
 
-    assert_true(store_wants_parts(w->store));
+    assert_true(store_checkpoint_needs_parts(w->store));
     if (prng_chance(&w->rng, 200)) {
         fail_job(w, w->store, job);
         return true;
     }
     do_job(w, w->store, job);
-    store_renew(w->store);
+    store_renew_reader(w->store);
     const bool more = is_mixed(w);
     if (!more) end_checkpoint(w);
     compare(w);
@@ -1483,7 +1484,7 @@ static void fill_without_wipes(struct world *w, struct staged *log, uint32_t n)
     for (uint32_t i = 0; i < n; i++) {
         do
             log[i] = random_op(w, top(w) + 1);
-        while (log[i].kind == EFFECT_WIPE);
+        while (log[i].kind == EFFECT_FLUSH);
         apply(w, log[i]);
     }
 }
@@ -1549,7 +1550,7 @@ static void memory_is_given_back(void **state)
     assert_true(store_read_cache_bytes(w->store) > KEYS / 2 * 1000);
     w->kept.bytes_max = 0;
     while (store_read_cache_bytes(w->store) > 0) {
-        store_trim(w->store);
+        store_trim_memory(w->store);
         compare_finds(w->store, &w->committed);
     }
     for (int i = 0; i < 100; i++)

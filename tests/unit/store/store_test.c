@@ -12,7 +12,7 @@ static void open_engine(struct suite_engine *e)
 {
     mem = mem_for_test();
     e->impl = kv_memory_new(&mem);
-    e->kv = kv_memory_kv(e->impl);
+    e->kv = kv_memory_as_kv(e->impl);
 }
 
 static void close_engine(struct suite_engine *e)
@@ -29,7 +29,7 @@ static void reopen_engine(struct suite_engine *e)
 
 static int run_job(struct suite_engine *e, struct kv_job *job)
 {
-    return kv_memory_run(e->impl, job, 0);
+    return kv_memory_run_job(e->impl, job, 0);
 }
 
 int main(void)

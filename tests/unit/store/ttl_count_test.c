@@ -21,7 +21,7 @@ struct rig {
 static void open_store(struct rig *r)
 {
     const struct store_config config = {
-        .group = {1}, .kv = kv_memory_kv(r->engine), .mem = &r->mem};
+        .group = {1}, .kv = kv_memory_as_kv(r->engine), .mem = &r->mem};
     bool found;
 
     r->store = store_open(&config, &found);
@@ -32,7 +32,7 @@ static void stage(struct rig *r, uint32_t key, struct effect e)
     char name[16];
 
     snprintf(name, sizeof name, "k%u", key);
-    if (e.kind != EFFECT_WIPE) e.key = bytes_of_str(name);
+    if (e.kind != EFFECT_FLUSH) e.key = bytes_of_str(name);
     if (e.kind == EFFECT_PUT) e.type = ITEM_STRING;
     r->index.v++;
     store_stage(r->store, r->index, &e);
@@ -41,13 +41,13 @@ static void stage(struct rig *r, uint32_t key, struct effect e)
 static void run(struct rig *r, struct kv_job *job)
 {
     assert_non_null(job);
-    store_job_done(r->store, job, kv_memory_run(r->engine, job, 0));
+    store_job_done(r->store, job, kv_memory_run_job(r->engine, job, 0));
 }
 
 static void checkpoint(struct rig *r)
 {
     store_commit(r->store, r->index);
-    run(r, store_checkpoint(r->store, &(struct store_base){.index = r->index}));
+    run(r, store_checkpoint_job(r->store, &(struct store_base){.index = r->index}));
 }
 
 /* Writes KEYS keys with a TTL to the storage engine, and opens the store again. */
@@ -57,21 +57,21 @@ static void rig_begin(struct rig *r)
     r->engine = kv_memory_new(&r->mem);
     open_store(r);
     for (uint32_t key = 0; key < KEYS; key++)
-        stage(
-            r, key,
-            (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+        stage(r, key,
+              (struct effect){
+                  .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .expires_at_ms = EXPIRY_MS});
     checkpoint(r);
-    assert_int_equal(store_ttls(r->store).keys, KEYS);
+    assert_int_equal(store_ttl_totals(r->store).keys, KEYS);
     store_free(r->store);
     open_store(r);
-    assert_true(store_ttls(r->store).keys < 100);
+    assert_true(store_ttl_totals(r->store).keys < 100);
 }
 
 static void rig_end(struct rig *r, uint64_t keys)
 {
-    for (struct kv_job *job; (job = store_count_ttls(r->store)) != NULL;)
+    for (struct kv_job *job; (job = store_count_ttls_job(r->store)) != NULL;)
         run(r, job);
-    const struct store_ttls ttls = store_ttls(r->store);
+    const struct store_ttl_totals ttls = store_ttl_totals(r->store);
     assert_int_equal(ttls.keys, keys);
     assert_int_equal((uint64_t)ttls.expiry_sum_ms, keys * EXPIRY_MS);
     store_verify(r->store);
@@ -86,12 +86,12 @@ static void changes_during_the_count_are_counted_once(void **state)
     struct rig r;
 
     rig_begin(&r);
-    run(&r, store_count_ttls(r.store));
+    run(&r, store_count_ttls_job(r.store));
     for (uint32_t key = 0; key < 100; key++) {
         stage(&r, key, (struct effect){.kind = EFFECT_PUT});
-        stage(&r, 100 + key, (struct effect){.kind = EFFECT_CLEAR});
+        stage(&r, 100 + key, (struct effect){.kind = EFFECT_DELETE});
         /* The commit skips the delete, and sees a new key that is still on disk. */
-        stage(&r, 200 + key, (struct effect){.kind = EFFECT_CLEAR});
+        stage(&r, 200 + key, (struct effect){.kind = EFFECT_DELETE});
         stage(&r, 200 + key, (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED});
     }
     checkpoint(&r);
@@ -104,10 +104,10 @@ static void a_wipe_discards_a_running_count(void **state)
     struct rig r;
 
     rig_begin(&r);
-    struct kv_job *job = store_count_ttls(r.store);
-    stage(&r, 0, (struct effect){.kind = EFFECT_WIPE});
+    struct kv_job *job = store_count_ttls_job(r.store);
+    stage(&r, 0, (struct effect){.kind = EFFECT_FLUSH});
     stage(&r, 0,
-          (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+          (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .expires_at_ms = EXPIRY_MS});
     store_commit(r.store, r.index);
     run(&r, job);
     rig_end(&r, 1);

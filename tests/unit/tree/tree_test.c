@@ -47,7 +47,7 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
 {
     struct shelf *s = ctx;
 
-    assert_true(apart || page_is_sound(content));
+    assert_true(apart || page_is_valid(content));
 
     assert_true(number > 0 && number < PAGES_MAX);
     if (s->page[number].at != NULL) shelf_drop(ctx, number);
@@ -68,13 +68,13 @@ static bool shelf_edit(void *ctx, uint64_t number, struct bytes page, const stru
     assert_int_equal(s->page[number].len, page.len);
     struct buf *now = &s->page[number], old = buf_new(s->mem), undone = buf_new(s->mem);
     buf_put(&old, page.at, page.len);
-    buf_reserve(now, edit->with.len + sizeof(uint16_t));
+    buf_reserve(now, edit->new_entry.len + sizeof(uint16_t));
     page_edit_apply(now->at, buf_bytes(now), edit);
-    now->len = page_edit_size(edit, old.len);
-    assert_true(page_is_sound(buf_bytes(now)));
+    now->len = page_edit_result_size(edit, old.len);
+    assert_true(page_is_valid(buf_bytes(now)));
 
     const struct page_edit inverse = page_edit_inverse(edit, old.at + edit->offset);
-    page_edit_copy(&undone, buf_bytes(now), &inverse);
+    page_edit_apply_to_copy(&undone, buf_bytes(now), &inverse);
     assert_true(bytes_equal(buf_bytes(&undone), buf_bytes(&old)));
     buf_free(&old);
     buf_free(&undone);
@@ -159,7 +159,7 @@ struct pack {
     struct mem mem;
     struct shelf *shelf;
     struct tree_pages pages;
-    struct tree_finger finger;
+    struct tree_search_cache finger;
     struct model *model;
     struct buf stored; /* The encoded tree, between changes. */
     struct prng prng;
@@ -202,16 +202,16 @@ static void store(struct pack *p, struct tree *t)
     buf_free(&p->stored);
     p->stored = now;
     shelf_forget(p->shelf);
-    assert_true(tree_is_sound(buf_bytes(&now)));
+    assert_true(tree_is_valid(buf_bytes(&now)));
 }
 
 static void pack_free(struct pack *p)
 {
     struct tree t = tree_of(p);
 
-    tree_cut(&t, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, UINT64_MAX);
+    tree_remove_range(&t, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, UINT64_MAX);
     assert_int_equal(t.count, 0);
-    assert_true(tree_is_whole(&t));
+    assert_true(tree_is_single_page(&t));
     store(p, &t);
     assert_int_equal(p->shelf->pages, 0); /* No page has leaked. */
     buf_free(&p->stored);
@@ -221,20 +221,20 @@ static void pack_free(struct pack *p)
     free(p);
 }
 
-static void assert_element(const struct element *e, const struct pair *p)
+static void assert_element(const struct tree_element *e, const struct pair *p)
 {
     assert_int_equal(e->value.len, p->value_len);
     for (uint32_t i = 0; i < p->value_len; i++)
         assert_int_equal(e->value.at[i], p->fill);
-    assert_int_equal(e->apart != 0, p->value_len >= TREE_APART_MIN);
+    assert_int_equal(e->external_page != 0, p->value_len >= TREE_EXTERNAL_BYTES_MIN);
 }
 
 static void assert_same(struct pack *p)
 {
     const struct model *m = p->model;
     struct tree t = tree_of(p);
-    struct tree_walk w;
-    struct element e;
+    struct tree_iter w;
+    struct tree_element e;
 
     assert_int_equal(t.count, m->count);
     tree_seek(&w, &t, (struct bytes){NULL, 0});
@@ -245,11 +245,11 @@ static void assert_same(struct pack *p)
     }
     assert_false(tree_next(&w, &e));
     for (uint32_t i = m->count; i > 0; i--) {
-        assert_true(tree_before(&w, &e));
+        assert_true(tree_prev(&w, &e));
         assert_true(bytes_equal(e.key, key_of(&m->pairs[i - 1])));
     }
-    assert_false(tree_before(&w, &e));
-    tree_walk_end(&w);
+    assert_false(tree_prev(&w, &e));
+    tree_iter_close(&w);
     tree_close(&t);
 }
 
@@ -260,8 +260,8 @@ static void assert_finds(struct pack *p, struct bytes key)
     const struct model *m = p->model;
     const uint32_t at = model_place(m, key);
     struct tree t = tree_of(p);
-    struct tree_walk w;
-    struct element e;
+    struct tree_iter w;
+    struct tree_element e;
 
     assert_int_equal(tree_rank(&t, key), at);
     assert_int_equal(tree_find(&t, key, &e), model_has(m, key));
@@ -269,11 +269,11 @@ static void assert_finds(struct pack *p, struct bytes key)
     tree_seek_rank(&w, &t, at);
     assert_int_equal(tree_next(&w, &e), at < m->count);
     if (at < m->count) assert_true(bytes_equal(e.key, key_of(&m->pairs[at])));
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     tree_seek(&w, &t, key);
-    assert_int_equal(tree_before(&w, &e), at > 0);
+    assert_int_equal(tree_prev(&w, &e), at > 0);
     if (at > 0) assert_true(bytes_equal(e.key, key_of(&m->pairs[at - 1])));
-    tree_walk_end(&w);
+    tree_iter_close(&w);
     tree_close(&t);
 }
 
@@ -298,7 +298,7 @@ static void cut(struct pack *p, struct bytes from, struct bytes to, uint64_t mos
     struct tree t = tree_of(p);
 
     if (n > most) n = most;
-    assert_int_equal(tree_cut(&t, from, to, most), n);
+    assert_int_equal(tree_remove_range(&t, from, to, most), n);
     store(p, &t);
     model_cut(m, first, first + (uint32_t)n);
 }
@@ -344,9 +344,9 @@ static void expect_path(const struct pack *p, const struct tree *t, struct bytes
     struct page page = page_open(t->root);
 
     for (uint64_t number = 0;;) {
-        const uint32_t at = tree_finger_expect(p->pages.finger, &page, number, key);
+        const uint32_t at = tree_predict_search(p->pages.search_cache, &page, number, key);
         if (page.level == 0) return;
-        number = page_below_number(&page, at);
+        number = page_child_number(&page, at);
         page = page_open(shelf_find(p->pages.ctx, number));
     }
 }
@@ -359,7 +359,7 @@ static void look_ahead(struct pack *p, struct pair *due, struct pair next)
 
     assert_finds(p, key_of(due));
     *due = next;
-    if (p->pages.finger != NULL) expect_path(p, &t, key_of(due));
+    if (p->pages.search_cache != NULL) expect_path(p, &t, key_of(due));
     tree_close(&t);
 }
 
@@ -503,10 +503,10 @@ static void test_a_queue_fills_its_pages(void **state)
         store_u64be(pair.key, (UINT64_C(1) << 63) + i);
         put(p, &pair);
     }
-    assert_true(p->shelf->pages < 10000 * 21 / TREE_FINE_MAX * 11 / 10 + 5);
+    assert_true(p->shelf->pages < 10000 * 21 / TREE_DENSE_PAGE_MAX * 11 / 10 + 5);
     cut(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
     assert_same(p);
-    assert_true(p->shelf->pages <= 100 * 21 / TREE_FINE_MAX + 2);
+    assert_true(p->shelf->pages <= 100 * 21 / TREE_DENSE_PAGE_MAX + 2);
     pack_free(p);
 }
 
@@ -546,12 +546,12 @@ static void test_damage_is_refused(void **state)
         /* Copy the prefix, so that the sanitizer detects a read past the end. */
         uint8_t *part = malloc(len + 1);
         memcpy(part, whole.at, len);
-        const bool sound = tree_is_sound((struct bytes){part, len});
+        const bool sound = tree_is_valid((struct bytes){part, len});
         assert_true(!sound || len > 2);
         free(part);
     }
-    assert_false(tree_is_sound((struct bytes){whole.at, whole.len - 1}));
-    assert_false(tree_is_sound((struct bytes){NULL, 0}));
+    assert_false(tree_is_valid((struct bytes){whole.at, whole.len - 1}));
+    assert_false(tree_is_valid((struct bytes){NULL, 0}));
     pack_free(p);
 }
 

@@ -131,7 +131,7 @@ static void expect_part(struct rig *r, uint32_t i, const char *commands)
     r->text.len = 0;
     for (uint32_t k = 0; k < part->n_commands; k++) {
         struct bytes args[16];
-        const uint32_t n = forward_peek_args(&f);
+        const uint32_t n = forward_peek_n_args(&f);
         forward_next_command(&f, args);
         for (uint32_t a = 0; a < n; a++)
             buf_putf(&r->text, "%s%.*s",
@@ -321,7 +321,7 @@ static void released_servers_get_only_commands_that_they_know(void **state)
  * shard b's leader. */
 enum { SOURCE_MS = 10000, DESTINATION_MS = 10300 };
 
-static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
+static void evaluate_all(struct scratch_store *w, struct bytes commands, uint32_t n,
                          struct buf *replies)
 {
     struct forward f = {.commands = cursor_of(commands)};
@@ -329,10 +329,10 @@ static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
     while (n-- > 0) {
         struct bytes args[16];
         const struct command *container;
-        const uint32_t n_args = forward_peek_args(&f);
+        const uint32_t n_args = forward_peek_n_args(&f);
         forward_next_command(&f, args);
-        workbench_run(w, command_find(args, n_args, &container), args, n_args,
-                      &(struct reply){replies, 2});
+        scratch_store_run_command(w, command_find(args, n_args, &container), args, n_args,
+                                  &(struct reply){replies, 2});
     }
 }
 
@@ -340,13 +340,13 @@ static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
  * leader would use. Stores the replies in `replies`. */
 static void run_part(struct rig *r, const struct plan_part *part, struct buf *replies)
 {
-    struct wall now = move_latest_time(r->plan, (struct wall){DESTINATION_MS});
+    struct wall_time now = move_latest_time(r->plan, (struct wall_time){DESTINATION_MS});
 
     if (part->group.v == 1 && now.ms > SOURCE_MS) now.ms = SOURCE_MS;
-    struct workbench *w = workbench_new(&r->mem, now);
+    struct scratch_store *w = scratch_store_new(&r->mem, now);
     replies->len = 0;
     evaluate_all(w, buf_bytes(&part->commands), part->n_commands, replies);
-    workbench_free(w);
+    scratch_store_free(w);
 }
 
 /* Runs the commands in `lines` as one EXEC, repeating as often as the plan needs, and

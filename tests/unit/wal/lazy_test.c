@@ -13,9 +13,9 @@ static struct world *world_lazy(void)
 {
     struct world *w = world_new(1, SEGMENT);
 
-    w->config.sync_every_ns = SEC_NS;
+    w->config.sync_every_ns = NS_PER_SEC;
     world_start(w);
-    w->now.ns += SEC_NS;
+    w->now.ns += NS_PER_SEC;
     world_run(w); /* The first batch after a start is always synced, so finish it here. */
     return w;
 }
@@ -99,7 +99,7 @@ static void nothing_waits_longer_than_it_may(void **state)
     put(w, 1, false);
     uint64_t index = 2, lsn = 0;
     for (; index < 40; index++) { /* Write every 30 ms, so that the log is never idle. */
-        w->now.ns += 30 * MS_NS;
+        w->now.ns += 30 * NS_PER_MS;
         lsn = put(w, index, true);
     }
     assert_true(w->durable > 0);
@@ -135,7 +135,7 @@ static void the_room_of_a_burst_is_given_back_once_it_is_synced(void **state)
     struct wal_record record = {
         .kind = WAL_ENTRY, .group = {1}, .term = {1}, .lazy = true, .body = {body, sizeof body}};
     (void)state;
-    w->config.sync_every_ns = SEC_NS;
+    w->config.sync_every_ns = NS_PER_SEC;
     world_start(w);
     put(w, 1, false);
     const size_t before = w->mem.used;
@@ -190,21 +190,21 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     (void)state;
     struct world *w = world_new(1, SEGMENT);
     uint64_t index = 1;
-    w->config.sync_every_ns = SEC_NS;
+    w->config.sync_every_ns = NS_PER_SEC;
     w->disk->bytes_max = 2 * SEGMENT + 100;
     world_start(w);
-    w->now.ns += SEC_NS;
+    w->now.ns += NS_PER_SEC;
     world_run(w);
     put(w, index, false);
-    while (w->wal->full == 0) /* A real server refuses client writes earlier. */
+    while (w->wal->shortage_errno == 0) /* A real server refuses client writes earlier. */
         put(w, ++index, true);
     put(w, ++index, true);
     const uint64_t written = w->out.written.v;
     assert_true(w->durable < written);
     assert_true(written < w->wal->end);
-    assert_true(w->out.wake.ns > w->now.ns && w->out.wake.ns <= w->now.ns + SEC_NS);
+    assert_true(w->out.wake_at.ns > w->now.ns && w->out.wake_at.ns <= w->now.ns + NS_PER_SEC);
 
-    w->now = w->out.wake;
+    w->now = w->out.wake_at;
     world_turn(w);
     assert_int_equal(syncs_queued(w), 1);
     world_turn(w);
@@ -213,12 +213,12 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     assert_true(w->full);
     assert_int_equal(w->durable, written);
     /* There is nothing to sync until space is free. */
-    assert_int_equal(w->out.wake.ns, 0);
-    w->now.ns += 2 * SEC_NS;
+    assert_int_equal(w->out.wake_at.ns, 0);
+    w->now.ns += 2 * NS_PER_SEC;
     world_turn(w);
     assert_int_equal(syncs_queued(w), 0);
     w->disk->bytes_max = 0;
-    wal_retry(w->wal);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_false(w->full);
     /* The waiting records are overdue, so they are synced immediately. */

@@ -265,7 +265,7 @@ struct world *world_new(uint64_t seed, uint64_t segment_bytes)
         .segment_bytes = segment_bytes,
         .batch_bytes_max = 1 << 16,
         .read_bytes_max = 8192,
-        .idle_mark_ns = 50 * MS_NS,
+        .idle_watermark_ns = 50 * NS_PER_MS,
         .mem = &world->mem,
     };
     return world;
@@ -293,13 +293,13 @@ static void opened_take(struct world *world)
     const struct wal_out *out = &world->out;
 
     world->opened = out->open_error == WAL_OPEN_OK;
-    world->torn = out->torn;
+    world->torn = out->has_torn_tail;
     world->open_error = out->open_error;
     if (out->open_text != NULL)
         snprintf(world->open_text, sizeof world->open_text, "%s", out->open_text);
-    world->n_damage = out->n_damage < 64 ? out->n_damage : 64;
+    world->n_damage = out->n_corrupt_ranges < 64 ? out->n_corrupt_ranges : 64;
     if (world->n_damage > 0)
-        memcpy(world->damage, out->damage, world->n_damage * sizeof *world->damage);
+        memcpy(world->damage, out->corrupt_ranges, world->n_damage * sizeof *world->damage);
 }
 
 static void out_take(struct world *world)
@@ -317,7 +317,7 @@ static void out_take(struct world *world)
     check(out->durable.v >= world->durable || !world->opened);
     world->durable = out->durable.v;
     world->failed = out->failed;
-    world->full = out->full;
+    world->full = out->shortage_errno;
     if (out->opened) opened_take(world);
     for (uint32_t i = 0; i < out->n_reads; i++) {
         world->read_done = true;
@@ -339,9 +339,9 @@ bool world_perform(struct world *world)
 {
     if (!world->powered || world->queue_at == world->queue_n) return false;
 
-    /* Perform foreground operations before background (`beside`) operations. */
+    /* Perform foreground operations before background (`is_background`) operations. */
     size_t next = world->queue_at;
-    while (next < world->queue_n && world->queue[next].beside)
+    while (next < world->queue_n && world->queue[next].is_background)
         next++;
     if (next == world->queue_n) next = world->queue_at;
     const struct wal_op op = world->queue[next];
@@ -366,7 +366,7 @@ void world_run(struct world *world)
 void world_idle(struct world *world)
 {
     world_run(world);
-    world->now.ns += world->config.idle_mark_ns;
+    world->now.ns += world->config.idle_watermark_ns;
     world_run(world);
 }
 
@@ -422,7 +422,7 @@ uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64
         buf_put(&copy, "before", 6);
         buf_put(&copy, body, len + 8);
         buf_put(&copy, "behind", 6);
-        block = block_take(&copy);
+        block = block_from_buf(&copy);
         record.body.at = block->bytes.at + 6;
         record.block = block;
     }

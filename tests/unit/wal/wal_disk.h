@@ -85,7 +85,7 @@ struct world {
     bool opened, torn;
     enum wal_open_error open_error;
     char open_text[200];
-    struct wal_damage damage[64];
+    struct wal_corrupt_range damage[64];
     uint32_t n_damage;
     bool failed, full;
     uint64_t durable;

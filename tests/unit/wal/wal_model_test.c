@@ -98,16 +98,17 @@ static void work(struct model *m, uint32_t steps)
 
         if (w->full && dice < 20) {
             if (w->disk->bytes_max > 0) w->disk->bytes_max += 8192;
-            wal_retry(w->wal);
+            wal_allow_retry(w->wal);
         }
-        if (dice == 99) wal_make_way(w->wal, !w->wal->makes_way);
+        if (dice == 99) wal_set_engine_out_of_space(w->wal, !w->wal->is_engine_out_of_space);
         if (dice < 60) {
-            if (wal_room(w->wal)) entry_put(m, group);
+            if (wal_has_space(w->wal)) entry_put(m, group);
         } else if (dice < 64) {
-            if (wal_room(w->wal)) state_put(m, group);
+            if (wal_has_space(w->wal)) state_put(m, group);
         } else if (dice < 70) {
             if (m->last[group] > m->released[group] + 5) m->released[group] = m->last[group] - 5;
-            wal_release(w->wal, (struct group_id){group}, (struct log_index){m->released[group]});
+            wal_release_entries(w->wal, (struct group_id){group},
+                                (struct log_index){m->released[group]});
         } else if (dice < 74) {
             read_check(m);
         } else if (dice < 76) {
@@ -167,7 +168,7 @@ static void recovered_check(struct model *m, uint64_t durable, bool clean)
     for (uint32_t g = 0; g < GROUPS; g++)
         if (m->released[g] > m->last[g]) m->released[g] = m->last[g];
     for (uint32_t g = 0; g < GROUPS; g++)
-        wal_release(w->wal, (struct group_id){g}, (struct log_index){m->released[g]});
+        wal_release_entries(w->wal, (struct group_id){g}, (struct log_index){m->released[g]});
 }
 
 static void model_reset(struct model *m, uint64_t seed, uint64_t segment_bytes)
@@ -191,7 +192,7 @@ static void lives(struct model *m, uint64_t seed)
         work(m, 60 + (uint32_t)prng_below(&m->prng, 200));
         switch (prng_below(&m->prng, 4)) {
         case 0: /* Finish all writes and stop cleanly. */
-            wal_make_way(w->wal, false);
+            wal_set_engine_out_of_space(w->wal, false);
             world_run(w);
             durable_note(m);
             clean = !w->full && w->powered;
@@ -292,7 +293,7 @@ static void every_op_can_lack_something(void **state)
         model_reset(m, 9 + n % 4, 2048);
         struct world *w = m->w;
         w->lazy = n % 2 == 0;
-        w->config.sync_every_ns = n % 3 * 20 * MS_NS;
+        w->config.sync_every_ns = n % 3 * 20 * NS_PER_MS;
         w->disk->lack = lack;
         w->disk->lacks_from = n;
         w->disk->lacks_upto = n + 1 + n % 7;
@@ -300,10 +301,10 @@ static void every_op_can_lack_something(void **state)
         work(m, 400);
         ended = w->disk->n_ops < n ? ended + 1 : 0;
         w->disk->lack = 0;
-        wal_make_way(w->wal, false);
-        wal_retry(w->wal);
+        wal_set_engine_out_of_space(w->wal, false);
+        wal_allow_retry(w->wal);
         world_run(w);
-        w->now.ns += SEC_NS;
+        w->now.ns += NS_PER_SEC;
         world_idle(w);
         assert_false(w->failed);
         assert_int_equal(w->full, 0);
@@ -343,8 +344,8 @@ static void a_flip_anywhere_costs_one_record_at_most(void **state)
         world_start(w);
         work(m, 200);
         /* Make sure that there is space for the final MARK record. */
-        wal_make_way(w->wal, false);
-        wal_retry(w->wal);
+        wal_set_engine_out_of_space(w->wal, false);
+        wal_allow_retry(w->wal);
         world_idle(w);
         world_stop(w);
         world_start(w);

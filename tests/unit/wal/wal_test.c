@@ -33,9 +33,9 @@ static void entries_put(struct world *w, uint64_t from, uint64_t upto, size_t le
 static bool is_pinned(const struct world *w)
 {
     if (w->wal->n_segments < 2) return false;
-    /* Use a copy, because wal_segment_pinned() advances the segment's cursor. */
+    /* Use a copy, because wal_segment_is_needed() advances the segment's cursor. */
     struct wal_segment oldest = w->wal->segments[0];
-    return wal_segment_pinned(w->wal, &oldest);
+    return wal_segment_is_needed(w->wal, &oldest);
 }
 
 static void restart(struct world *w)
@@ -340,7 +340,7 @@ static void the_mutant_that_cuts_at_damage_is_seen(void **state)
 {
     (void)state;
     struct world *w = world_new(9, 4096);
-    w->config.bug_tail_damage_is_torn = true;
+    w->config.bug_corrupt_tail_is_torn = true;
     world_start(w);
     entries_put(w, 1, 9, 37);
     world_idle(w);
@@ -373,15 +373,16 @@ static void expect_no_revival(struct world *w, uint64_t kept, uint64_t added)
 
 static void judge_lost_end(struct world *w, uint64_t cut, uint64_t n, uint64_t size)
 {
-    const uint64_t end = WAL_SEGMENT_HEAD + n * size;
-    const uint64_t whole = cut < WAL_SEGMENT_HEAD ? 0 : (cut - WAL_SEGMENT_HEAD) / size;
+    const uint64_t end = WAL_SEGMENT_HEADER_BYTES + n * size;
+    const uint64_t whole = cut < WAL_SEGMENT_HEADER_BYTES ? 0
+                                                          : (cut - WAL_SEGMENT_HEADER_BYTES) / size;
     const uint64_t kept = whole < n ? whole : n;
 
     world_start(w);
     assert_true(w->opened);
     assert_false(w->torn);
     /* An empty file is not corruption, because its creation may have been interrupted. */
-    assert_int_equal(w->n_damage, cut > 0 && cut < end + WAL_RECORD_HEAD);
+    assert_int_equal(w->n_damage, cut > 0 && cut < end + WAL_RECORD_HEADER_BYTES);
     expect_no_revival(w, kept, 0);
     if (w->n_damage > 0) {
         assert_int_equal(w->damage[0].from.v, WAL_LSN_FIRST + kept * size);
@@ -394,7 +395,7 @@ static void judge_lost_end(struct world *w, uint64_t cut, uint64_t n, uint64_t s
     world_run(w);
     restart(w);
     assert_true(w->opened);
-    assert_int_equal(w->n_damage, cut > 0 && cut < end + WAL_RECORD_HEAD);
+    assert_int_equal(w->n_damage, cut > 0 && cut < end + WAL_RECORD_HEADER_BYTES);
     expect_no_revival(w, kept, 4);
 }
 
@@ -402,7 +403,7 @@ static void rolled_over(struct world *w, uint64_t from)
 {
     for (uint64_t i = from; i < from + 400; i++) {
         world_entry(w, 1, i, i, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
         world_run(w);
     }
     restart(w);
@@ -423,7 +424,7 @@ static void a_file_that_lost_its_end_is_damage_at_every_byte(void **state)
         struct world *w = world_new(31, 4096);
         world_start(w);
         entries_put(w, 1, n, 40);
-        cut_file(w, wal_segment_last(w->wal)->file, cut);
+        cut_file(w, wal_last_segment(w->wal)->file, cut);
         judge_lost_end(w, cut, n, size);
         if (cut % 16 == 0) rolled_over(w, 10);
         world_free(w);
@@ -440,17 +441,17 @@ static void an_older_file_that_lost_its_end_is_damage_where_records_were(void **
         world_start(w);
         for (uint64_t i = 1; i <= 400; i++) {
             world_entry(w, 1, i, i, 40);
-            if (i < 300) wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+            if (i < 300) wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
             world_run(w);
         }
         const struct wal_segment *s = &w->wal->segments[1];
-        const uint64_t end = wal_offset_of(s, s->end), base = s->base;
+        const uint64_t end = wal_file_offset(s, s->end), base = s->base;
         cut_file(w, s->file, cut);
         world_start(w);
         assert_true(w->opened);
         /* If the header is lost too, the gap in the segment numbers is reported as a
          * second corruption. */
-        assert_int_equal(w->n_damage, cut < WAL_SEGMENT_HEAD ? 2 : cut < end);
+        assert_int_equal(w->n_damage, cut < WAL_SEGMENT_HEADER_BYTES ? 2 : cut < end);
         if (cut < end) assert_true(w->damage[0].from.v >= base);
         assert_int_equal(w->recovered.at[w->recovered.n - 1].record.index.v, 400);
         world_free(w);
@@ -462,12 +463,12 @@ static void an_older_file_that_lost_its_end_is_damage_where_records_were(void **
 static void a_log_that_lost_all_of_its_files_opens_damaged(void **state)
 {
     (void)state;
-    for (uint64_t cut = 1; cut < WAL_SEGMENT_HEAD; cut += 3) {
+    for (uint64_t cut = 1; cut < WAL_SEGMENT_HEADER_BYTES; cut += 3) {
         struct world *w = world_new(34, 4096);
         world_start(w);
         for (uint64_t i = 1; i <= 400; i++) {
             world_entry(w, 1, i, i, 40);
-            wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+            wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
             world_run(w);
         }
         assert_true(w->wal->segments[0].seq > 1);
@@ -545,7 +546,7 @@ static void a_failed_sync_is_the_end(void **state)
     assert_true(w->failed);
     assert_int_equal(w->out.n_ops, 0);
     assert_int_equal(w->durable, before);
-    assert_false(wal_room(w->wal));
+    assert_false(wal_has_space(w->wal));
     world_free(w);
 }
 
@@ -595,20 +596,20 @@ static void a_lost_write_over_an_earlier_life_is_damage(void **state)
     world_start(w);
     for (uint64_t i = 1; i <= 400; i++) {
         world_entry(w, 1, i, i, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
         world_run(w);
     }
-    struct wal_segment *last = wal_segment_last(w->wal);
+    struct wal_segment *last = wal_last_segment(w->wal);
     struct disk_file *f = disk_find(w->disk, last->file);
     uint8_t stale[512];
     memcpy(stale, f->cached + 1024, sizeof stale);
     const uint64_t seq = last->seq;
     uint64_t at = 400;
-    while (wal_segment_last(w->wal)->seq == seq || wal_segment_last(w->wal)->file != f->file ||
-           wal_segment_last(w->wal)->end - wal_segment_last(w->wal)->base < 2048) {
+    while (wal_last_segment(w->wal)->seq == seq || wal_last_segment(w->wal)->file != f->file ||
+           wal_last_segment(w->wal)->end - wal_last_segment(w->wal)->base < 2048) {
         at++;
         world_entry(w, 1, at, at, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){at});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){at});
         world_run(w);
     }
     world_idle(w);
@@ -636,29 +637,29 @@ static void a_full_disk_refuses_and_recovers(void **state)
         world_run(w);
         assert_true(n < 1000);
     }
-    assert_true(w->out.low);
-    while (wal_room(w->wal)) { /* Use up the space that is reserved for deletes. */
+    assert_true(w->out.accepts_deletes);
+    while (wal_has_space(w->wal)) { /* Use up the space that is reserved for deletes. */
         n++;
         world_entry(w, 1, n, n, 40);
         world_run(w);
         assert_true(n < 1000);
     }
     const uint64_t durable = w->durable;
-    assert_false(w->out.low);
+    assert_false(w->out.accepts_deletes);
     assert_false(w->failed);
     assert_int_equal(durable, w->wal->end); /* Every accepted entry has become durable. */
     world_run(w);
     assert_true(w->full);
-    wal_retry(w->wal);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_true(w->full);
     assert_int_equal(w->durable, durable);
 
     w->disk->bytes_max = 0;
-    wal_retry(w->wal);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_false(w->full);
-    assert_true(wal_room(w->wal));
+    assert_true(wal_has_space(w->wal));
     assert_int_equal(w->durable, w->wal->end);
     restart(w);
     expect_entries(&w->recovered, 1, n);
@@ -684,9 +685,9 @@ static void without_descriptors_it_waits(void **state)
             assert_true(n < 1000);
         }
         w->disk->create_error = 0;
-        wal_retry(w->wal);
+        wal_allow_retry(w->wal);
         world_run(w);
-        assert_true(wal_room(w->wal));
+        assert_true(wal_has_space(w->wal));
         assert_int_equal(w->durable, w->wal->end);
         restart(w);
         expect_entries(&w->recovered, 1, n);
@@ -694,7 +695,7 @@ static void without_descriptors_it_waits(void **state)
     }
 }
 
-/* If the disk stalls, wal_room() returns false once a full batch is waiting. */
+/* If the disk stalls, wal_has_space() returns false once a full batch is waiting. */
 static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still(void **state)
 {
     (void)state;
@@ -702,15 +703,15 @@ static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_sti
     uint64_t n = 3;
     world_start(w);
     entries_put(w, 1, n, 40);
-    for (; wal_room(w->wal); n++) {
+    for (; wal_has_space(w->wal); n++) {
         world_entry(w, 1, n + 1, n + 1, 150);
         world_turn(w);
         assert_true(n < 1000);
     }
-    assert_true(wal_backlog(w->wal) >= w->config.batch_bytes_max);
-    assert_true(wal_backlog(w->wal) <= w->config.batch_bytes_max + 4096);
+    assert_true(wal_backlog_bytes(w->wal) >= w->config.batch_bytes_max);
+    assert_true(wal_backlog_bytes(w->wal) <= w->config.batch_bytes_max + 4096);
     world_run(w);
-    assert_true(wal_room(w->wal));
+    assert_true(wal_has_space(w->wal));
     restart(w);
     expect_entries(&w->recovered, 1, n);
     world_free(w);
@@ -731,8 +732,8 @@ static void a_full_disk_is_freed_by_a_release(void **state)
         world_run(w);
     }
     assert_true(is_pinned(w));
-    assert_true(w->wal->bytes_held >= 3 * 4096);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){n - 1});
+    assert_true(w->wal->segment_file_bytes >= 3 * 4096);
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){n - 1});
     world_run(w);
     assert_false(w->full);
     assert_int_equal(w->durable, w->wal->end);
@@ -762,7 +763,7 @@ static void a_stream_of_writes_uses_its_segments_again(void **state)
         world_entry(w, 1, n, n, 40);
         world_turn(w); /* Some entries are appended while a batch is in flight. */
         if (n % 10 == 0) world_run(w);
-        if (n % 300 == 0) wal_release(w->wal, (struct group_id){1}, (struct log_index){n});
+        if (n % 300 == 0) wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){n});
         if (n == 2000) files = w->disk->n_files;
     }
     /* No file was created after the first 2000 entries. */
@@ -780,13 +781,13 @@ static void spares_of_a_burst_go_in_the_calm(void **state)
     struct world *w = world_new(36, 4096);
     world_start(w);
     entries_put(w, 1, 1000, 40);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){1000});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){1000});
     world_idle(w);
     for (uint64_t n = 1001; n < 1020; n++) { /* Write one entry per second. */
-        w->now.ns += SEC_NS;
+        w->now.ns += NS_PER_SEC;
         world_entry(w, 1, n, n, 40);
         world_idle(w);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){n});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){n});
     }
     assert_true(files_there(w->disk) <= 4);
     assert_true(w->wal->n_spares > 0);
@@ -803,12 +804,12 @@ static void what_is_over_goes_though_nothing_more_is_written(void **state)
     entries_put(w, 1, 1000, 40);
     const size_t most = files_there(w->disk);
     assert_true(most > 20);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){1000});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){1000});
     world_run(w);
     assert_true(files_there(w->disk) + 4 > most);
-    while (w->out.wake.ns > 0) {
-        assert_true(w->now.ns < 10 * SEC_NS);
-        w->now = w->out.wake;
+    while (w->out.wake_at.ns > 0) {
+        assert_true(w->now.ns < 10 * NS_PER_SEC);
+        w->now = w->out.wake_at;
         world_run(w);
     }
     assert_true(files_there(w->disk) <= 7);
@@ -826,13 +827,13 @@ static void kept_spares_set_no_timer_while_the_store_needs_space(void **state)
     struct world *w = world_new(35, 4096);
     world_start(w);
     entries_put(w, 1, 400, 40);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){400});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){400});
     world_run(w);
-    wal_make_way(w->wal, true);
+    wal_set_engine_out_of_space(w->wal, true);
     for (int i = 0; i < 10; i++) {
-        w->now.ns += SEC_NS;
+        w->now.ns += NS_PER_SEC;
         world_run(w);
-        assert_true(w->out.wake.ns == 0 || w->out.wake.ns > w->now.ns);
+        assert_true(w->out.wake_at.ns == 0 || w->out.wake_at.ns > w->now.ns);
     }
     assert_true(w->wal->n_spares > 4);
     world_free(w);
@@ -853,18 +854,18 @@ static void a_write_that_lacked_room_leaves_the_rest_to_deletes(void **state)
     w->disk->create_error = EDQUOT;
     world_entry(w, 1, 4, 4, 40);
     world_run(w);
-    assert_int_equal(w->out.full, EDQUOT);
-    wal_retry(w->wal);
+    assert_int_equal(w->out.shortage_errno, EDQUOT);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_int_equal(w->durable, w->wal->end);
-    assert_int_equal(w->out.full, EDQUOT);
-    assert_true(w->out.low);
-    assert_true(wal_room(w->wal));
+    assert_int_equal(w->out.shortage_errno, EDQUOT);
+    assert_true(w->out.accepts_deletes);
+    assert_true(wal_has_space(w->wal));
 
     w->disk->create_error = 0;
-    wal_retry(w->wal);
+    wal_allow_retry(w->wal);
     world_run(w);
-    assert_int_equal(w->out.full, 0);
+    assert_int_equal(w->out.shortage_errno, 0);
     restart(w);
     expect_entries(&w->recovered, 1, 4);
     world_free(w);
@@ -886,22 +887,22 @@ static void it_makes_way_for_the_store(void **state)
         world_run(w);
         assert_true(n < 1000);
     }
-    wal_make_way(w->wal, true);
+    wal_set_engine_out_of_space(w->wal, true);
     world_run(w);
     assert_int_equal(w->wal->n_spares, 0);
     assert_int_equal(w->wal->n_segments, 4); /* All four segments are still needed. */
-    assert_true(wal_room(w->wal));           /* The last segment can still be filled. */
+    assert_true(wal_has_space(w->wal));      /* The last segment can still be filled. */
     while (!w->full) {
         n++;
         world_entry(w, 1, n, n, 40);
         world_run(w);
         assert_true(n < 1000);
     }
-    wal_retry(w->wal);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_true(w->full);
     const size_t files = files_there(w->disk);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){n - 1});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){n - 1});
     world_run(w);
     assert_false(w->full); /* The log continues in a recycled file. */
     assert_true(files_there(w->disk) <= files);
@@ -912,8 +913,8 @@ static void it_makes_way_for_the_store(void **state)
         assert_true(files_there(w->disk) <= files);
     }
     assert_true(w->full);
-    wal_make_way(w->wal, false);
-    wal_retry(w->wal);
+    wal_set_engine_out_of_space(w->wal, false);
+    wal_allow_retry(w->wal);
     world_run(w);
     assert_false(w->full);
     assert_int_equal(w->durable, w->wal->end);
@@ -966,7 +967,7 @@ static void an_unreadable_head_is_refused(void **state)
     struct world *w = world_new(20, 4096);
     world_start(w);
     entries_put(w, 1, 5, 40);
-    w->disk->unreadable_file = wal_segment_last(w->wal)->file;
+    w->disk->unreadable_file = wal_last_segment(w->wal)->file;
     w->disk->unreadable_upto = 10;
     restart(w);
     assert_int_equal(w->open_error, WAL_OPEN_IO);
@@ -981,7 +982,7 @@ static void an_unreadable_part_is_damage(void **state)
         struct world *w = world_new(21, 1 << 16);
         world_start(w);
         entries_put(w, 1, 300, 100);
-        w->disk->unreadable_file = wal_segment_last(w->wal)->file;
+        w->disk->unreadable_file = wal_last_segment(w->wal)->file;
         w->disk->unreadable_from = last ? 64 + wal_record_size(108) * 295 + 30 : 20000;
         w->disk->unreadable_upto = w->disk->unreadable_from + (last ? 4096 : 10);
         if (!last) world_idle(w);
@@ -1010,7 +1011,7 @@ static void what_showed_damage_stays_until_the_callers_word_is_durable(void **st
         struct world *w = world_new(33, 4096);
         world_start(w);
         entries_put(w, 1, 5, 40);
-        w->disk->unreadable_file = wal_segment_last(w->wal)->file;
+        w->disk->unreadable_file = wal_last_segment(w->wal)->file;
         w->disk->unreadable_from = 64;
         w->disk->unreadable_upto = 4096;
         restart(w);
@@ -1050,10 +1051,10 @@ static void state_and_base_outlive_their_segments(void **state)
         .kind = WAL_BASE, .group = {7}, .index = {42}, .term = {8}, .body = BYTES_OF("\1base")};
     world_append(w, &r);
     world_entry(w, 7, 43, 43, 8);
-    wal_release(w->wal, (struct group_id){7}, (struct log_index){43});
+    wal_release_entries(w->wal, (struct group_id){7}, (struct log_index){43});
     for (uint64_t i = 1; i <= 1000; i++) {
         world_entry(w, 1, i, i, 40);
-        if (i > 30) wal_release(w->wal, (struct group_id){1}, (struct log_index){i - 30});
+        if (i > 30) wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i - 30});
         world_run(w);
     }
     assert_true(w->wal->segments[0].seq > 5);
@@ -1091,17 +1092,17 @@ static void a_forgotten_group_pins_nothing_and_is_not_carried_on(void **state)
     for (uint64_t i = 1; i <= 100; i++)
         world_entry(w, 1, i, i, 40);
     world_run(w);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){100});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){100});
     world_run(w);
     assert_true(is_pinned(w));
-    const struct wal_record forget = {.kind = WAL_FORGET, .group = {2}};
+    const struct wal_record forget = {.kind = WAL_REMOVE_GROUP, .group = {2}};
     world_append(w, &forget);
     world_run(w);
     assert_false(is_pinned(w));
     for (uint64_t i = 101; i <= 300; i++) {
         world_entry(w, 1, i, i, 40);
         world_run(w);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
     }
     restart(w);
     for (size_t i = 0; i < w->recovered.n; i++)
@@ -1117,17 +1118,17 @@ static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void 
     struct world *w = world_new(34, 4096);
     world_start(w);
     entries_put(w, 1, 200, 40);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){20});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){20});
     /* Truncate twice. Each entry of the first rewrite fills its own segment. */
     for (uint64_t i = 21; i <= 25; i++)
         world_entry(w, 1, i, 1000 + i, 3000);
     for (uint64_t i = 22; i <= 25; i++)
         world_entry(w, 1, i, 2000 + i, 40);
     world_run(w);
-    const uint64_t tail = wal_segment_last(w->wal)->seq - 5;
+    const uint64_t tail = wal_last_segment(w->wal)->seq - 5;
     assert_true(is_pinned(w));
     assert_true(w->wal->segments[0].seq < tail);
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){22});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){22});
     world_run(w);
     /* The segments are retired although index 25 is not released. */
     assert_true(w->wal->segments[0].seq > tail);
@@ -1135,13 +1136,13 @@ static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void 
     assert_int_equal(w->recovered.at[w->recovered.n - 1].record.index.v, 25);
     assert_int_equal(kept_serial(&w->recovered.at[w->recovered.n - 1]), 2025);
 
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){25});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){25});
     for (uint64_t i = 1; i <= 300; i++) {
         world_entry(w, 2, i, i, 40);
         world_run(w);
-        wal_release(w->wal, (struct group_id){2}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){2}, (struct log_index){i});
     }
-    assert_true(w->wal->bytes_held <= 3 * 4096);
+    assert_true(w->wal->segment_file_bytes <= 3 * 4096);
     world_free(w);
 }
 
@@ -1156,9 +1157,9 @@ static void a_tail_truncated_in_its_own_segment_pins_nothing(void **state)
     for (uint64_t i = 1; i <= 100; i++)
         world_entry(w, 2, i, i, 40);
     world_run(w);
-    wal_release(w->wal, (struct group_id){2}, (struct log_index){100});
+    wal_release_entries(w->wal, (struct group_id){2}, (struct log_index){100});
     assert_true(is_pinned(w));
-    wal_release(w->wal, (struct group_id){1}, (struct log_index){12});
+    wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){12});
     assert_false(is_pinned(w));
     world_free(w);
 }
@@ -1184,7 +1185,7 @@ static void a_record_larger_than_a_segment_gets_its_own(void **state)
     /* An oversized segment is removed instead of recycled. */
     for (uint64_t i = 31; i <= 300; i++) {
         world_entry(w, 1, i, i, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
         world_run(w);
     }
     for (uint32_t i = 0; i < w->disk->n_files; i++)
@@ -1241,7 +1242,7 @@ static void reads_give_what_was_asked_in_bounds(void **state)
     for (int i = 0; i < 40; i++) {
         world_turn(w);
         answered += w->out.n_reads;
-        assert_true(answered == 40 || w->out.wake.ns > 0);
+        assert_true(answered == 40 || w->out.wake_at.ns > 0);
     }
     assert_int_equal(answered, 40);
     world_free(w);
@@ -1255,10 +1256,10 @@ static void kept_bytes_stay_readable_until_they_go(void **state)
     world_start(w);
     for (uint64_t i = 1; i <= 500; i++) {
         world_entry(w, 1, i, i, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
         world_run(w);
     }
-    assert_true(w->wal->bytes_held >= 3 * 4096 && w->wal->bytes_held <= 5 * 4096);
+    assert_true(w->wal->segment_file_bytes >= 3 * 4096 && w->wal->segment_file_bytes <= 5 * 4096);
     world_read(w, 1, 450, 500, 1 << 20);
     assert_false(w->read_failed);
     assert_int_equal(w->read.n, 51);
@@ -1270,10 +1271,10 @@ static void kept_bytes_stay_readable_until_they_go(void **state)
     const uint64_t begun = w->wal->segments[w->wal->n_segments - 1].seq;
     for (uint64_t i = 501; w->wal->segments[w->wal->n_segments - 1].seq == begun; i++) {
         world_entry(w, 1, i, i, 40);
-        wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
+        wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i});
         world_run(w);
     }
-    assert_true(w->wal->bytes_held >= 4 * 4096);
+    assert_true(w->wal->segment_file_bytes >= 4 * 4096);
     world_free(w);
 }
 
@@ -1284,7 +1285,7 @@ static void many_lives_leave_no_trace(void **state)
     world_start(w);
     for (uint64_t i = 1; i <= 5000; i++) {
         world_entry(w, 1, i, i, prng_below(&w->disk->prng, 200));
-        if (i > 3) wal_release(w->wal, (struct group_id){1}, (struct log_index){i - 3});
+        if (i > 3) wal_release_entries(w->wal, (struct group_id){1}, (struct log_index){i - 3});
         world_run(w);
         if (i % 97 != 0) continue;
         restart(w);

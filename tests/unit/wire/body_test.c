@@ -27,9 +27,10 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct hello got,
-        sent = {
-            .name = BYTES_OF("a-server"), .to_name = BYTES_OF("b"), .secret = true, .feature = 7};
+    struct hello got, sent = {.name = BYTES_OF("a-server"),
+                              .to_name = BYTES_OF("b"),
+                              .has_secret = true,
+                              .feature_level = 7};
 
     for (size_t i = 0; i < sizeof sent.nonce; i++)
         sent.nonce[i] = (uint8_t)(i * 17);
@@ -38,11 +39,11 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     assert_true(bytes_equal(got.name, sent.name));
     assert_true(bytes_equal(got.to_name, sent.to_name));
     assert_memory_equal(got.nonce, sent.nonce, sizeof sent.nonce);
-    assert_true(got.secret);
-    assert_int_equal(got.feature, 7);
+    assert_true(got.has_secret);
+    assert_int_equal(got.feature_level, 7);
     ASSERT_ONLY_WHOLE(&b, hello_decode, struct hello);
 
-    /* Set the boolean `secret` to an invalid value. */
+    /* Set the boolean `has_secret` to an invalid value. */
     b.at[2 + sent.name.len + sent.to_name.len + sizeof sent.nonce] = 2;
     assert_false(hello_decode(buf_bytes(&b), &got));
     buf_free(&b);
@@ -73,29 +74,29 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct join got;
-    const struct join sent = {
+    struct join_request got;
+    const struct join_request sent = {
         BYTES_OF("n2"), BYTES_OF("10.0.0.2:6379"), BYTES_OF("10.0.0.2:16379"), BYTES_OF(""), false,
         BYTES_OF("")};
 
-    join_encode(&b, &sent);
-    assert_true(join_decode(buf_bytes(&b), &got));
+    join_request_encode(&b, &sent);
+    assert_true(join_request_decode(buf_bytes(&b), &got));
     assert_true(bytes_equal(got.name, sent.name));
     assert_true(bytes_equal(got.client, sent.client));
     assert_true(bytes_equal(got.peer, sent.peer));
     assert_true(bytes_equal(got.zone, sent.zone));
     assert_false(got.replace_lost);
-    ASSERT_ONLY_WHOLE(&b, join_decode, struct join);
+    ASSERT_ONLY_WHOLE(&b, join_request_decode, struct join_request);
 
     b.len = 0;
-    join_encode(&b, &(struct join){.replace_lost = true});
-    assert_true(join_decode(buf_bytes(&b), &got) && got.replace_lost);
+    join_request_encode(&b, &(struct join_request){.replace_lost = true});
+    assert_true(join_request_decode(buf_bytes(&b), &got) && got.replace_lost);
 
     b.len = 0;
-    join_encode(&b, &(struct join){.region = BYTES_OF("eu")});
-    assert_true(join_decode(buf_bytes(&b), &got) && !got.replace_lost);
+    join_request_encode(&b, &(struct join_request){.region = BYTES_OF("eu")});
+    assert_true(join_request_decode(buf_bytes(&b), &got) && !got.replace_lost);
     assert_true(bytes_equal(got.region, BYTES_OF("eu")));
-    assert_false(join_decode((struct bytes){b.at, b.len - 1}, &got));
+    assert_false(join_request_decode((struct bytes){b.at, b.len - 1}, &got));
     buf_free(&b);
 }
 
@@ -104,21 +105,21 @@ static void a_joined_comes_back_or_is_refused_whole(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct joined got;
+    struct join_reply got;
 
-    joined_encode(&b, &(struct joined){.ok = true, .cluster = {8}, .server = {9}});
-    assert_true(joined_decode(buf_bytes(&b), &got));
+    join_reply_encode(&b, &(struct join_reply){.ok = true, .cluster = {8}, .server = {9}});
+    assert_true(join_reply_decode(buf_bytes(&b), &got));
     assert_true(got.ok);
     assert_int_equal(got.cluster.v, 8);
     assert_int_equal(got.server.v, 9);
-    ASSERT_ONLY_WHOLE(&b, joined_decode, struct joined);
+    ASSERT_ONLY_WHOLE(&b, join_reply_decode, struct join_reply);
 
     memset(b.at + 2, 0, 8); /* A cluster id of 0 is invalid. */
-    assert_false(joined_decode(buf_bytes(&b), &got));
+    assert_false(join_reply_decode(buf_bytes(&b), &got));
 
     b.len = 0;
-    joined_encode(&b, &(struct joined){.ok = false, .text = BYTES_OF("no room")});
-    assert_true(joined_decode(buf_bytes(&b), &got));
+    join_reply_encode(&b, &(struct join_reply){.ok = false, .text = BYTES_OF("no room")});
+    assert_true(join_reply_decode(buf_bytes(&b), &got));
     assert_false(got.ok);
     assert_true(bytes_equal(got.text, BYTES_OF("no room")));
     buf_free(&b);
@@ -146,7 +147,7 @@ static void a_piece_lies_within_its_stream(void **state)
     store_u64le(b.at + 8, 0);
     store_u64le(b.at + 16, 3);
     assert_false(piece_decode(buf_bytes(&b), &got));
-    for (size_t len = 0; len <= PIECE_HEAD; len++)
+    for (size_t len = 0; len <= PIECE_HEADER_BYTES; len++)
         assert_false(piece_decode((struct bytes){b.at, len}, &got));
     buf_free(&b);
 }

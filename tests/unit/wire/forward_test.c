@@ -12,9 +12,9 @@ static void put_exec(struct buf *b)
     const struct forward head = {.id = 77,
                                  .kind = FORWARD_EXEC,
                                  .term = {5},
-                                 .resp = 3,
+                                 .resp_version = 3,
                                  .position = {{8}, {4}, true},
-                                 .dedup = BYTES_OF("an id"),
+                                 .dedup_id = BYTES_OF("an id"),
                                  .caller = BYTES_OF("a user"),
                                  .n_watches = 2,
                                  .n_commands = 2};
@@ -40,51 +40,51 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(f.id, 77);
     assert_int_equal(f.kind, FORWARD_EXEC);
     assert_int_equal(f.term.v, 5);
-    assert_int_equal(f.resp, 3);
-    assert_true(bytes_equal(f.dedup, BYTES_OF("an id")));
+    assert_int_equal(f.resp_version, 3);
+    assert_true(bytes_equal(f.dedup_id, BYTES_OF("an id")));
     assert_true(bytes_equal(f.caller, BYTES_OF("a user")));
     assert_int_equal(f.position.index.v, 8);
     assert_int_equal(f.position.term.v, 4);
-    assert_true(f.position.settled);
+    assert_true(f.position.is_committed);
     assert_int_equal(f.n_watches, 2);
     assert_int_equal(f.n_commands, 2);
     struct forward again;
-    forward_address(b.at, 78, (struct term){6}, 15, &(struct forward_position){{9}, {6}, false});
+    forward_set_target(b.at, 78, (struct term){6}, 15, &(struct forward_position){{9}, {6}, false});
     assert_true(forward_decode(buf_bytes(&b), &again));
     assert_int_equal(again.id, 78);
     assert_int_equal(again.term.v, 6);
     assert_int_equal(again.database, 15);
-    assert_int_equal(again.resp, f.resp);
+    assert_int_equal(again.resp_version, f.resp_version);
     assert_int_equal(again.position.index.v, 9);
     assert_int_equal(again.position.term.v, 6);
-    assert_false(again.position.settled);
-    assert_true(bytes_equal(again.dedup, f.dedup));
-    forward_set_flow(b.at, (struct forward_flow){forward_limit_of(5000), true});
+    assert_false(again.position.is_committed);
+    assert_true(bytes_equal(again.dedup_id, f.dedup_id));
+    forward_set_flow(b.at, (struct forward_flow){forward_limit_from_bytes(5000), true});
     assert_true(forward_decode(buf_bytes(&b), &again));
     assert_int_equal(forward_limit_bytes(again.flow.limit), 8192);
     assert_true(again.flow.follows);
     assert_int_equal(again.kind, FORWARD_EXEC);
-    assert_int_equal(again.resp, f.resp);
+    assert_int_equal(again.resp_version, f.resp_version);
     assert_int_equal(again.database, 15);
 
     forward_next_watch(&f, &w);
     assert_true(bytes_equal(w.key, BYTES_OF("w1")));
-    assert_int_equal(w.change.v, 11);
+    assert_int_equal(w.last_change.v, 11);
     forward_next_watch(&f, &w);
     assert_int_equal(w.key.len, 0);
-    assert_true(w.change.v == UINT64_MAX);
-    assert_int_equal(cursor_left(&f.watches), 0);
+    assert_true(w.last_change.v == UINT64_MAX);
+    assert_int_equal(cursor_remaining(&f.watches), 0);
 
-    assert_int_equal(forward_peek_args(&f), 3);
-    assert_int_equal(forward_peek_args(&f), 3);
+    assert_int_equal(forward_peek_n_args(&f), 3);
+    assert_int_equal(forward_peek_n_args(&f), 3);
     forward_next_command(&f, args);
     assert_true(bytes_equal(args[0], BYTES_OF("SET")));
     assert_true(bytes_equal(args[1], BYTES_OF("k")));
     assert_int_equal(args[2].len, 0);
-    assert_int_equal(forward_peek_args(&f), 2);
+    assert_int_equal(forward_peek_n_args(&f), 2);
     forward_next_command(&f, args);
     assert_true(bytes_equal(args[0], BYTES_OF("GET")));
-    assert_int_equal(cursor_left(&f.commands), 0);
+    assert_int_equal(cursor_remaining(&f.commands), 0);
     buf_free(&b);
 }
 
@@ -177,7 +177,7 @@ static void a_reply_comes_back_or_is_refused_whole(void **state)
     assert_int_equal(got.leader.v, 5);
     assert_int_equal(got.position.index.v, 6);
     assert_int_equal(got.position.term.v, 2);
-    assert_true(got.position.settled);
+    assert_true(got.position.is_committed);
     assert_true(bytes_equal(got.bytes, sent.bytes));
 
     b.at[8] = FORWARD_STATUS_END;

@@ -33,7 +33,7 @@ static void a_frame_comes_back_as_it_was_sent(void **state)
     put_frame(&b, &(struct frame){.kind = FRAME_HELLO}, "");
 
     assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_OK);
-    assert_int_equal(used, FRAME_HEAD + 5);
+    assert_int_equal(used, FRAME_HEADER_BYTES + 5);
     assert_int_equal(f.kind, FRAME_BATCH);
     assert_int_equal(f.cluster.v, head_of_batch.cluster.v);
     assert_int_equal(f.from.v, 3);
@@ -43,7 +43,7 @@ static void a_frame_comes_back_as_it_was_sent(void **state)
 
     const struct bytes rest = {b.at + used, b.len - used};
     assert_int_equal(frame_decode(rest, &used, &want, &f), FRAME_OK);
-    assert_int_equal(used, FRAME_HEAD);
+    assert_int_equal(used, FRAME_HEADER_BYTES);
     assert_int_equal(f.kind, FRAME_HELLO);
     assert_int_equal(f.body.len, 0);
     buf_free(&b);
@@ -57,7 +57,7 @@ static void the_layout_is_that_of_the_header_file(void **state)
     struct buf b = buf_new(&mem);
 
     put_frame(&b, &head_of_batch, "xy");
-    assert_int_equal(load_u32le(b.at), FRAME_HEAD + 2);
+    assert_int_equal(load_u32le(b.at), FRAME_HEADER_BYTES + 2);
     assert_int_equal(load_u16le(b.at + 4), 0x5353);
     assert_int_equal(b.at[6], 1);
     assert_int_equal(b.at[7], FRAME_BATCH);
@@ -80,8 +80,8 @@ static void a_cut_frame_says_how_much_it_wants(void **state)
     for (size_t len = 0; len < b.len; len++) {
         size_t used = 77, want = 0;
         const struct bytes cut = {b.at, len};
-        assert_int_equal(frame_decode(cut, &used, &want, &f), FRAME_SHORT);
-        assert_int_equal(want, len < 8 ? FRAME_HEAD : b.len);
+        assert_int_equal(frame_decode(cut, &used, &want, &f), FRAME_INCOMPLETE);
+        assert_int_equal(want, len < 8 ? FRAME_HEADER_BYTES : b.len);
         assert_int_equal(used, 77);
         assert_int_equal(f.kind, FRAME_JOIN);
     }
@@ -106,7 +106,7 @@ static void any_flipped_bit_is_refused_and_touches_nothing(void **state)
         assert_int_not_equal(r, FRAME_OK);
         assert_int_equal(used, 77);
         assert_int_equal(f.kind, FRAME_JOIN);
-        if (r != FRAME_SHORT) assert_int_equal(want, 88);
+        if (r != FRAME_INCOMPLETE) assert_int_equal(want, 88);
     }
     buf_free(&b);
 }
@@ -120,26 +120,26 @@ static void what_is_wrong_has_a_name(void **state)
     struct frame f;
 
     put_frame(&b, &head_of_batch, "0123456789");
-    assert_int_equal(frame_decode(BYTES_OF("PING\r\n\r\n"), &used, &want, &f), FRAME_MAGIC);
+    assert_int_equal(frame_decode(BYTES_OF("PING\r\n\r\n"), &used, &want, &f), FRAME_BAD_MAGIC);
     b.at[6] = 2;
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_VERSION_OTHER);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_VERSION);
     b.at[6] = 1;
     b.at[7] = FRAME_KIND_END;
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_KIND_UNKNOWN);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_KIND);
     b.at[7] = 0;
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_KIND_UNKNOWN);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_KIND);
     b.at[7] = FRAME_PIECE;
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_CRC);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_CHECKSUM);
     b.at[7] = FRAME_BATCH;
-    store_u32le(b.at, FRAME_HEAD - 1);
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_LENGTH);
-    store_u32le(b.at, FRAME_MAX + 1);
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_LENGTH);
-    store_u32le(b.at, FRAME_MAX);
-    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_SHORT);
-    assert_int_equal(want, FRAME_MAX);
+    store_u32le(b.at, FRAME_HEADER_BYTES - 1);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_LENGTH);
+    store_u32le(b.at, FRAME_BYTES_MAX + 1);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_LENGTH);
+    store_u32le(b.at, FRAME_BYTES_MAX);
+    assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_INCOMPLETE);
+    assert_int_equal(want, FRAME_BYTES_MAX);
 
-    for (enum frame_result r = FRAME_OK; r <= FRAME_CRC; r++)
+    for (enum frame_result r = FRAME_OK; r <= FRAME_BAD_CHECKSUM; r++)
         assert_true(strlen(frame_result_text(r)) > 0);
     buf_free(&b);
 }
@@ -153,10 +153,11 @@ static void the_largest_frame_is_whole(void **state)
     struct frame f;
 
     const size_t start = frame_begin(&b, &head_of_batch);
-    memset(buf_extend(&b, FRAME_MAX - FRAME_HEAD), 'x', FRAME_MAX - FRAME_HEAD);
+    memset(buf_extend(&b, FRAME_BYTES_MAX - FRAME_HEADER_BYTES), 'x',
+           FRAME_BYTES_MAX - FRAME_HEADER_BYTES);
     frame_end(&b, start);
     assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_OK);
-    assert_int_equal(used, FRAME_MAX);
+    assert_int_equal(used, FRAME_BYTES_MAX);
     buf_free(&b);
 }
 

@@ -93,7 +93,7 @@ static uint32_t read_args(struct bytes in, struct bytes args[ARGS])
     assert_true(get_varint(&c, &n) && n <= ARGS);
     for (uint64_t i = 0; i < n; i++)
         assert_true(get_blob(&c, &args[i]));
-    assert_int_equal(cursor_left(&c), 0);
+    assert_int_equal(cursor_remaining(&c), 0);
     return (uint32_t)n;
 }
 

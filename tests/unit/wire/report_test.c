@@ -53,9 +53,9 @@ static void questions_come_back_or_are_refused_whole(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     const struct report sent[] = {
-        {.kind = REPORT_ASK_REPLICAS, .id = 8, .keyspace = REPORT_ALL},
-        {.kind = REPORT_ASK_DIGESTS, .id = UINT64_MAX, .keyspace = 4},
-        {.kind = REPORT_TAKEN, .id = 1},
+        {.kind = REPORT_GET_REPLICAS, .id = 8, .keyspace = REPORT_ALL},
+        {.kind = REPORT_GET_DIGESTS, .id = UINT64_MAX, .keyspace = 4},
+        {.kind = REPORT_DIGESTS_STARTED, .id = 1},
     };
 
     for (size_t i = 0; i < sizeof sent / sizeof sent[0]; i++) {
@@ -102,15 +102,15 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf said = buf_new(&mem);
-    const struct report_acceptor sent = {.owned = 1,
-                                         .taken = 2,
+    const struct report_acceptor sent = {.slots_owned = 1,
+                                         .slots_acquired = 2,
                                          .ballot_conflicts = 3,
                                          .ballot_conflicts_recent = 4,
                                          .writes = 5,
-                                         .trips = 6,
+                                         .round_trips = 6,
                                          .reads = 7,
-                                         .again = 8,
-                                         .waits = UINT64_MAX};
+                                         .read_retries = 8,
+                                         .n_waiting = UINT64_MAX};
     struct report_acceptor a;
     struct report_row row;
     struct server_id id;
@@ -118,20 +118,20 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
 
     report_put_acceptor(&said, &sent);
     buf_put_u32(&said, 9);
-    row = (struct report_row){.role = REPORT_ACCEPTOR, .more = buf_bytes(&said)};
+    row = (struct report_row){.role = REPORT_ACCEPTOR, .mode_stats = buf_bytes(&said)};
     struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
                            &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
-    assert_true(report_acceptor(row.more, &a));
-    assert_memory_equal(&a, &sent, offsetof(struct report_acceptor, reaches));
-    assert_true(report_next_reached(&a, &id));
+    assert_true(report_decode_acceptor(row.mode_stats, &a));
+    assert_memory_equal(&a, &sent, offsetof(struct report_acceptor, reachable));
+    assert_true(report_next_reachable(&a, &id));
     assert_int_equal(id.v, 9);
-    assert_false(report_next_reached(&a, &id));
+    assert_false(report_next_reachable(&a, &id));
     assert_only_whole(&b);
 
     buf_free(&b);
-    row.more = (struct bytes){said.at, said.len - 1};
+    row.mode_stats = (struct bytes){said.at, said.len - 1};
     b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
@@ -143,40 +143,44 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf said = buf_new(&mem);
-    const struct report_send sends[] = {{{2}, 1240, 350, UINT64_MAX}, {{3}, REPORT_UNKNOWN, 0, 0}};
-    struct report_site site = {
-        .to_forget = 5, .to_forget_ms = 7, .waits_for = {3}, .conflicts = 9, .conflicts_lately = 8};
-    struct report_send send;
+    const struct report_peer_progress sends[] = {{{2}, 1240, 350, UINT64_MAX},
+                                                 {{3}, REPORT_UNKNOWN, 0, 0}};
+    struct report_site site = {.n_tombstones = 5,
+                               .oldest_tombstone_ms = 7,
+                               .waits_for = {3},
+                               .conflicts = 9,
+                               .recent_conflicts = 8};
+    struct report_peer_progress send;
     struct report_row row;
     struct report got;
 
     report_put_site(&said, &site);
-    report_put_send(&said, &sends[0]);
-    report_put_send(&said, &sends[1]);
-    row = (struct report_row){.role = REPORT_SITE, .more = buf_bytes(&said)};
+    report_put_peer_progress(&said, &sends[0]);
+    report_put_peer_progress(&said, &sends[1]);
+    row = (struct report_row){.role = REPORT_SITE, .mode_stats = buf_bytes(&said)};
     struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
                            &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
-    assert_true(report_site(row.more, &site));
-    assert_int_equal(site.to_forget, 5);
-    assert_int_equal(site.to_forget_ms, 7);
+    assert_true(report_decode_site(row.mode_stats, &site));
+    assert_int_equal(site.n_tombstones, 5);
+    assert_int_equal(site.oldest_tombstone_ms, 7);
     assert_int_equal(site.waits_for.v, 3);
     assert_int_equal(site.conflicts, 9);
-    assert_int_equal(site.conflicts_lately, 8);
+    assert_int_equal(site.recent_conflicts, 8);
     for (size_t i = 0; i < 2; i++) {
-        assert_true(report_next_send(&site, &send));
+        assert_true(report_next_peer_progress(&site, &send));
         assert_int_equal(send.to.v, sends[i].to.v);
-        assert_int_equal(send.writes, sends[i].writes);
-        assert_int_equal(send.behind_ms, sends[i].behind_ms);
+        assert_int_equal(send.missing_writes, sends[i].missing_writes);
+        assert_int_equal(send.lag_ms, sends[i].lag_ms);
         assert_int_equal(send.sent_bytes, sends[i].sent_bytes);
     }
-    assert_false(report_next_send(&site, &send));
+    assert_false(report_next_peer_progress(&site, &send));
     assert_only_whole(&b);
 
     buf_free(&b);
     /* The blob itself is complete, but its content is truncated. */
-    row.more = (struct bytes){said.at, said.len - 1};
+    row.mode_stats = (struct bytes){said.at, said.len - 1};
     b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);

@@ -57,7 +57,7 @@ static void the_last_field_takes_the_key_along(void **state)
     expect(n, "EXISTS h", ":0", "");
     expect(n, "TYPE h", "+none", "");
     n->replica = false;
-    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), 1);
+    assert_int_equal(command_delete_if_expired(&n->view, BYTES_OF("h"), n->now), 1);
     told(n, "DBSIZE", ":0");
 }
 
@@ -68,9 +68,9 @@ static void an_entry_removes_a_bounded_number(void **state)
     put_timed(n, FIELD_TTL_CUT_MAX + 7);
     naive_run(n, "HSET h a 1");
     n->now.ms += 101;
-    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), FIELD_TTL_CUT_MAX);
-    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), 7);
-    assert_int_equal(command_expire(&n->view, BYTES_OF("h"), n->now), 0);
+    assert_int_equal(command_delete_if_expired(&n->view, BYTES_OF("h"), n->now), FIELD_TTL_CUT_MAX);
+    assert_int_equal(command_delete_if_expired(&n->view, BYTES_OF("h"), n->now), 7);
+    assert_int_equal(command_delete_if_expired(&n->view, BYTES_OF("h"), n->now), 0);
     n->now.ms -= 101;
     expect(n, "HGETALL h", "*2 $1 a $1 1", "");
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests geohash_cover(), which returns the ranges of sorted-set scores that a geo search
+/* Tests geohash_covering_ranges(), which returns the ranges of sorted-set scores that a geo search
  * must scan for a circle or a box. */
 #include "unit.h"
 
@@ -11,12 +11,12 @@ static double between(struct prng *prng, double low, double high)
     return low + (high - low) * (double)prng_below(prng, 1001) / 1000;
 }
 
-static uint32_t ranges_with(const struct area *a, double score)
+static uint32_t ranges_with(const struct geo_area *a, double score)
 {
     struct score_range ranges[GEOHASH_RANGES_MAX];
     uint32_t found = 0;
 
-    for (uint32_t i = geohash_cover(a, ranges); i-- > 0;)
+    for (uint32_t i = geohash_covering_ranges(a, ranges); i-- > 0;)
         found += ranges[i].from <= score && score < ranges[i].to;
     return found;
 }
@@ -31,17 +31,17 @@ static void a_cover_has_each_point_of_its_area_once(void **state)
     (void)state;
     for (uint32_t i = 0; i < 50000; i++) {
         const double far = 180.0 / (1 << i % 23);
-        struct point p = {between(&prng, -180, 180), between(&prng, -85.05112878, 85.05112878)};
-        struct area a = {.centre = {p.longitude + between(&prng, -far, far),
-                                    p.latitude + between(&prng, -far, far)},
-                         .is_box = i % 2};
+        struct geo_point p = {between(&prng, -180, 180), between(&prng, -85.05112878, 85.05112878)};
+        struct geo_area a = {.centre = {p.longitude + between(&prng, -far, far),
+                                        p.latitude + between(&prng, -far, far)},
+                             .is_box = i % 2};
         double distance;
 
         if (a.centre.longitude > 180) a.centre.longitude -= 360;
-        if (!geohash_takes(a.centre)) continue;
-        const double score = (double)geohash_score(p);
-        p = geohash_point(score);
-        const struct point abreast = {a.centre.longitude, p.latitude};
+        if (!geohash_can_encode(a.centre)) continue;
+        const double score = (double)geohash_encode(p);
+        p = geohash_decode(score);
+        const struct geo_point abreast = {a.centre.longitude, p.latitude};
         a.width = 2 * geohash_distance(a.is_box ? abreast : a.centre, p);
         a.height = 2 * geohash_distance(a.centre, a.is_box ? abreast : p);
         assert_true(geohash_is_within(&a, p, &distance));
@@ -53,11 +53,11 @@ static void a_cover_has_each_point_of_its_area_once(void **state)
 
 static void a_cover_ends_near_its_area(void **state)
 {
-    const struct area a = {{0, 0}, false, 1000, 1000};
+    const struct geo_area a = {{0, 0}, false, 1000, 1000};
 
     (void)state;
-    assert_int_equal(ranges_with(&a, (double)geohash_score((struct point){0.01, 0})), 0);
-    assert_int_equal(ranges_with(&a, (double)geohash_score((struct point){0, -0.01})), 0);
+    assert_int_equal(ranges_with(&a, (double)geohash_encode((struct geo_point){0.01, 0})), 0);
+    assert_int_equal(ranges_with(&a, (double)geohash_encode((struct geo_point){0, -0.01})), 0);
 }
 
 int main(void)

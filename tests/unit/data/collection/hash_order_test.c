@@ -44,7 +44,7 @@ static void expect_order(struct naive *n, const uint32_t *fields, uint32_t count
         len += snprintf(wanted + len, sizeof wanted - (size_t)len, " $%d %s", digits, name);
     }
     expect(n, "HKEYS h", wanted, "");
-    assert_true(hash_order_is_sound(n->entries[0].value));
+    assert_true(hash_order_is_valid(n->entries[0].value));
 }
 
 static void order_matches_a_list_at_every_size(void **state)
@@ -143,7 +143,7 @@ static void a_corrupt_order_is_detected(void **state)
     for (size_t i = 0; i < sizeof changes / sizeof *changes; i++) {
         memcpy(copy, record.at, record.len);
         copy[changes[i].at] = changes[i].byte;
-        assert_false(hash_order_is_sound((struct bytes){copy, record.len}));
+        assert_false(hash_order_is_valid((struct bytes){copy, record.len}));
     }
 }
 

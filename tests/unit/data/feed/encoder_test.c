@@ -19,7 +19,7 @@ struct example {
 };
 
 static const struct example examples[] = {
-    {{.kind = EFFECT_PUT, .type = ITEM_STRING, .key = TEXT("k"), .deadline_ms = 7},
+    {{.kind = EFFECT_PUT, .type = ITEM_STRING, .key = TEXT("k"), .expires_at_ms = 7},
      "[{'op':'put','key':'k','type':'string','expire_at_ms':7,'value':''}]"},
     {{.kind = EFFECT_ADD, .type = ITEM_STRING, .key = TEXT("\xff"), .value = TEXT("12")},
      "[{'op':'put','key_base64':'/w==','type':'string','value':'12'}]"},
@@ -29,7 +29,7 @@ static const struct example examples[] = {
      "[{'op':'put','key':'','type':'string',"
      "'value':'12345678\\'\\\\\\n\\u0001\\u007f\xc3\xa9\\u202e\xf0\x9f\x98\x80'}]"},
     {{.kind = EFFECT_PUT,
-      .type = ITEM_CHUNKS,
+      .type = ITEM_CHUNKED_STRING,
       .field = TEXT("\x20\0\0\1\0"),
       .value = TEXT("truncated \xc3")},
      "[{'op':'put','key':'','type':'string','offset':256,"
@@ -60,24 +60,25 @@ static const struct example examples[] = {
       .field = TEXT("\5group"),
       .value = TEXT("\5\1\0")},
      "[{'op':'put','key':'','type':'stream','last_id':'0-0'}]"},
-    {{.kind = EFFECT_CUT, .field = TEXT("\x09\5\1"), .value = TEXT("\x0a")},
+    {{.kind = EFFECT_REMOVE_RANGE, .field = TEXT("\x09\5\1"), .value = TEXT("\x0a")},
      "[{'op':'remove_range','key':'','type':'stream','from':'5-1','to':null}]"},
-    {{.kind = EFFECT_CUT,
+    {{.kind = EFFECT_REMOVE_RANGE,
       .field = TEXT("\x33\1\xbf\xf8\0\0\0\0\0\0m"),
       .value = TEXT("\1\xff\xf0\0\0\0\0\0\0n")},
      "[{'op':'remove_range','key':'','type':'zset','from':{'score':1.5,'member':'m'},"
      "'to':{'score':'inf','member':'n'}}]"},
-    {{.kind = EFFECT_CUT, .field = TEXT("\x32"), .value = TEXT("\2\3\x7f")},
+    {{.kind = EFFECT_REMOVE_RANGE, .field = TEXT("\x32"), .value = TEXT("\2\3\x7f")},
      "[{'op':'remove','key':'','field':'7f'}]"},
-    {{.kind = EFFECT_CUT, .field = TEXT("\x31\0\0\0\0\0\0\0\1"), .value = TEXT("\1")}, "[]"},
-    {{.kind = EFFECT_CUT, .field = TEXT("\x11"), .value = TEXT("\x11\0\0\0\0\0\0\0\1\1x")},
+    {{.kind = EFFECT_REMOVE_RANGE, .field = TEXT("\x31\0\0\0\0\0\0\0\1"), .value = TEXT("\1")},
+     "[]"},
+    {{.kind = EFFECT_REMOVE_RANGE, .field = TEXT("\x11"), .value = TEXT("\x11\0\0\0\0\0\0\0\1\1x")},
      "[{'op':'remove','key':'','field':'x','expired':true}]"},
     {{.kind = EFFECT_REMOVE, .field = TEXT("\x10\0\0\0\0x")},
      "[{'op':'expire','key':'','field':'x','expire_at_ms':0}]"},
-    {{.kind = EFFECT_CLEAR, .flags = EFFECT_EVICTED}, "[{'op':'delete','key':'','evicted':true}]"},
+    {{.kind = EFFECT_DELETE, .flags = EFFECT_EVICTED}, "[{'op':'delete','key':'','evicted':true}]"},
     {{.kind = EFFECT_RENAME, .key = TEXT("a"), .value = TEXT("b")},
      "[{'op':'rename','key':'a','to':'b'}]"},
-    {{.kind = EFFECT_WIPE}, "[{'op':'flush','first_slot':0,'last_slot':16383}]"},
+    {{.kind = EFFECT_FLUSH}, "[{'op':'flush','first_slot':0,'last_slot':16383}]"},
 };
 
 static const struct feed_filter all_keys = {0};
@@ -158,14 +159,14 @@ static void internal_effects_are_omitted(void **state)
 {
     struct rig *r = *state;
 
-    entry_put_meta(&r->payload, BYTES_OF("meta"));
+    entry_encode_meta(&r->payload, BYTES_OF("meta"));
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_PUT,
                                                 .flags = EFFECT_SYSTEM,
                                                 .type = ITEM_STRING,
                                                 .key = TEXT("\4lock")});
     effect_encode(
         &r->payload,
-        &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = TEXT("\x08")});
+        &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = TEXT("\x08")});
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_IMPORT,
                                                 .flags = EFFECT_CREATED,
                                                 .type = ITEM_SET,
@@ -184,10 +185,10 @@ static bool is_not_secret(void *ctx, struct bytes key)
 
 static void hidden_names_never_appear(void **state)
 {
-    const struct feed_filter filter = {.shows = is_not_secret};
+    const struct feed_filter filter = {.includes_key = is_not_secret};
     struct rig *r = *state;
 
-    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_CLEAR, .key = TEXT("secret")});
+    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_DELETE, .key = TEXT("secret")});
     effect_encode(
         &r->payload,
         &(struct effect){.kind = EFFECT_RENAME, .key = TEXT("a"), .value = TEXT("secret")});
@@ -206,7 +207,7 @@ static void an_expiry_without_names_is_a_gap(void **state)
 {
     struct rig *r = *state;
 
-    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_CUT,
+    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
                                                 .field = TEXT("\x11"),
                                                 .value = TEXT("\x11\0\0\0\0\0\0\0\1")});
     assert_int_equal(encode(r, FEED_JSON, all_keys, 1), FEED_GAP);
@@ -223,9 +224,9 @@ static void a_large_value_takes_many_steps(void **state)
 
     for (size_t i = 0; i < sizeof fillers; i++) {
         r->payload.len = 0;
-        effect_encode_head(&r->payload, &(struct effect){.kind = EFFECT_PUT,
-                                                         .type = ITEM_STRING,
-                                                         .value = {NULL, VALUE_BYTES}});
+        effect_encode_header(&r->payload, &(struct effect){.kind = EFFECT_PUT,
+                                                           .type = ITEM_STRING,
+                                                           .value = {NULL, VALUE_BYTES}});
         memset(buf_extend(&r->payload, VALUE_BYTES), fillers[i], VALUE_BYTES);
         for (enum feed_form form = FEED_JSON; form <= FEED_RAW; form++) {
             assert_int_equal(encode(r, form, all_keys, BUDGET), FEED_DONE);
@@ -240,11 +241,11 @@ static void single_changes_are_separated_by_commas(void **state)
     struct rig *r = *state;
 
     buf_put_u8(&r->out, '[');
-    feed_change_put(&r->out, &(struct feed_change){.op = FEED_PUT,
-                                                   .type = ITEM_ZSET,
-                                                   .field_kind = FEED_FIELD_NAME,
-                                                   .score = -(double)INFINITY});
-    feed_change_put(&r->out, &(struct feed_change){.op = FEED_SNAPSHOT_END});
+    feed_change_write(&r->out, &(struct feed_change){.op = FEED_PUT,
+                                                     .type = ITEM_ZSET,
+                                                     .field_kind = FEED_FIELD_NAME,
+                                                     .score = -(double)INFINITY});
+    feed_change_write(&r->out, &(struct feed_change){.op = FEED_SNAPSHOT_END});
     expect_json(r, "[{'op':'put','key':'','type':'zset','field':'','score':'-inf'},"
                    "{'op':'snapshot_end'}");
 }

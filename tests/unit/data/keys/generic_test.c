@@ -183,10 +183,10 @@ static void a_sweep_expires_what_is_due(void **state)
     struct naive *n = *state;
     naive_set(n, "k", ITEM_STRING, "1", 1000000);
     n->effects[0] = 0;
-    assert_false(command_expire(&n->view, BYTES_OF("k"), n->now));
-    assert_false(command_expire(&n->view, BYTES_OF("x"), n->now));
+    assert_false(command_delete_if_expired(&n->view, BYTES_OF("k"), n->now));
+    assert_false(command_delete_if_expired(&n->view, BYTES_OF("x"), n->now));
     n->now.ms++;
-    assert_true(command_expire(&n->view, BYTES_OF("k"), n->now));
+    assert_true(command_delete_if_expired(&n->view, BYTES_OF("k"), n->now));
     assert_string_equal(n->effects, "expired k");
 }
 

@@ -53,7 +53,7 @@ static int walk_all(struct naive *n, const char *line, int seen[KEYS])
         assert_string_equal(n->effects, "");
         reply_read(n->reply, place, seen);
         if (strcmp(place, "end") != 0)
-            assert_int_equal(strtoull(place, NULL, 10) % (1 << KEY_PLACE_CURSOR_CUT), 0);
+            assert_int_equal(strtoull(place, NULL, 10) % (1 << SCAN_CURSOR_DROPPED_BITS), 0);
         calls++;
         assert_true(calls <= KEYS + 1);
     }

@@ -51,7 +51,7 @@ static bool take_part(void *ctx, struct bytes payload, uint64_t before)
 {
     const struct result *r = ctx;
 
-    assert_true(undump_is_whole(payload));
+    assert_true(dump_footer_is_valid(payload));
     assert_int_equal(before, r->parts * RDB_PART_ELEMENTS);
     return take_piece(ctx, payload);
 }
@@ -71,8 +71,9 @@ static bool read_file(struct bytes file, struct result *r)
         r->keys++;
         r->key = record;
         r->parts = r->bytes = 0;
-        assert_true(record.type == ITEM_STRING ? rdb_key_string(&r->f, &record, take_piece, r)
-                                               : rdb_key_parts(&r->f, &record, take_part, r));
+        assert_true(record.type == ITEM_STRING
+                        ? rdb_key_read_string(&r->f, &record, take_piece, r)
+                        : rdb_key_split_into_parts(&r->f, &record, take_part, r));
     }
     note_memory(r);
     rdb_file_close(&r->f);
@@ -214,11 +215,11 @@ static void every_cut_and_every_changed_bit_is_refused(void **state)
     rdb_put_aux(&file, BYTES_OF("name"), BYTES_OF("value"));
     rdb_put_function(&file, BYTES_OF("code"));
     rdb_put_database(&file, 300);
-    rdb_put_key(&file, KIND_SET, BYTES_OF("key"), 77);
+    rdb_put_key_header(&file, KIND_SET, BYTES_OF("key"), 77);
     buf_putf(&file, "\2\1a\1b");
     end_file(&file);
     assert_true(read_file(buf_bytes(&file), &r) && r.f.has_checksum);
-    assert_true(r.key.database == 300 && r.key.expiry_ms == 77 && r.key.elements == 2);
+    assert_true(r.key.database == 300 && r.key.expiry_ms == 77 && r.key.n_elements == 2);
     for (size_t i = 0; i < file.len; i++) {
         assert_false(read_file((struct bytes){file.at, i}, &r));
         assert_non_null(strstr(r.f.error.text, "truncated"));
@@ -240,14 +241,14 @@ static void a_large_collection_needs_little_memory(void **state)
 
     (void)state;
     rdb_put_header(&file, 10);
-    rdb_put_key(&file, KIND_LIST, BYTES_OF("k"), 0);
+    rdb_put_key_header(&file, KIND_LIST, BYTES_OF("k"), 0);
     dump_put_length(&file, ELEMENTS);
     for (uint32_t i = 0; i < ELEMENTS; i++)
         dump_put_string(&file, BYTES_OF("an element of a list"));
     end_file(&file);
     assert_true(read_file(buf_bytes(&file), &r));
     assert_false(rdb_key_is_small(&r.key));
-    assert_int_equal(r.key.elements, ELEMENTS);
+    assert_int_equal(r.key.n_elements, ELEMENTS);
     assert_int_equal(r.parts, 101);
     assert_in_range(r.reports, 2 * (file.len >> 20) - 1, 2 * (file.len >> 20));
     assert_in_range(r.peak, 1, 2 * RDB_PART_BYTES);
@@ -270,7 +271,7 @@ static void a_large_compressed_string_needs_little_memory(void **state)
         buf_put(&file, "\xe0\xff\0", 3);
     end_file(&file);
     assert_true(read_file(buf_bytes(&file), &r));
-    assert_true(r.key.length == LENGTH && r.bytes == LENGTH);
+    assert_true(r.key.decoded_bytes == LENGTH && r.bytes == LENGTH);
     assert_in_range(r.peak, 1, 3 * RDB_PART_BYTES);
     buf_free(&file);
 }

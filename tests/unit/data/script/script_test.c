@@ -131,7 +131,7 @@ static void flags_decide_whether_a_function_begins(void **state)
     const char *full = "-FULL the disk of this shard's leader is full; free some space "
                        "there; reads still work";
 
-    assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
+    assert_true(function_load_library(n->scripts, code, &n->scripts->functions, &why));
     expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
     n->full = true;
     expect(n, "FCALL plain 1 a GET", "$1 1", "");

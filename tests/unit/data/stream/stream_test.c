@@ -167,10 +167,10 @@ static void effects_that_no_command_makes_are_refused(void **state)
                        .value = BYTES_OF("\x01\x02\x01nv")};
 
     (void)state;
-    assert_true(effect_is_sound(&e));
+    assert_true(effect_is_valid(&e));
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
         e.field = fields[i];
-        assert_false(effect_is_sound(&e));
+        assert_false(effect_is_valid(&e));
     }
 }
 

@@ -266,7 +266,7 @@ static void what_does_not_fit_in_memory_is_refused(void **state)
 
     n->mem.limit = 1 << 20;
     /* Disable chunked strings, in which the zero padding would need no memory. */
-    n->view.page = NULL;
+    n->view.get_page = NULL;
     expect(n, "SETRANGE k 2000000 x", full, "");
     expect(n, "SET k v", "+OK", "put k v new");
     n->mem.limit = 1;
@@ -306,7 +306,7 @@ static void a_long_answer_needs_memory(void **state)
     naive_run(n, "SET k 0123456789");
     n->mem.limit = 1;
     expect(n, "MGET k", "*1 $10 0123456789", "");
-    n->reply_from = 9 - REPLY_BYTES_FREE;
+    n->reply_from = 9 - REPLY_UNCHECKED_BYTES;
     expect(n, "MGET k", refused, "");
     expect(n, "GETDEL k", refused, "");
     expect(n, "GETRANGE k 0 -1", refused, "");

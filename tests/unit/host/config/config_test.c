@@ -86,7 +86,7 @@ static void flags_are_taken_in_both_forms(void **state)
     assert_int_equal(c.peer.port, 17000);
     assert_string_equal(c.peer.host, "::1");
     assert_int_equal(c.memory_bytes, UINT64_C(1) << 30);
-    assert_int_equal(c.request_timeout_ns, 250 * MS_NS);
+    assert_int_equal(c.request_timeout_ns, 250 * NS_PER_MS);
     assert_int_equal(c.log_level, LOG_DEBUG);
     assert_true(c.http_off);
     assert_string_equal(c.join, "db2:17001");

@@ -367,12 +367,12 @@ static void a_fetch_brings_a_record_into_the_cache(void **state)
     write_rounds(0, SAMPLE_ROUNDS);
     reopen();
     struct kv_reader *reader = kv.ops->reader_open(engine);
-    const struct ekey cold = sample_key(1000);
-    assert_false(kv.ops->is_cached(reader, ekey_bytes(&cold)));
+    const struct engine_key cold = sample_key(1000);
+    assert_false(kv.ops->is_cached(reader, engine_key_bytes(&cold)));
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
-        const struct ekey key = sample_key(n);
-        kv_rocksdb_fetch(engine, ekey_bytes(&key));
-        assert_true(kv.ops->is_cached(reader, ekey_bytes(&key)));
+        const struct engine_key key = sample_key(n);
+        kv_rocksdb_fetch(engine, engine_key_bytes(&key));
+        assert_true(kv.ops->is_cached(reader, engine_key_bytes(&key)));
     }
     kv.ops->reader_close(engine, reader);
 }
@@ -404,11 +404,11 @@ static void asking_for_the_cache_changes_no_result(void **state)
     }
     struct kv_reader *asking = kv.ops->reader_open(engine), *plain = kv.ops->reader_open(engine);
     for (uint32_t i = 0; i < SAMPLE_RECORDS; i++) {
-        const struct ekey key = sample_key(i * 997 % SAMPLE_RECORDS);
+        const struct engine_key key = sample_key(i * 997 % SAMPLE_RECORDS);
         struct bytes value = {0}, wanted = {0};
-        (void)kv.ops->is_cached(asking, ekey_bytes(&key));
-        const bool found = kv.ops->get(asking, ekey_bytes(&key), &value);
-        assert_int_equal(found, kv.ops->get(plain, ekey_bytes(&key), &wanted));
+        (void)kv.ops->is_cached(asking, engine_key_bytes(&key));
+        const bool found = kv.ops->get(asking, engine_key_bytes(&key), &value);
+        assert_int_equal(found, kv.ops->get(plain, engine_key_bytes(&key), &wanted));
         assert_true(!found || bytes_equal(value, wanted));
     }
     kv.ops->reader_close(engine, asking);

@@ -253,7 +253,7 @@ static void a_conversion_keeps_the_records_and_their_format(void **state)
 static void a_conversion_keeps_a_corrupt_record_corrupt(void **state)
 {
     (void)state;
-    const struct ekey key = sample_key(0);
+    const struct engine_key key = sample_key(0);
 
     make_lmdb_dir(true, 1);
     const size_t at = files_find(LMDB, key.at, key.len);

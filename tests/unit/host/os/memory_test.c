@@ -11,9 +11,10 @@
 
 enum { HELD = 100, STEPS = 20000 };
 
-/* Allocation sizes to test. MEM_PART blocks are served from huge pages, and the other
+/* Allocation sizes to test. MEM_SLAB_BYTES blocks are served from huge pages, and the other
  * sizes test resizing to and from such a block. */
-static const size_t sizes[] = {0, 100, MEM_PART - 1, MEM_PART, MEM_PART + 1, MEM_HUGE};
+static const size_t sizes[] = {
+    0, 100, MEM_SLAB_BYTES - 1, MEM_SLAB_BYTES, MEM_SLAB_BYTES + 1, MEM_HUGE_PAGE_BYTES};
 
 static void expect_filled(const uint8_t *at, size_t size, uint8_t with)
 {
@@ -34,7 +35,7 @@ static void no_piece_touches_another(void **state)
     for (uint32_t n = 0; n < STEPS; n++) {
         const uint32_t i = (uint32_t)prng_below(&p, HELD);
         const uint64_t kind = prng_chance(&p, 980) ? prng_below(&p, 5) : 5;
-        const size_t size = prng_chance(&p, 500) ? MEM_PART : sizes[kind];
+        const size_t size = prng_chance(&p, 500) ? MEM_SLAB_BYTES : sizes[kind];
         expect_filled(at[i], held[i], (uint8_t)i);
         at[i] = mem_resize(&mem, at[i], held[i], size);
         expect_filled(at[i], held[i] < size ? held[i] : size, (uint8_t)i);

@@ -10,11 +10,11 @@ static uint64_t age_at(struct causal_age *age, uint64_t second, uint64_t sent, u
 {
     struct dot peer[] = {{1, second}, {2, sent}};
     struct dot own[] = {{1, second + 1}, {2, received}};
-    const struct instant now = {second * SEC_NS};
+    const struct instant now = {second * NS_PER_SEC};
 
-    causal_age_update(age, &(struct vector){.at = peer, .n = 2},
-                      &(struct vector){.at = own, .n = 2}, now);
-    return causal_age_ns(age, now) / SEC_NS;
+    causal_age_update(age, &(struct version_vector){.at = peer, .n = 2},
+                      &(struct version_vector){.at = own, .n = 2}, now);
+    return causal_age_ns(age, now) / NS_PER_SEC;
 }
 
 static void a_steady_backlog_never_appears_younger_than_it_is(void **state)

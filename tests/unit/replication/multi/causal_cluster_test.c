@@ -136,19 +136,19 @@ static struct instant now_of(const struct world *w)
     return (struct instant){w->now};
 }
 
-static struct wall wall_of(struct node *n)
+static struct wall_time wall_of(struct node *n)
 {
-    const int64_t ms = (int64_t)(n->w->now / MS_NS) + 1000000 + n->clock_ms;
+    const int64_t ms = (int64_t)(n->w->now / NS_PER_MS) + 1000000 + n->clock_ms;
 
     if (ms > n->clock_max) n->clock_max = ms;
-    return (struct wall){ms};
+    return (struct wall_time){ms};
 }
 
 static void begin_sync(struct node *n)
 {
     if (n->sync_at != 0 || n->synced == n->disk.last) return;
     n->syncing = n->disk.last;
-    n->sync_at = n->w->now + 1 + prng_below(&n->w->prng, 20 * MS_NS);
+    n->sync_at = n->w->now + 1 + prng_below(&n->w->prng, 20 * NS_PER_MS);
 }
 
 static void log_add(struct node *n, uint32_t write)
@@ -257,7 +257,7 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
     for (uint32_t i = 0; i < copies && w->n_wire < WIRE_MAX; i++) {
         /* Messages on a link are only rarely reordered. */
         uint64_t *last = &w->last_at[from][m->to.v];
-        const uint64_t at = w->now + prng_below(&w->prng, 40) * MS_NS;
+        const uint64_t at = w->now + prng_below(&w->prng, 40) * NS_PER_MS;
         const bool overtakes = !w->calm && prng_chance(&w->prng, 50);
         *last = *last < at || overtakes ? at : *last + 1;
         struct packet *k = &w->wire[w->n_wire++];
@@ -266,7 +266,7 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
     }
 }
 
-static void read_write(struct world *w, uint32_t i, struct vector *grew, struct stamp *s)
+static void read_write(struct world *w, uint32_t i, struct version_vector *grew, struct stamp *s)
 {
     const bool is_whole = causal_read_stamp(buf_bytes(&w->writes[i].payload), grew, s);
     check(is_whole);
@@ -276,7 +276,7 @@ static void read_write(struct world *w, uint32_t i, struct vector *grew, struct 
  * lacks. */
 static void take_state(struct node *n, const struct node *source)
 {
-    struct vector grew = vector_new(&n->w->mem);
+    struct version_vector grew = version_vector_new(&n->w->mem);
     struct stamp stamp;
 
     for (uint64_t k = 1; source->core != NULL && k <= source->synced; k++) {
@@ -286,7 +286,7 @@ static void take_state(struct node *n, const struct node *source)
         log_write(n, i, &stamp);
         seen.cuts++;
     }
-    vector_free(&grew);
+    version_vector_free(&grew);
 }
 
 static void end_turn(struct node *n)
@@ -311,7 +311,7 @@ static void end_turn(struct node *n)
     }
     if (out.load_wanted) {
         n->loaded = out.load_from;
-        n->load_at = w->now + MS_NS;
+        n->load_at = w->now + NS_PER_MS;
     }
     seen.early += out.early.v != 0;
     if (out.cut.v != 0) take_state(n, &w->nodes[out.cut.v]);
@@ -455,7 +455,7 @@ static void start(struct node *n)
 {
     struct world *w = n->w;
     struct causal_config config = w->config;
-    struct vector grew = vector_new(&w->mem);
+    struct version_vector grew = version_vector_new(&w->mem);
     struct stamp stamp;
 
     config.self.v = n->id;
@@ -473,7 +473,7 @@ static void start(struct node *n)
         read_write(w, i, &grew, &stamp);
         causal_logged(n->core, (struct log_index){k}, &stamp);
     }
-    vector_free(&grew);
+    version_vector_free(&grew);
     causal_log_begins(n->core, (struct log_index){n->disk.first});
     causal_begin(n->core, now_of(w));
     n->synced = n->disk.last;
@@ -623,7 +623,7 @@ static void run_until(struct world *w, uint64_t end)
             step_node(&w->nodes[i]);
         if (w->calm || act_at > w->now) continue;
         act(w);
-        act_at = w->now + prng_below(&w->prng, 60 * MS_NS);
+        act_at = w->now + prng_below(&w->prng, 60 * NS_PER_MS);
     }
 }
 
@@ -635,8 +635,8 @@ static void check_equal(struct world *w, int64_t since_ms)
         const struct node *n = &w->nodes[i];
         if (n->core == NULL) continue;
         if (first == NULL) first = n;
-        const struct vector *a = causal_vector(first->core), *b = causal_vector(n->core);
-        if (!vector_covers(a, b) || !vector_covers(b, a))
+        const struct version_vector *a = causal_vector(first->core), *b = causal_vector(n->core);
+        if (!version_vector_covers(a, b) || !version_vector_covers(b, a))
             WRONG(w, "%u and %u never have the same", first->id, n->id);
         if (memcmp(&first->seen, &n->seen, sizeof n->seen) != 0)
             WRONG(w, "%u and %u have equal vectors, and not the same", first->id, n->id);
@@ -677,11 +677,11 @@ static void calm_down(struct world *w)
     }
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         tell_ways(w, i);
-    const int64_t since_ms = (int64_t)(w->now / MS_NS) + 1000000;
-    run_until(w, w->now + 60 * SEC_NS);
+    const int64_t since_ms = (int64_t)(w->now / NS_PER_MS) + 1000000;
+    run_until(w, w->now + 60 * NS_PER_SEC);
     check_equal(w, since_ms);
     w->forgets = false;
-    run_until(w, w->now + 5 * SEC_NS);
+    run_until(w, w->now + 5 * NS_PER_SEC);
     if (next_event(w) != UINT64_MAX) WRONG(w, "it never falls silent");
 }
 
@@ -695,7 +695,7 @@ static bool run_seed(uint64_t seed, const struct causal_config *config, char tex
     w->prng = prng_seed(seed);
     w->config = *config;
     w->config.mem = &w->mem;
-    w->now = SEC_NS;
+    w->now = NS_PER_SEC;
     w->forgets = true;
     w->has_regions = seed % 2 == 0;
     w->n_lists = 1;
@@ -709,7 +709,7 @@ static bool run_seed(uint64_t seed, const struct causal_config *config, char tex
     }
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         start(&w->nodes[i]);
-    run_until(w, w->now + prng_range(&w->prng, 5, 20) * SEC_NS);
+    run_until(w, w->now + prng_range(&w->prng, 5, 20) * NS_PER_SEC);
     if (w->wrong[0] == 0) calm_down(w);
     memcpy(text, w->wrong, 200);
     const bool fine = w->wrong[0] == 0;
@@ -720,10 +720,10 @@ static bool run_seed(uint64_t seed, const struct causal_config *config, char tex
 static struct causal_config usual(void)
 {
     return (struct causal_config){
-        .beat_ns = SEC_NS,
-        .ask_ns = 100 * MS_NS,
-        .seen_ns = 5 * MS_NS,
-        .resend_ns = SEC_NS,
+        .beat_ns = NS_PER_SEC,
+        .ask_ns = 100 * NS_PER_MS,
+        .seen_ns = 5 * NS_PER_MS,
+        .resend_ns = NS_PER_SEC,
         .ahead_us_max = AHEAD_MS * 1000,
         .flight_bytes_max = 2048,
         .message_bytes_max = 512,

@@ -22,7 +22,7 @@ static void sites_that_know_all_of_each_other_say_nothing(void **state)
     expect_silence(r);
     rig_write(r, 1, 10);
     /* This is too short for a heartbeat, so none may be needed. */
-    rig_pass(r, 10 * MS_NS);
+    rig_pass(r, 10 * NS_PER_MS);
     expect_silence(r);
     assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 2);
     rig_free(r);
@@ -39,7 +39,7 @@ static void an_acknowledgement_that_is_lost_is_asked_for(void **state)
     rig_carry(r);
     r->deaf[2][1] = false;
     assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 1);
-    rig_pass(r, SEC_NS);
+    rig_pass(r, NS_PER_SEC);
     assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 2);
     expect_silence(r);
     rig_free(r);
@@ -54,7 +54,7 @@ static void a_third_site_passes_on_what_two_cannot_tell_each_other(void **state)
     r->deaf[1][2] = r->deaf[2][1] = true;
     for (uint32_t i = 0; i < 50; i++) {
         const struct dot a = rig_write(r, 1, 10), b = rig_write(r, 2, 10);
-        rig_pass(r, 200 * MS_NS);
+        rig_pass(r, 200 * NS_PER_MS);
         assert_true(rig_has(r, 2, a) && rig_has(r, 1, b));
     }
     rig_free(r);
@@ -67,7 +67,7 @@ static void a_start_keeps_its_writer_once_all_others_have_answered(void **state)
 
     (void)state;
     const struct dot first = rig_write(r, 1, 10);
-    rig_pass(r, SEC_NS);
+    rig_pass(r, NS_PER_SEC);
     rig_restart(r, 1, true);
     rig_carry(r);
     const struct dot second = rig_write(r, 1, 10);

@@ -29,7 +29,7 @@ static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
     rig_write(r, 1, 10); /* Site 3 still lacks the first write of site 1. */
     rig_carry(r);
     assert_int_equal(r->sites[3].taken, 0);
-    rig_pass(r, SEC_NS);
+    rig_pass(r, NS_PER_SEC);
     assert_int_equal(r->sites[3].taken, 3);
     assert_int_equal(r->sites[3].core->aside.count, 0);
     assert_int_equal(causal_buffered(r->sites[3].core), 0);
@@ -49,7 +49,7 @@ static struct dot write_backlog(struct rig *r, bool announces)
     r->sites[3].refuses = true;
     for (uint32_t i = 0; i < ENTRIES; i++)
         last = rig_write(r, 1, ENTRY_BYTES);
-    rig_pass(r, 20 * SEC_NS);
+    rig_pass(r, 20 * NS_PER_SEC);
     return last;
 }
 
@@ -92,7 +92,7 @@ static void entries_beyond_an_unannounced_window_come_again(void **state)
     assert_in_range(causal_buffered(r->sites[3].core), 2 * WINDOW, 3 * WINDOW);
     resume(r, 3);
     assert_false(rig_has(r, 3, last));
-    rig_pass(r, 2 * SEC_NS);
+    rig_pass(r, 2 * NS_PER_SEC);
     assert_true(rig_has(r, 3, last));
     rig_free(r);
 }
@@ -106,10 +106,10 @@ static void a_buffered_entry_gives_way_to_its_dependency(void **state)
     const struct dot second = write_unheard(r, 3 * WINDOW);
     /* Site 2 relays the first write while the second one fills the buffer. */
     r->sites[3].refuses = true;
-    rig_pass(r, 5 * SEC_NS);
+    rig_pass(r, 5 * NS_PER_SEC);
     resume(r, 3);
     assert_true(r->sites[3].taken >= 1);
-    rig_pass(r, 10 * SEC_NS);
+    rig_pass(r, 10 * NS_PER_SEC);
     assert_true(rig_has(r, 3, second));
     rig_free(r);
 }
@@ -148,7 +148,7 @@ static void expect_relaying_to_end(uint32_t period)
         const struct rig_packet late = is_late ? r->wire[--r->n_wire] : r->wire[0];
         rig_carry(r);
         if (is_late) r->wire[r->n_wire++] = late;
-        rig_pass(r, 100 * MS_NS);
+        rig_pass(r, 100 * NS_PER_MS);
         if (i == 10) r->deaf[1][3] = false;
     }
     assert_true(relayed > 0);
@@ -217,7 +217,7 @@ static void a_write_from_the_future_is_not_taken_and_told(void **state)
     assert_int_equal(rig_turn(r, 2)->early.v, 1);
     /* Wait until the write's timestamp has passed and the write has been requested
      * again. */
-    rig_pass(r, 20 * SEC_NS);
+    rig_pass(r, 20 * NS_PER_SEC);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }

@@ -13,7 +13,7 @@ static struct rig *regions_new(bool supports_relays)
         for (uint32_t k = 1; k <= RIG_SITES; k++)
             causal_peer_distant(r->sites[i].core, (struct server_id){k}, (i == 3) != (k == 3));
     }
-    rig_pass(r, 10 * MS_NS);
+    rig_pass(r, 10 * NS_PER_MS);
     return r;
 }
 
@@ -43,7 +43,7 @@ static void a_write_passes_through_the_relay_and_is_acknowledged(void **state)
     (void)state;
     assert_false(is_sent_directly(r));
     assert_int_equal(causal_copies(r->sites[3].core, causal_last(r->sites[3].core)), 2);
-    rig_pass(r, SEC_NS);
+    rig_pass(r, NS_PER_SEC);
     for (uint32_t i = 1; i <= RIG_SITES; i++)
         assert_int_equal(rig_turn(r, i)->wake.ns, 0);
     rig_free(r);
@@ -80,9 +80,9 @@ static void a_relay_that_applies_nothing_is_replaced(void **state)
     (void)state;
     r->sites[1].refuses = true;
     const struct dot dot = rig_write(r, 3, 10);
-    rig_pass(r, 900 * MS_NS);
+    rig_pass(r, 900 * NS_PER_MS);
     assert_false(rig_has(r, 2, dot));
-    rig_pass(r, 200 * MS_NS);
+    rig_pass(r, 200 * NS_PER_MS);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }
@@ -94,7 +94,7 @@ static void a_relay_that_fails_unnoticed_is_bypassed(void **state)
     (void)state;
     r->deaf[1][2] = true;
     const struct dot dot = rig_write(r, 3, 10);
-    rig_pass(r, 11 * SEC_NS);
+    rig_pass(r, 11 * NS_PER_SEC);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }
@@ -107,11 +107,11 @@ static void a_nearby_site_is_asked_first(void **state)
     (void)state;
     r->deaf[1][2] = true;
     rig_write(r, 1, 10);
-    rig_pass(r, 50 * MS_NS);
+    rig_pass(r, 50 * NS_PER_MS);
     r->deaf[1][2] = false;
     rig_write(r, 1, 10);
     rig_carry(r);
-    r->now.ns += 20 * SEC_NS;
+    r->now.ns += 20 * NS_PER_SEC;
     rig_turn(r, 2);
     assert_true(rig_says(r, 2, 1, CAUSAL_ASK));
     assert_false(rig_says(r, 2, 3, CAUSAL_ASK));

@@ -23,7 +23,7 @@ static bool take(void *ctx, const struct causal_entry *e)
         log_add(s, e->payload, block_ref(e->block));
     } else {
         buf_put(&copy, e->payload.at, e->payload.len);
-        struct block *block = block_take(&copy);
+        struct block *block = block_from_buf(&copy);
         log_add(s, buf_bytes(&block->bytes), block);
     }
     causal_logged(s->core, (struct log_index){s->last}, &e->stamp);
@@ -46,7 +46,7 @@ static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t bas
 {
     const struct server_id ids[] = {{1}, {2}, {3}};
     struct rig_site *s = &r->sites[site];
-    struct vector grew = vector_new(&r->mem);
+    struct version_vector grew = version_vector_new(&r->mem);
     struct stamp stamp;
 
     r->config.self.v = site;
@@ -60,7 +60,7 @@ static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t bas
         check(is_whole);
         causal_logged(s->core, (struct log_index){i}, &stamp);
     }
-    vector_free(&grew);
+    version_vector_free(&grew);
     causal_begin(s->core, r->now);
     causal_members(s->core, 1, ids, RIG_SITES, true);
     for (uint32_t i = 1; i <= RIG_SITES; i++)
@@ -72,15 +72,15 @@ struct rig *rig_new(void)
     struct rig *r = calloc(1, sizeof *r);
 
     r->mem = mem_for_test();
-    r->now.ns = SEC_NS;
+    r->now.ns = NS_PER_SEC;
     r->wall.ms = 1000000;
     r->config = (struct causal_config){
         .mem = &r->mem,
         .start = 100,
-        .beat_ns = SEC_NS,
-        .ask_ns = 100 * MS_NS,
-        .seen_ns = 5 * MS_NS,
-        .resend_ns = SEC_NS,
+        .beat_ns = NS_PER_SEC,
+        .ask_ns = 100 * NS_PER_MS,
+        .seen_ns = 5 * NS_PER_MS,
+        .resend_ns = NS_PER_SEC,
         .ahead_us_max = 1000000,
         .flight_bytes_max = 1 << 20,
         .message_bytes_max = 64 << 10,
@@ -137,7 +137,7 @@ struct dot rig_write(struct rig *r, uint32_t site, size_t bytes)
     buf_put_blob(&payload, buf_bytes(&meta));
     memset(buf_extend(&payload, bytes), 'x', bytes);
     buf_free(&meta);
-    struct block *block = block_take(&payload);
+    struct block *block = block_from_buf(&payload);
     log_add(s, buf_bytes(&block->bytes), block);
     causal_logged(s->core, (struct log_index){s->last}, &stamp);
     if (!s->is_sync_stalled) causal_durable(s->core, (struct log_index){s->last});
@@ -152,8 +152,8 @@ static void post(struct rig *r, uint32_t from, const struct causal_msg *m)
     check(r->n_wire < RIG_WIRE_MAX);
     buf_put(&p.bytes, m->body.at, m->body.len);
     if (p.is_far) {
-        check(m->far.at == m->body.len);
-        buf_put(&p.bytes, m->far.block->bytes.at + m->far.from, m->far.len);
+        check(m->far.insert_offset == m->body.len);
+        buf_put(&p.bytes, m->far.block->bytes.at + m->far.block_offset, m->far.len);
     }
     r->wire[r->n_wire++] = p;
 }
@@ -182,7 +182,7 @@ void rig_deliver(struct rig *r)
 
     r->n_wire--;
     memmove(r->wire, r->wire + 1, r->n_wire * sizeof *r->wire);
-    struct block *block = block_take(&p.bytes);
+    struct block *block = block_from_buf(&p.bytes);
     const bool is_whole = causal_receive(s->core, (struct server_id){p.from},
                                          buf_bytes(&block->bytes), block, r->now, r->wall);
     check(is_whole);
@@ -209,7 +209,7 @@ void rig_pass(struct rig *r, uint64_t ns)
             const uint64_t wake = r->sites[i].out.wake.ns;
             if (wake != 0 && wake < next) next = wake;
         }
-        r->wall.ms += (int64_t)((next - r->now.ns) / MS_NS);
+        r->wall.ms += (int64_t)((next - r->now.ns) / NS_PER_MS);
         r->now.ns = next;
     }
 }
@@ -224,5 +224,5 @@ bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind 
 
 bool rig_has(const struct rig *r, uint32_t site, struct dot dot)
 {
-    return vector_sees(causal_vector(r->sites[site].core), dot);
+    return version_vector_includes(causal_vector(r->sites[site].core), dot);
 }

@@ -38,7 +38,7 @@ struct rig {
     struct mem mem;
     struct causal_config config;
     struct instant now;
-    struct wall wall;
+    struct wall_time wall;
     bool forgets;
     struct rig_site sites[RIG_SITES + 1];
     struct rig_packet wire[RIG_WIRE_MAX];

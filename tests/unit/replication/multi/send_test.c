@@ -57,7 +57,7 @@ static void no_more_is_on_its_way_than_allowed(void **state)
         rig_turn(r, 1);
     assert_in_range(r->n_wire, 2 * 3, 2 * 4);
     rig_carry(r);
-    rig_pass(r, 100 * MS_NS);
+    rig_pass(r, 100 * NS_PER_MS);
     assert_true(rig_has(r, 2, last) && rig_has(r, 3, last));
     assert_int_equal(r->sites[3].taken, 100);
     rig_free(r);
@@ -73,7 +73,7 @@ static struct dot write_without(struct rig *r, uint32_t count)
         causal_peer_lost(r->sites[i].core, (struct server_id){2}, r->now);
     for (uint32_t i = 0; i < count; i++)
         last = rig_write(r, 1, 10);
-    rig_pass(r, SEC_NS);
+    rig_pass(r, NS_PER_SEC);
     return last;
 }
 
@@ -92,7 +92,7 @@ static void entries_that_left_memory_are_read_back(void **state)
     const struct dot last = write_without(r, 100);
     r->sites[1].memory = 101;
     come_back(r);
-    rig_pass(r, 10 * MS_NS);
+    rig_pass(r, 10 * NS_PER_MS);
     assert_true(rig_has(r, 2, last));
     assert_int_equal(r->sites[1].loads, 1);
     rig_free(r);
@@ -106,7 +106,7 @@ static void a_third_site_helps_where_the_log_is_cut(void **state)
     write_without(r, 100);
     causal_log_begins(r->sites[1].core, (struct log_index){50});
     come_back(r);
-    rig_pass(r, 2 * SEC_NS);
+    rig_pass(r, 2 * NS_PER_SEC);
     assert_int_equal(r->sites[2].out.cut.v, 0);
     const struct dot next = rig_write(r, 1, 10);
     rig_carry(r);
@@ -132,7 +132,7 @@ static struct server_id next_source(struct rig *r)
     struct server_id cut = {0};
 
     for (uint32_t i = 0; i < 20000 && cut.v == 0; i++) {
-        rig_pass(r, MS_NS);
+        rig_pass(r, NS_PER_MS);
         cut = r->sites[2].out.cut;
     }
     assert_int_not_equal(cut.v, 0);
@@ -146,7 +146,7 @@ static void a_state_is_needed_when_all_logs_are_cut(void **state)
 
     (void)state;
     next_source(r);
-    assert_true(r->now.ns <= began_ns + 3 * SEC_NS);
+    assert_true(r->now.ns <= began_ns + 3 * NS_PER_SEC);
     rig_free(r);
 }
 

@@ -10,7 +10,7 @@ static void log_many(struct causal *c, uint64_t from, uint64_t upto, uint64_t wr
 {
     for (uint64_t i = from; i <= upto; i++) {
         const uint64_t writer = (i % writers + 1) << 32;
-        const struct dot dot = {writer, vector_of(causal_vector(c), writer) + 1};
+        const struct dot dot = {writer, version_vector_get(causal_vector(c), writer) + 1};
         const struct stamp stamp = {.dot = dot, .changes = 1, .time = 1};
         causal_logged(c, (struct log_index){i}, &stamp);
     }
@@ -51,16 +51,17 @@ static void a_long_log_is_saved_in_little_room(void **state)
  * entries, or 0 if that peer needs entries from before the log. */
 static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
 {
-    struct causal_peer p = {.vector = vector_new(c->mem), .asked_until = {1}};
+    struct causal_peer p = {.vector = version_vector_new(c->mem), .asked_until = {1}};
 
     for (uint64_t i = 1; i <= n; i++) {
         const uint64_t writer = (i % writers + 1) << 32;
-        vector_raise(&p.vector, (struct dot){writer, vector_of(&p.vector, writer) + 1});
+        version_vector_advance(&p.vector,
+                               (struct dot){writer, version_vector_get(&p.vector, writer) + 1});
     }
     const uint64_t first = causal_lacks(c, &p, &c->before)
                                ? 0
                                : causal_first_for(c, &p, (struct log_index){0}).v;
-    vector_free(&p.vector);
+    version_vector_free(&p.vector);
     return first;
 }
 

@@ -11,14 +11,14 @@ static void a_stamp_that_was_encoded_decodes_to_the_same(void **state)
     struct mem mem = mem_for_test();
     const struct dot others[] = {{1, 300}, {UINT64_C(7) << 32, 1}, {UINT64_MAX, UINT64_MAX}};
     const struct stamp s = {{5, 2}, 300, -3, others, 3};
-    struct vector grew = vector_new(&mem);
+    struct version_vector grew = version_vector_new(&mem);
     struct buf meta = buf_new(&mem);
     struct stamp again;
 
     (void)state;
     stamp_encode(&meta, &s);
     assert_true(stamp_decode(buf_bytes(&meta), &grew, &again));
-    assert_int_equal(dot_order(again.dot, s.dot), 0);
+    assert_int_equal(dot_compare(again.dot, s.dot), 0);
     assert_int_equal(again.changes, 300);
     assert_int_equal(stamp_last(&again).n, 301);
     assert_int_equal(again.time, -3);
@@ -31,7 +31,7 @@ static void a_stamp_that_was_encoded_decodes_to_the_same(void **state)
         assert_int_equal(stamp_decode((struct bytes){meta.at, len}, &grew, &again), ends_between);
     }
     buf_free(&meta);
-    vector_free(&grew);
+    version_vector_free(&grew);
     assert_int_equal(mem.used, 0);
 }
 
@@ -44,7 +44,7 @@ static void a_stamp_without_a_dot_or_with_rows_out_of_order_is_refused(void **st
                                   {{5, 1}, 1, 1, none, 1},
                                   {{5, 1}, 0, 1, NULL, 0},
                                   {{5, UINT64_MAX}, 2, 1, NULL, 0}};
-    struct vector grew = vector_new(&mem);
+    struct version_vector grew = version_vector_new(&mem);
     struct buf meta = buf_new(&mem);
     struct stamp s;
 
@@ -55,7 +55,7 @@ static void a_stamp_without_a_dot_or_with_rows_out_of_order_is_refused(void **st
         assert_false(stamp_decode(buf_bytes(&meta), &grew, &s));
     }
     buf_free(&meta);
-    vector_free(&grew);
+    version_vector_free(&grew);
 }
 
 int main(void)

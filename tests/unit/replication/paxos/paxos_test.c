@@ -203,13 +203,17 @@ static void prefetched_slots_are_passed_on_together(void **state)
 {
     static const struct server_id ids[] = {{1}, {2}};
     static const struct paxos_log log = {.promise = log_promise};
-    const struct paxos_network network = {.rtt_ns = 200 * MS_NS, .has_turns = true};
+    const struct paxos_network network = {.rtt_ns = 200 * NS_PER_MS, .has_turns = true};
     struct mem mem = mem_for_test();
     struct proposer self = {0};
-    struct instant now = {SEC_NS};
+    struct instant now = {NS_PER_SEC};
     struct paxos_out out;
-    struct paxos *p = self.core = paxos_new(&(struct paxos_config){
-        .mem = &mem, .self = ids[1], .resend_ns = MS_NS, .pause_ns = 1, .log = &log, .ctx = &self});
+    struct paxos *p = self.core = paxos_new(&(struct paxos_config){.mem = &mem,
+                                                                   .self = ids[1],
+                                                                   .resend_ns = NS_PER_MS,
+                                                                   .pause_ns = 1,
+                                                                   .log = &log,
+                                                                   .ctx = &self});
 
     (void)state;
     paxos_members(p, 1, ids, 2, NULL, 0);
@@ -218,13 +222,13 @@ static void prefetched_slots_are_passed_on_together(void **state)
     prefetch_wanted_slot(&self, 1, now);
     now.ns += 2 * network.rtt_ns;
     prefetch_wanted_slot(&self, 2, now);
-    for (; paxos_has(p, 1); now.ns += 10 * MS_NS) {
+    for (; paxos_has(p, 1); now.ns += 10 * NS_PER_MS) {
         assert_true(paxos_has(p, 2));
-        assert_true(now.ns < 10 * SEC_NS);
+        assert_true(now.ns < 10 * NS_PER_SEC);
         paxos_begin_iteration(p, &network, now);
         paxos_end_iteration(p, now, &out);
     }
-    assert_true(now.ns > SEC_NS + 4 * network.rtt_ns);
+    assert_true(now.ns > NS_PER_SEC + 4 * network.rtt_ns);
     assert_false(paxos_has(p, 2));
     paxos_free(p);
     assert_int_equal(mem.used, 0);

@@ -123,11 +123,11 @@ static enum paxos_took write_entry(void *ctx, const struct paxos_stamp *s, struc
                                    struct block *block)
 {
     struct node *n = ctx;
-    struct cursor in = entry_effects(payload, NULL);
+    struct cursor in = entry_effects_cursor(payload, NULL);
     struct state after = n->now;
 
     (void)block;
-    const bool deletes = change(&after, (struct bytes){in.at, cursor_left(&in)}, s->ballot);
+    const bool deletes = change(&after, (struct bytes){in.at, cursor_remaining(&in)}, s->ballot);
     append(n, s, &after, deletes);
     return PAXOS_TOOK;
 }
@@ -221,9 +221,9 @@ static void begin(struct rig *r, struct node *n)
     config.mem = &r->mem;
     config.self = n->id;
     config.seed = prng_next(&r->prng);
-    config.resend_ns = 50 * MS_NS;
+    config.resend_ns = 50 * NS_PER_MS;
     config.asks_nobody = r->tells || prng_below(&r->prng, 4) > 0;
-    config.pause_ns = MS_NS;
+    config.pause_ns = NS_PER_MS;
     config.log = &rig_log;
     config.ctx = n;
     n->core = paxos_new(&config);
@@ -295,7 +295,7 @@ static void write_call(struct rig *r, struct call *c, uint32_t number)
     const struct paxos_stamp s = paxos_next(n->core, 0);
     c->epoch = s.epoch;
     paxos_stamp_put(&meta, &s);
-    entry_put_meta(&payload, buf_bytes(&meta));
+    entry_encode_meta(&payload, buf_bytes(&meta));
     if (!c->reads) buf_put(&payload, does, sizeof does);
     (void)write_entry(n, &s, buf_bytes(&payload), NULL);
     c->saw = n->now.keys[c->key];
@@ -506,7 +506,7 @@ static void problem(struct rig *r)
         bool *deaf = &r->deaf[below(r, RIG_MEMBERS)][below(r, RIG_MEMBERS)];
         *deaf = !*deaf;
     } else {
-        r->time.ns += prng_below(&r->prng, 20 * MS_NS);
+        r->time.ns += prng_below(&r->prng, 20 * NS_PER_MS);
     }
     go_on_all(r);
 }
@@ -524,7 +524,7 @@ static const char *heal(struct rig *r)
             deliver(r, 0, false);
         for (uint32_t k = 0; k < RIG_MEMBERS; k++)
             flush(r, &r->nodes[k]);
-        r->time.ns += 5 * MS_NS;
+        r->time.ns += 5 * NS_PER_MS;
         go_on_all(r);
         uint32_t waiting = 0;
         for (uint32_t k = 0; k < r->n_calls; k++)
@@ -543,7 +543,7 @@ static struct rig *rig_new(uint64_t seed, enum paxos_rule without, bool tells)
     r->without = without;
     r->tells = tells;
     r->has_turns = !tells && seed % 2 == 0;
-    r->time.ns = SEC_NS;
+    r->time.ns = NS_PER_SEC;
     r->epoch = r->step = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
         r->now[i].v = i + 1;
@@ -633,7 +633,7 @@ static void tell_one(struct rig *r, uint32_t who, char what, uint32_t whom)
     case 'q': call(r, who, 0, true); break;
     case 's': sweep(r, who); break;
     case 't': check(!paxos_owns(n->core, 0, r->time)); break;
-    case 'w': r->time.ns += 20 * MS_NS; break;
+    case 'w': r->time.ns += 20 * NS_PER_MS; break;
     case 'T': r->has_turns = true; break;
     case 'k': r->must_be_kept = true; break;
     case '.': r->must_be_definite = true; break;

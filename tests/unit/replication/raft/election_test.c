@@ -10,7 +10,7 @@ static void rig_stand(struct rig *rig)
 {
     const struct term term = {rig->raft->state.term.v + 1};
 
-    rig_tick_after(rig, 3 * SEC_NS);
+    rig_tick_after(rig, 3 * NS_PER_SEC);
     for (uint32_t i = 0; i < rig->raft->n_peers && rig->raft->role != RAFT_CANDIDATE; i++)
         rig_recv(rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY,
                                         .term = term,
@@ -54,7 +54,7 @@ static void R3_a_vote_is_granted_only_when_it_is_durable(void **state)
      * vote requests for one election timeout. */
     rig_open(&rig, 1, rig_settings(),
              (struct raft_start){.state = {.term = {4}, .vote = {2}}, .config = rig_voters(3)});
-    rig.now.ns += SEC_NS;
+    rig.now.ns += NS_PER_SEC;
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {4}});
     assert_true(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {4}});
@@ -78,7 +78,7 @@ static void R4_term_and_vote_are_one_record(void **state)
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.term.v, 9);
     assert_int_equal(rig.out.state.vote.v, 0);
-    rig.now.ns += 2 * SEC_NS;
+    rig.now.ns += 2 * NS_PER_SEC;
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {300}});
     want = rig.out.state; /* The term and the vote change together. */
     assert_int_equal(want.term.v, 300);
@@ -108,7 +108,7 @@ static uint64_t elections_of_two(struct rig *a, struct rig *b)
         /* Both timers advance before either server receives a message. */
         for (uint32_t i = 0; i < 2; i++) {
             rig_durable(both[i]);
-            rig_tick_after(both[i], 20 * MS_NS);
+            rig_tick_after(both[i], 20 * NS_PER_MS);
         }
         for (uint32_t turn = 0; turn < 4; turn++) {
             for (uint32_t i = 0; i < 2; i++) {
@@ -184,8 +184,8 @@ static void R20_a_follower_that_is_busy_does_not_stand(void **state)
                                          .index = {50},
                                          .log_term = {1},
                                          .offset = piece * 100});
-        assert_true(rig.out.wake.ns >= rig.now.ns + SEC_NS);
-        rig_tick_after(&rig, 900 * MS_NS);
+        assert_true(rig.out.wake.ns >= rig.now.ns + NS_PER_SEC);
+        rig_tick_after(&rig, 900 * NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         assert_int_equal(rig_info(&rig).leader.v, 2);
     }
@@ -195,7 +195,7 @@ static void R20_a_follower_that_is_busy_does_not_stand(void **state)
         assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
         /* The reply does not wait for the disk. */
         assert_int_equal(rig.out.msgs[0].after, 0);
-        rig_tick_after(&rig, 900 * MS_NS);
+        rig_tick_after(&rig, 900 * NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     }
     assert_int_equal(rig_info(&rig).durable.v, 0);
@@ -243,12 +243,12 @@ static void R14_a_pre_candidate_that_is_behind_learns_the_term(void **state)
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_PREVOTE_REPLY, .flags = RAFT_REJECT, .from = {2}, .term = {6}});
     assert_int_equal(rig_info(&rig).term.v, 6);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     assert_int_equal(rig_sent(&rig, RAFT_PREVOTE, 2)->term.v, 7);
     rig_close(&rig);
 }
@@ -259,9 +259,9 @@ static void R17_a_leader_that_hears_no_quorum_steps_down(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 5);
     rig_lead(&rig);
-    rig.now.ns += SEC_NS / 2;
+    rig.now.ns += NS_PER_SEC / 2;
     rig_ack(&rig, 2, 1);
-    const uint64_t until = rig.now.ns + SEC_NS / 2;
+    const uint64_t until = rig.now.ns + NS_PER_SEC / 2;
     while (rig.out.wake.ns < until)
         rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
@@ -303,7 +303,7 @@ static void R21_R23_R24_a_learner_votes_but_never_stands(void **state)
     rig_recv(&rig,
              (struct raft_msg){.kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 1});
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     /* The server no longer knows a leader. */
     assert_int_equal(rig_info(&rig).leader.v, 0);
@@ -333,10 +333,10 @@ static void a_lost_connection_to_the_leader_starts_a_pre_vote_soon(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 0, 100 * MS_NS);
+    assert_in_range(rig.out.wake.ns - rig.now.ns, 0, 100 * NS_PER_MS);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {3}, .term = {2}});
     assert_false(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
     rig_close(&rig);
 }
@@ -350,10 +350,10 @@ static void a_promise_outlives_the_connection(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig,
              (struct raft_msg){.kind = RAFT_APPEND, .flags = RAFT_LEASE, .from = {2}, .term = {1}});
-    const uint64_t until = rig.now.ns + SEC_NS;
+    const uint64_t until = rig.now.ns + NS_PER_SEC;
     assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_LEASE);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    assert_in_range(rig.out.wake.ns, until, until + 100 * MS_NS);
+    assert_in_range(rig.out.wake.ns, until, until + 100 * NS_PER_MS);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {3}, .term = {2}});
     assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
@@ -364,7 +364,7 @@ static void a_promise_outlives_the_connection(void **state)
              (struct raft_start){.state = {.term = {3}}, .config = rig_voters(3)});
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {4}});
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
-    rig.now.ns += SEC_NS;
+    rig.now.ns += NS_PER_SEC;
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {4}});
     assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
@@ -378,13 +378,13 @@ static void one_more_to_ask_starts_a_pre_vote_soon(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {2}});
-    rig_tick_after(&rig, 500 * MS_NS);
+    rig_tick_after(&rig, 500 * NS_PER_MS);
     /* The first election timeout still applies, because a leader may exist. */
     assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 0);
-    rig_tick_after(&rig, 2 * SEC_NS);
+    rig_tick_after(&rig, 2 * NS_PER_SEC);
     assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {2}});
-    rig_tick_after(&rig, 400 * MS_NS);
+    rig_tick_after(&rig, 400 * NS_PER_MS);
     assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
     rig_close(&rig);
 }
@@ -401,8 +401,8 @@ static void a_restart_stands_when_its_promise_ends(void **state)
         rig_open(&rig, 1, settings, (struct raft_start){.config = rig_voters(3)});
         raft_restore_state(rig.raft, &(struct raft_state){.term = {3}});
         rig_turn(&rig);
-        const uint64_t ends_ns = rig.now.ns + SEC_NS;
-        assert_in_range(rig.out.wake.ns, ends_ns, ends_ns + 250 * MS_NS);
+        const uint64_t ends_ns = rig.now.ns + NS_PER_SEC;
+        assert_in_range(rig.out.wake.ns, ends_ns, ends_ns + 250 * NS_PER_MS);
         rig_close(&rig);
     }
 }
@@ -417,11 +417,11 @@ static void one_that_stands_in_vain_behind_us_may_vote_for_us(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1), 0);
     rig_durable(&rig);
-    rig_tick_after(&rig, 2 * SEC_NS);
+    rig_tick_after(&rig, 2 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {3}, .term = {2}});
     assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
-    rig_tick_after(&rig, 250 * MS_NS);
+    rig_tick_after(&rig, 250 * NS_PER_MS);
     assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
     rig_close(&rig);
 }
@@ -441,7 +441,7 @@ static void a_leader_that_stood_still_is_no_reason_to_refuse(void **state)
                                   .log_term = info.term};
     rig_recv(&rig, asks);
     assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 2)->flags & RAFT_REJECT);
-    rig.now.ns += 3 * SEC_NS;
+    rig.now.ns += 3 * NS_PER_SEC;
     rig_recv(&rig, asks);
     assert_false(rig_sent(&rig, RAFT_PREVOTE_REPLY, 2)->flags & RAFT_REJECT);
     rig_close(&rig);
@@ -576,9 +576,9 @@ static void an_unfit_server_skips_one_campaign_for_each_lost_leader(void **state
     for (uint64_t term = 1; term <= 2; term++) {
         rig_append(&rig, 2, term, 0, 0, NO_ENTRIES, 0);
         rig_durable(&rig);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 0);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
     }
     rig_close(&rig);

@@ -53,7 +53,7 @@ static void nobody_is_elected_in_an_epoch_that_has_not_begun(void **state)
         rig_durable(&rig);
         fence(&rig, 1);
         rig_durable(&rig);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role == RAFT_PRECANDIDATE, mutant == 1);
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {3},
@@ -236,7 +236,7 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
         assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u));
         assert_int_equal(rig_info(&rig).apart_is_uncompared, below_base);
         assert_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
-        rig_tick_after(&rig, 5 * SEC_NS);
+        rig_tick_after(&rig, 5 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         rig_close(&rig);
     }

@@ -4,7 +4,7 @@
 
 #include "replication/raft/raft_health.h"
 
-#define HOUR_NS (3600 * SEC_NS)
+#define HOUR_NS (3600 * NS_PER_SEC)
 
 static struct raft_health health_of(const struct rig *rig)
 {
@@ -36,7 +36,7 @@ static void follow(struct rig *rig)
     rig_append(rig, 1, 1, 0, 0, TERMS(1), 1);
     rig_durable(rig);
     rig_apply(rig);
-    rig_tick_after(rig, 200 * MS_NS);
+    rig_tick_after(rig, 200 * NS_PER_MS);
     heartbeat(rig, 1, 0);
 }
 
@@ -47,16 +47,16 @@ static void lag_is_the_age_of_the_missing_entries(void **state)
 
     follow(&rig);
     for (uint32_t i = 0; i < 40; i++) {
-        rig_tick_after(&rig, 500 * MS_NS);
+        rig_tick_after(&rig, 500 * NS_PER_MS);
         heartbeat(&rig, 2, 0);
     }
-    assert_int_equal(health_of(&rig).lag_ns, 20 * SEC_NS);
+    assert_int_equal(health_of(&rig).lag_ns, 20 * NS_PER_SEC);
     assert_int_equal(health_of(&rig).leaderless_ns, 0);
 
     rig_append(&rig, 1, 1, 1, 1, TERMS(1), 2);
     rig_durable(&rig);
     rig_apply(&rig);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_int_equal(health_of(&rig).lag_ns, 0);
     rig_close(&rig);
 }
@@ -73,12 +73,12 @@ static void idle_time_does_not_count_as_lag(void **state)
     assert_int_equal(health_of(&rig).lag_ns, 0);
 
     rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {1}});
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     const struct raft_health health = health_of(&rig);
     assert_int_equal(health.leader.v, 0);
     assert_true(health.had_leader);
-    assert_int_equal(health.lag_ns, 3 * SEC_NS);
-    assert_int_equal(health.leaderless_ns, 3 * SEC_NS);
+    assert_int_equal(health.lag_ns, 3 * NS_PER_SEC);
+    assert_int_equal(health.leaderless_ns, 3 * NS_PER_SEC);
     rig_close(&rig);
 }
 
@@ -90,12 +90,12 @@ static void time_as_leader_does_not_count_as_lag(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
     rig_tick_after(&rig, HOUR_NS); /* The leader has lost its quorum and steps down. */
-    rig_tick_after(&rig, 300 * MS_NS);
+    rig_tick_after(&rig, 300 * NS_PER_MS);
     const struct raft_health health = health_of(&rig);
     assert_int_equal(health.leader.v, 0);
     assert_true(health.had_leader);
-    assert_int_equal(health.lag_ns, 300 * MS_NS);
-    assert_int_equal(health.leaderless_ns, 300 * MS_NS);
+    assert_int_equal(health.lag_ns, 300 * NS_PER_MS);
+    assert_int_equal(health.leaderless_ns, 300 * NS_PER_MS);
     rig_close(&rig);
 }
 
@@ -123,14 +123,14 @@ static void a_single_voter_reports_its_stuck_disk(void **state)
 
     rig_open_voter(&rig, 1, 1);
     for (uint32_t i = 0; i < 3; i++) {
-        rig_tick_after(&rig, SEC_NS);
+        rig_tick_after(&rig, NS_PER_SEC);
         rig_durable(&rig);
     }
     assert_int_not_equal(rig_propose(&rig, "x").v, 0);
     rig_turn(&rig);
-    rig_tick_after(&rig, SEC_NS);
+    rig_tick_after(&rig, NS_PER_SEC);
     assert_false(health_of(&rig).disk_stuck);
-    rig_tick_after(&rig, 4 * SEC_NS);
+    rig_tick_after(&rig, 4 * NS_PER_SEC);
     assert_true(health_of(&rig).disk_stuck);
     rig_durable(&rig);
     assert_false(health_of(&rig).disk_stuck);

@@ -12,7 +12,7 @@ static struct raft_settings settings_of(uint32_t self)
     struct raft_settings s = rig_settings();
 
     s.self.v = self;
-    s.idle_after_ns = QUIET_MS * MS_NS;
+    s.idle_after_ns = QUIET_MS * NS_PER_MS;
     return s;
 }
 
@@ -29,7 +29,7 @@ static void open(struct rig *rig, uint32_t self, uint32_t voters)
 static void idle(struct rig *rig, uint32_t mask, uint64_t ms)
 {
     for (uint64_t t = 0; t < ms && !rig->out.quiet; t += 100) {
-        rig_tick_after(rig, 100 * MS_NS);
+        rig_tick_after(rig, 100 * NS_PER_MS);
         /* Complete the write of the commit index. */
         if (!rig->out.quiet) rig_durable(rig);
         for (uint32_t id = 1; id <= 5 && !rig->out.quiet; id++)
@@ -67,7 +67,7 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
     }
     assert_true(raft_rest(rig.raft));
     /* An idle leader sends no heartbeats and does not check its quorum. */
-    rig_tick_after(&rig, 60 * SEC_NS);
+    rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_msgs, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_close(&rig);
@@ -80,7 +80,7 @@ static void a_silent_leader_hands_over(void **state)
     struct rig rig;
 
     lead_silently(&rig);
-    rig_tick_after(&rig, 60 * SEC_NS);
+    rig_tick_after(&rig, 60 * NS_PER_SEC);
     rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO});
     assert_true(rig_info(&rig).transferring);
     assert_int_equal(rig_count(&rig, RAFT_TIMEOUT_NOW), 1);
@@ -100,7 +100,7 @@ static void it_does_not_while_a_member_lacks_something(void **state)
     rig_ack(&rig, 2, rig.raft->log.last.v);
     rig_apply(&rig);
     for (uint32_t i = 0; i < 100; i++) { /* Server 3 replies but lacks the last entry. */
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         rig_durable(&rig);
         rig_ack(&rig, 2, rig.raft->log.last.v);
         rig_ack(&rig, 3, rig.raft->log.last.v - 1);
@@ -164,7 +164,7 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
         const struct raft_config four = rig_voters(4);
 
         lead_silently(&rig);
-        rig.now.ns += 60 * SEC_NS;
+        rig.now.ns += 60 * NS_PER_SEC;
         switch (what) {
         case 0: assert_int_equal(rig_propose(&rig, "x").v, 2); break;
         case 1: assert_true(raft_read(rig.raft, RAFT_READ_ROUND, rig.now) > 0); break;
@@ -177,9 +177,9 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
         expect_awake(&rig);
         /* The idle period does not count against CheckQuorum. The leader steps down one
          * election timeout after waking. */
-        rig_tick_after(&rig, SEC_NS - MS_NS);
+        rig_tick_after(&rig, NS_PER_SEC - NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-        rig_tick_after(&rig, MS_NS);
+        rig_tick_after(&rig, NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         rig_close(&rig);
     }
@@ -273,7 +273,7 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
     rig_close(&rig);
 
     follow_silently(&rig);
-    rig_tick_after(&rig, 3600 * SEC_NS);
+    rig_tick_after(&rig, 3600 * NS_PER_SEC);
     assert_true(rig.out.quiet);
     tell_quiet(&rig, 1, 1); /* Repeating the request changes nothing. */
     assert_true(rig.out.quiet);
@@ -298,7 +298,7 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
         struct rig rig;
 
         follow_silently(&rig);
-        rig.now.ns += 3600 * SEC_NS;
+        rig.now.ns += 3600 * NS_PER_SEC;
         rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
                                                    : what == 1 ? RAFT_PEER_LOST
                                                                : RAFT_WAKE,
@@ -311,7 +311,7 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
                                            .peer = {2}});
         assert_false(rig.out.quiet);
         assert_true(rig.out.wake.ns > 0);
-        rig_tick_after(&rig, what < 2 ? 300 * MS_NS : 2 * SEC_NS);
+        rig_tick_after(&rig, what < 2 ? 300 * NS_PER_MS : 2 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
         rig_close(&rig);
     }
@@ -325,7 +325,7 @@ static void a_silent_follower_refuses_who_would_depose_its_leader(void **state)
     struct rig rig;
 
     follow_silently(&rig);
-    rig.now.ns += 3600 * SEC_NS;
+    rig.now.ns += 3600 * NS_PER_SEC;
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {1}, .log_term = {1}});
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
@@ -349,8 +349,8 @@ static void who_stands_first_is_agreed_and_differs_by_group(void **state)
             at[self][spread] = rig.out.wake.ns - rig.now.ns;
             rig_close(&rig);
         }
-    assert_true(at[2][0] <= 50 * MS_NS && at[3][0] >= 100 * MS_NS);
-    assert_true(at[3][1] <= 50 * MS_NS && at[2][1] >= 100 * MS_NS);
+    assert_true(at[2][0] <= 50 * NS_PER_MS && at[3][0] >= 100 * NS_PER_MS);
+    assert_true(at[3][1] <= 50 * NS_PER_MS && at[2][1] >= 100 * NS_PER_MS);
 }
 
 /* The followers of an idle group count as reachable, because their servers send idle
@@ -370,7 +370,7 @@ static void a_write_after_the_silence_finds_its_followers(void **state)
     rig_lead(&rig);
     idle(&rig, 1u << 2 | 1u << 3, 5000);
     assert_true(rig.out.quiet);
-    rig_tick_after(&rig, 60 * SEC_NS);
+    rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);
 }

@@ -38,7 +38,7 @@ static void append(struct log *log, const struct model *m, uint64_t i)
     if (m->values[i] % 4 == 0) {
         struct buf copy = buf_new(log->mem);
         buf_put(&copy, payload.at, payload.len);
-        block = block_take(&copy);
+        block = block_from_buf(&copy);
         payload = buf_bytes(&block->bytes);
     }
     log_append(log, (struct term){m->terms[i]}, RAFT_COMMAND, payload, block);
@@ -214,7 +214,7 @@ static void a_long_log_grows_without_moving(void **state)
     append_small(&log, 99 * LOG_PIECE);
     log_verify(&log);
     assert_ptr_equal(log_at(&log, (struct log_index){1}), first);
-    assert_int_equal(largest, MEM_PART);
+    assert_int_equal(largest, MEM_SLAB_BYTES);
     for (uint64_t i = 1; i <= 100 * LOG_PIECE; i++)
         assert_int_equal(log_at(&log, (struct log_index){i})->index.v, i);
     log_free(&log);
@@ -280,7 +280,7 @@ static void an_empty_log_keeps_no_block(void **state)
 
         log_init(&log, &mem, (struct log_index){0}, (struct term){0});
         memset(buf_extend(&bytes, BLOCK_BYTES_MIN), 1, BLOCK_BYTES_MIN);
-        struct block *block = block_take(&bytes);
+        struct block *block = block_from_buf(&bytes);
         log_append(&log, (struct term){1}, RAFT_COMMAND, buf_bytes(&block->bytes), block);
         block_unref(block);
         assert_true(mem.used > BLOCK_BYTES_MIN);

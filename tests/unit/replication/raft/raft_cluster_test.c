@@ -525,7 +525,7 @@ static void crash(struct world *w, uint32_t id)
     n->n_held = 0;
     raft_free(n->raft);
     n->raft = NULL;
-    n->up_at = w->now + prng_below(&w->prng, 600 * MS_NS);
+    n->up_at = w->now + prng_below(&w->prng, 600 * NS_PER_MS);
     bool damaged = false;
     for (uint32_t i = 1; i <= w->plan.nodes; i++)
         damaged = damaged || w->nodes[i].disk.state.trust != RAFT_TRUST_WHOLE;
@@ -546,7 +546,7 @@ static void crash(struct world *w, uint32_t id)
         /* Create the worst case: the node restarts immediately, during a partition that
          * may isolate the nodes with the lost entries. */
         do_cut(w);
-        n->up_at = w->now + MS_NS;
+        n->up_at = w->now + NS_PER_MS;
     }
     for (uint32_t i = 1; i <= w->plan.nodes; i++)
         if (w->nodes[i].raft != NULL && prng_chance(&w->prng, 500))
@@ -784,7 +784,7 @@ static void run_until(struct world *w, uint64_t end)
             WRONG(w, "time stands still");
             return;
         }
-        if (!w->calm && next > w->now + MS_NS) next = w->now + MS_NS;
+        if (!w->calm && next > w->now + NS_PER_MS) next = w->now + NS_PER_MS;
         w->now = next;
         moment(w);
         if (prng_chance(&w->prng, 100))
@@ -803,8 +803,8 @@ static struct plan plan_of(uint64_t seed)
         .voters = 3,
         .loss = (uint32_t)prng_below(&p, 200),
         .dup = (uint32_t)prng_below(&p, 200),
-        .net_ns = (1 + prng_below(&p, 20)) * MS_NS,
-        .disk_ns = (1 + prng_below(&p, 30)) * MS_NS,
+        .net_ns = (1 + prng_below(&p, 20)) * NS_PER_MS,
+        .disk_ns = (1 + prng_below(&p, 30)) * NS_PER_MS,
         .crash = (uint32_t)prng_below(&p, 1200),
         .damage = prng_chance(&p, 400) ? 30000 : 0,
         .cut = (uint32_t)prng_below(&p, 1500),
@@ -829,7 +829,7 @@ static struct plan storm_of(uint64_t seed)
 
     plan.crash = 1500;
     plan.cut = 2000;
-    plan.disk_ns = 60 * MS_NS;
+    plan.disk_ns = 60 * NS_PER_MS;
     plan.loss = 50;
     plan.change = 6000;
     plan.transfer = 2500;
@@ -846,7 +846,7 @@ static struct plan lossy_of(uint64_t seed)
 
     plan.loss = 340;
     plan.dup = 500;
-    plan.net_ns = 30 * MS_NS;
+    plan.net_ns = 30 * NS_PER_MS;
     plan.crash = plan.cut = plan.damage = plan.change = plan.lost = 0;
     return plan;
 }
@@ -873,7 +873,7 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings, enu
     w->settings.log_bytes_max = w->plan.log_bytes_max;
     for (uint32_t i = 1; i <= w->plan.nodes; i++) {
         struct node *n = &w->nodes[i];
-        n->offset = prng_below(&w->prng, 1000) * SEC_NS;
+        n->offset = prng_below(&w->prng, 1000) * NS_PER_SEC;
         /* These rates keep the clocks within drift_ns of each other. */
         n->rate = prng_range(&w->prng, 980, 1020);
         if (weather == WEATHER_CLOCKS) n->rate = prng_range(&w->prng, 500, 2000);
@@ -910,7 +910,7 @@ static void calm_down(struct world *w)
     uint32_t leader = 0;
 
     w->calm = true;
-    run_until(w, w->now + 3000 * MS_NS);
+    run_until(w, w->now + 3000 * NS_PER_MS);
     for (uint32_t i = 1; i <= w->plan.nodes; i++)
         if (w->nodes[i].raft != NULL && w->nodes[i].raft->role == RAFT_LEADER) leader = i;
     if (w->wrong[0] != 0) return;
@@ -922,7 +922,7 @@ static void calm_down(struct world *w)
     const uint64_t v = ++w->value;
     const struct log_index at = raft_propose(raft, (struct bytes){(const uint8_t *)&v, 8}, NULL);
     w->nodes[leader].dirty = true;
-    run_until(w, w->now + 1000 * MS_NS);
+    run_until(w, w->now + 1000 * NS_PER_MS);
     if (w->wrong[0] != 0) return;
     struct raft_info info;
     raft_info(raft, &info);
@@ -942,9 +942,9 @@ static void calm_down(struct world *w)
 static struct raft_settings usual(void)
 {
     return (struct raft_settings){
-        .election_ns = 100 * MS_NS,
-        .heartbeat_ns = 20 * MS_NS,
-        .drift_ns = 5 * MS_NS,
+        .election_ns = 100 * NS_PER_MS,
+        .heartbeat_ns = 20 * NS_PER_MS,
+        .drift_ns = 5 * NS_PER_MS,
         .append_entries_max = 8,
         .append_bytes_max = 500,
         .inflight_max = 4,
@@ -964,7 +964,7 @@ static bool run_seed(uint64_t seed, struct raft_settings settings, enum weather 
 {
     struct world *w = world_new(seed, settings, weather);
 
-    run_until(w, 6000 * MS_NS);
+    run_until(w, 6000 * NS_PER_MS);
     if (w->wrong[0] == 0) calm_down(w);
     memcpy(text, w->wrong, 200);
     const bool fine = w->wrong[0] == 0;

@@ -49,7 +49,7 @@ static void s5_2_a_follower_that_hears_nothing_stands(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     const uint64_t wait = rig.out.wake.ns - rig.now.ns;
-    assert_in_range(wait, SEC_NS, 2 * SEC_NS);
+    assert_in_range(wait, NS_PER_SEC, 2 * NS_PER_SEC);
     rig_tick_after(&rig, wait - 1);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_tick_after(&rig, 1);
@@ -82,7 +82,7 @@ static void s5_2_a_majority_elects(void **state)
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 5);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .term = {1}});
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {3}, .term = {1}});
@@ -103,7 +103,7 @@ static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
         struct rig rig;
         (void)state;
         rig_open_voter(&rig, 1, 5);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         for (uint32_t id = 2; id <= 3; id++)
             rig_recv(&rig,
                      (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
@@ -126,7 +126,7 @@ static void s5_2_timeouts_differ_from_round_to_round(void **state)
     rig_open_voter(&rig, 1, 3);
     for (uint32_t i = 0; i < 20; i++) {
         const uint64_t wait = rig.out.wake.ns - rig.now.ns;
-        assert_in_range(wait, SEC_NS, 2 * SEC_NS);
+        assert_in_range(wait, NS_PER_SEC, 2 * NS_PER_SEC);
         different += wait != before;
         before = wait;
         rig_tick_after(&rig, wait);
@@ -245,7 +245,7 @@ static void s5_3_figure_7_every_log_is_brought_into_line(void **state)
         rig_restore(&follower, figure_7[f].terms, figure_7[f].n);
 
         rig_elect(&leader);
-        leader.now.ns += 100 * MS_NS;
+        leader.now.ns += 100 * NS_PER_MS;
         rig_turn(&leader);
         const uint32_t appends = converse(&leader, &follower, 2);
         assert_in_range(appends, 1, 5);
@@ -275,7 +275,7 @@ static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
         rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
         rig_restore(&rig, TERMS(1, 2));
         /* A restarted server ignores vote requests for one election timeout. */
-        rig.now.ns += SEC_NS;
+        rig.now.ns += NS_PER_SEC;
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {2},
                                          .term = {5},
@@ -397,7 +397,7 @@ static void s6_a_vote_is_refused_while_the_leader_is_heard(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-    rig.now.ns += SEC_NS - 1;
+    rig.now.ns += NS_PER_SEC - 1;
     const struct raft_msg ask = {.kind = RAFT_VOTE, .from = {3}, .term = {7}};
     rig_recv(&rig, ask);
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
@@ -488,10 +488,10 @@ static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
     rig_ack(&rig, 2, 2);
     assert_int_equal(rig.out.confirmed_round, round);
     assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
-    rig.now.ns += SEC_NS / 2;
+    rig.now.ns += NS_PER_SEC / 2;
     rig_ack(&rig, 2, 2);
     rig_ack(&rig, 3, 2);
-    rig_tick_after(&rig, SEC_NS / 2);
+    rig_tick_after(&rig, NS_PER_SEC / 2);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);
 }
@@ -528,7 +528,7 @@ static void t9_6_a_pre_vote_raises_no_term(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     for (uint32_t i = 0; i < 10; i++)
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).term.v, 0);
     assert_false(rig.out.write_state);
     rig_close(&rig);

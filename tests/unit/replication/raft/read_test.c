@@ -15,7 +15,7 @@ static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
         s.bug_stale_read_round = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_lead(&rig);
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         const struct raft_msg old = {.kind = RAFT_APPEND_REPLY,
                                      .from = {2},
                                      .term = {1},
@@ -41,7 +41,7 @@ static void R51_rounds_of_a_cut_off_leader_are_never_confirmed(void **state)
     rig_turn(&rig);
     rig_ack(&rig, 2, 1); /* Two of five voters are not a majority. */
     assert_true(rig.out.confirmed_round < round);
-    rig_tick_after(&rig, SEC_NS);
+    rig_tick_after(&rig, NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     assert_int_equal(rig.out.confirmed_round, 0);
     rig_close(&rig);
@@ -81,10 +81,10 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     assert_int_equal(rig.out.reads[0].index.v, 0);
     const uint64_t last = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     /* The request is sent again. */
     assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 3)->round, last);
-    rig_tick_after(&rig, 900 * MS_NS);
+    rig_tick_after(&rig, 900 * NS_PER_MS);
     /* R54: the read fails instead of returning stale data. */
     assert_int_equal(rig.out.reads[0].round, last);
     assert_int_equal(rig.out.reads[0].index.v, 0);
@@ -137,7 +137,7 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
-    rig.now.ns += 10 * MS_NS;
+    rig.now.ns += 10 * NS_PER_MS;
     /* No follower has been asked for a lease yet. */
     assert_false(raft_lease_valid(rig.raft, rig.now));
     assert_true(raft_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0);
@@ -145,11 +145,11 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_true(m->flags & RAFT_LEASE);
     const uint64_t sent = m->sent_ns;
-    rig.now.ns += 300 * MS_NS;
+    rig.now.ns += 300 * NS_PER_MS;
     ack_with_lease(&rig, 2, sent, rig.raft->round);
     assert_int_equal(raft_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
-    assert_true(raft_lease_valid(rig.raft, (struct instant){sent + 950 * MS_NS - 1}));
-    assert_false(raft_lease_valid(rig.raft, (struct instant){sent + 950 * MS_NS}));
+    assert_true(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS - 1}));
+    assert_false(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS}));
     rig_close(&rig);
 }
 
@@ -173,9 +173,9 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
         /* After the transfer is abandoned, the leader has no lease until the target
          * replies to a new round. */
         const uint64_t old_round = rig.raft->round;
-        rig.now.ns += SEC_NS / 2;
+        rig.now.ns += NS_PER_SEC / 2;
         ack_with_lease(&rig, 2, rig.now.ns, old_round);
-        rig_tick_after(&rig, SEC_NS / 2);
+        rig_tick_after(&rig, NS_PER_SEC / 2);
         assert_false(rig_info(&rig).transferring);
         ack_with_lease(&rig, 2, rig.now.ns, rig.raft->round);
         ack_with_lease(&rig, 3, rig.now.ns, old_round);

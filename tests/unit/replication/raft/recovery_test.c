@@ -157,11 +157,11 @@ static void what_is_committed_is_noted_once(void **state)
     rig_durable(&rig);
     rig_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 2);
     assert_false(rig.out.write_state);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.commit.v, 2);
     rig_durable(&rig);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_false(rig.out.write_state);
     rig_close(&rig);
 }
@@ -355,8 +355,8 @@ static void R102_R103_a_doubtful_replica_neither_votes_nor_stands(void **state)
         rig_open(&rig, 1, rig_settings(),
                  (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_DAMAGED},
                                      .config = rig_voters(voters)});
-        rig_tick_after(&rig, 3 * SEC_NS);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         rig_recv(&rig,
                  (struct raft_msg){
@@ -527,7 +527,7 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     rig_recv(&rig, stale);
     assert_false(rig_peer(&rig, 2).needs_repair);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     rig_recv(&rig, stale);
     assert_false(rig_peer(&rig, 2).needs_repair);
     /* The follower still has all entries that it acknowledged. */
@@ -549,7 +549,7 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
 
     /* The follower does not know yet that it needs repair. The follower's
      * acknowledgements neither count nor end the repair. */
-    rig.now.ns += MS_NS;
+    rig.now.ns += NS_PER_MS;
     rig_ack(&rig, 2, 3);
     rig_ack(&rig, 3, 1);
     assert_true(rig_peer(&rig, 2).needs_repair);
@@ -562,7 +562,7 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     ack_doubtful(&rig, 2, 3, rig.raft->round);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_false(rig_peer(&rig, 2).accused);
-    rig.now.ns += MS_NS;
+    rig.now.ns += NS_PER_MS;
     /* Server 3 has now replied again, and server 2 has all entries. */
     rig_ack(&rig, 3, 1);
     rig_turn(&rig);
@@ -597,7 +597,7 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     assert_int_equal(reply->after, rig.out.mark);
     rig_recv(&rig, told);
     assert_false(rig.out.write_state); /* The state is written only once. */
-    rig_tick_after(&rig, 5 * SEC_NS);
+    rig_tick_after(&rig, 5 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {9}, .log_term = {1}});
@@ -621,7 +621,7 @@ static void an_answer_from_before_the_doubt_does_not_end_it(void **state)
                                  .index = {2},
                                  .round = rig.raft->round,
                                  .sent_ns = rig.now.ns};
-    rig.now.ns += MS_NS;
+    rig.now.ns += NS_PER_MS;
     /* The follower has restarted without entry 2. */
     ack_doubtful(&rig, 2, 0, rig.raft->round);
     rig_recv(&rig, old);

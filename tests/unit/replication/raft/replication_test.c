@@ -147,7 +147,7 @@ static void an_answer_does_not_outlive_its_leader(void **state)
                                  .log_term = {1},
                                  .round = 50,
                                  .sent_ns = 9};
-    const struct raft_event event = {.kind = RAFT_RECV, .now = {SEC_NS}, .msg = &old};
+    const struct raft_event event = {.kind = RAFT_RECV, .now = {NS_PER_SEC}, .msg = &old};
     (void)state;
     rig_open_voter(&rig, 1, 3);
     raft_step(rig.raft, &event);
@@ -165,7 +165,7 @@ static void alone_by_an_uncommitted_change_it_does_not_hurry(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append_config(&rig, 2, 1, 0, 0, &alone, 0);
-    assert_true(rig.out.wake.ns >= rig.now.ns + SEC_NS);
+    assert_true(rig.out.wake.ns >= rig.now.ns + NS_PER_SEC);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     /* The configuration commits, which removes leader 2. */
@@ -204,7 +204,7 @@ static void R36_R110_a_leader_whose_disk_is_stuck_steps_down(void **state)
     for (uint32_t i = 0; i < 60 && rig_info(&rig).role == RAFT_LEADER; i++) {
         rig_ack(&rig, 2, 2);
         rig_ack(&rig, 3, 2);
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
@@ -220,8 +220,8 @@ static void R37_an_idle_follower_is_told_the_commit_soon(void **state)
     rig_turn(&rig);
     rig_durable(&rig);
     rig_ack(&rig, 2, 2);
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 10 * MS_NS);
-    rig_tick_after(&rig, 10 * MS_NS);
+    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 10 * NS_PER_MS);
+    rig_tick_after(&rig, 10 * NS_PER_MS);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, 2);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->index.v, 2);
     rig_close(&rig);
@@ -282,7 +282,7 @@ static void R46_lost_appends_are_found_by_the_next_heartbeat(void **state)
     rig_propose(&rig, "a");
     rig_propose(&rig, "b");
     rig_turn(&rig); /* These appends are lost. */
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     const struct raft_msg *beat = rig_sent(&rig, RAFT_APPEND, 2);
     assert_int_equal(beat->n_entries, 0);
     assert_int_equal(beat->index.v, 3);
@@ -308,7 +308,7 @@ static void R48_a_probe_is_repeated_at_heartbeats_and_ends_with_an_answer(void *
     rig_turn(&rig);
     /* Only one probe is in flight at a time. */
     assert_int_equal(rig_count(&rig, RAFT_APPEND), 0);
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_non_null(rig_sent(&rig, RAFT_APPEND, 2));
     rig_ack(&rig, 2, 1);
     assert_false(rig_peer(&rig, 2).probing);
@@ -354,7 +354,7 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
      * another snapshot. */
     rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = false});
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
-    rig.now.ns += 100 * MS_NS;
+    rig.now.ns += 100 * NS_PER_MS;
     rig_ack(&rig, 2, 15);
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_step(&rig, (struct raft_event){
@@ -389,7 +389,7 @@ static void the_log_is_not_cut_past_a_follower_that_answers(void **state)
     cut_at_ten(&rig, false);
     assert_int_equal(rig_info(&rig).base.v, 5);
     for (uint32_t i = 0; i < 12; i++) { /* Server 3 stops replying. */
-        rig.now.ns += 100 * MS_NS;
+        rig.now.ns += 100 * NS_PER_MS;
         rig_ack(&rig, 2, 10);
     }
     assert_false(rig_peer(&rig, 3).active);
@@ -417,12 +417,12 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     rig_ack(&rig, 2, 10);
     rig_apply(&rig);
     for (uint32_t i = 0; i < 12; i++) { /* Server 3 does not reply. */
-        rig.now.ns += 100 * MS_NS;
+        rig.now.ns += 100 * NS_PER_MS;
         rig_ack(&rig, 2, 10);
     }
     assert_false(rig_peer(&rig, 3).active);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}, .keep = {3}});
-    rig_tick_after(&rig, 100 * MS_NS);
+    rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig_recv(&rig, rig_refusal(&rig, 3, 10, 0, 0)); /* Server 3 replies again. */
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
@@ -456,7 +456,7 @@ static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state
         assert_int_equal(rig.out.commit.v, i);
         rig_apply(&rig);
         rig_turn(&rig);
-        rig.now.ns += MS_NS;
+        rig.now.ns += NS_PER_MS;
         rig_ack(&rig, 3, 1); /* Server 3 replies, but has no new durable entries. */
         assert_true(rig_info(&rig).log_bytes <= 4000);
         assert_true(rig.raft->peers[1].inflight_count <= s.inflight_max);
@@ -543,7 +543,7 @@ static struct log_index propose_large(struct rig *rig)
     struct buf bytes = buf_new(&rig->mem);
 
     memset(buf_extend(&bytes, LARGE), 'l', LARGE);
-    struct block *block = block_take(&bytes);
+    struct block *block = block_from_buf(&bytes);
     const struct log_index at = raft_propose(rig->raft, buf_bytes(&block->bytes), block);
     block_unref(block);
     return at;
@@ -599,7 +599,7 @@ static void heartbeats_pass_a_large_entry(void **state)
     rig_turn(&rig);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->n_entries, 1);
     for (uint32_t i = 0; i < 50; i++) {
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
         assert_non_null(m);
         assert_int_equal(m->n_entries, 0);
@@ -654,7 +654,7 @@ static void a_large_entry_that_is_lost_is_sent_again(void **state)
     rig_turn(&rig);
     rig_durable(&rig);
     for (uint32_t ms = 0; ms < 6000; ms += 100) {
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
         sent += m != NULL && m->n_entries == 1;
         rig_ack(&rig, 2, match);

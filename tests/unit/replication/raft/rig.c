@@ -7,9 +7,9 @@
 struct raft_settings rig_settings(void)
 {
     return (struct raft_settings){
-        .election_ns = SEC_NS,
-        .heartbeat_ns = 100 * MS_NS,
-        .drift_ns = 50 * MS_NS,
+        .election_ns = NS_PER_SEC,
+        .heartbeat_ns = 100 * NS_PER_MS,
+        .drift_ns = 50 * NS_PER_MS,
         .append_entries_max = 64,
         .append_bytes_max = 1 << 20,
         .inflight_max = 8,
@@ -32,7 +32,7 @@ struct raft_config rig_voters(uint32_t n)
 void rig_open(struct rig *rig, uint32_t self, struct raft_settings settings,
               struct raft_start start)
 {
-    *rig = (struct rig){.mem = mem_for_test(), .now = {SEC_NS}};
+    *rig = (struct rig){.mem = mem_for_test(), .now = {NS_PER_SEC}};
     settings.self.v = self;
     settings.mem = &rig->mem;
     start.now = rig->now;
@@ -137,7 +137,7 @@ void rig_elect(struct rig *rig)
 {
     const struct term term = {rig->raft->state.term.v + 1};
 
-    rig_tick_after(rig, 3 * SEC_NS);
+    rig_tick_after(rig, 3 * NS_PER_SEC);
     if (rig->raft->role == RAFT_PRECANDIDATE) grant(rig, RAFT_PREVOTE_REPLY, term);
     if (rig->raft->role == RAFT_CANDIDATE) grant(rig, RAFT_VOTE_REPLY, term);
     assert_int_equal(rig->raft->role, RAFT_LEADER);

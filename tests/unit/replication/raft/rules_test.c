@@ -159,7 +159,7 @@ static void P22_what_nobody_could_confirm_is_refused_before_it_is_taken(void **s
     open_leader(&rig, 3, ack_all);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     for (int i = 0; i < 12; i++) { /* Server 3 stops replying. */
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         rig_ack(&rig, 2, rig.raft->log.last.v);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
@@ -219,7 +219,7 @@ static void followers_hear_of_a_commit_at_once(void **state)
     struct rig rig;
     (void)state;
     open_leader(&rig, 3, ack_one);
-    rig.now.ns += MS_NS;
+    rig.now.ns += NS_PER_MS;
     struct log_index at = rig_propose(&rig, "x");
     rig_turn(&rig);
     rig_durable(&rig);
@@ -234,7 +234,7 @@ static bool commit_is_told(struct rig *rig, struct log_index at)
 {
     rig_turn(rig);
     rig_durable(rig);
-    rig->now.ns += MS_NS;
+    rig->now.ns += NS_PER_MS;
     rig_ack(rig, 2, at.v);
     const struct raft_msg *m = rig_sent(rig, RAFT_APPEND, 2);
     return m != NULL && m->commit.v == at.v;
@@ -270,15 +270,15 @@ static void commits_of_a_write_loop_travel_with_the_next_entries(void **state)
     struct rig rig;
     (void)state;
     open_leader(&rig, 3, ack_one);
-    assert_true(announces_after(&rig, 5 * MS_NS));
+    assert_true(announces_after(&rig, 5 * NS_PER_MS));
     for (uint32_t i = 0; i < 7; i++) /* A short burst is not a loop. */
-        assert_true(announces_after(&rig, MS_NS / 2));
+        assert_true(announces_after(&rig, NS_PER_MS / 2));
     for (uint32_t i = 0; i < 10; i++)
-        assert_false(announces_after(&rig, MS_NS / 2));
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 2 * MS_NS);
-    rig_tick_after(&rig, 2 * MS_NS);
+        assert_false(announces_after(&rig, NS_PER_MS / 2));
+    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 2 * NS_PER_MS);
+    rig_tick_after(&rig, 2 * NS_PER_MS);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, rig_info(&rig).last.v);
-    assert_true(announces_after(&rig, MS_NS));
+    assert_true(announces_after(&rig, NS_PER_MS));
     rig_close(&rig);
 }
 
@@ -298,7 +298,7 @@ static void async_entries_share_an_acknowledgement(void **state)
     struct rig rig;
     (void)state;
     open_ruled(&rig, 3, async);
-    rig.now.ns += 10 * MS_NS;
+    rig.now.ns += 10 * NS_PER_MS;
     assert_int_equal(acknowledges(&rig), 1);
     for (uint32_t i = 0; i < 15; i++)
         assert_int_equal(acknowledges(&rig), 0);
@@ -306,7 +306,7 @@ static void async_entries_share_an_acknowledgement(void **state)
 
     /* A timer sends this acknowledgement later. */
     assert_int_equal(acknowledges(&rig), 0);
-    assert_in_range(rig.out.wake.ns, rig.now.ns + MS_NS, rig.now.ns + 12 * MS_NS);
+    assert_in_range(rig.out.wake.ns, rig.now.ns + NS_PER_MS, rig.now.ns + 12 * NS_PER_MS);
     rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 18);
 
@@ -336,7 +336,7 @@ static void P2_elections_meet_a_minority_of_copies(void **state)
         s.bug_elect_majority = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = ruled(5, rules)});
         rig_turn(&rig);
-        rig_tick_after(&rig, 3 * SEC_NS);
+        rig_tick_after(&rig, 3 * NS_PER_SEC);
         for (uint32_t id = 2; id <= 4; id++)
             rig_recv(&rig,
                      (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
@@ -387,7 +387,7 @@ static void P12_a_longer_log_of_an_older_term_wins_nothing(void **state)
         rig_turn(&rig);
         rig_durable(&rig);
         /* Wait until no leader is active and no lease promise applies. */
-        rig_tick_after(&rig, 2 * SEC_NS);
+        rig_tick_after(&rig, 2 * NS_PER_SEC);
         rig_recv(&rig,
                  (struct raft_msg){
                      .kind = RAFT_VOTE, .from = {2}, .term = {9}, .index = {7}, .log_term = {2}});
@@ -498,7 +498,7 @@ static void a_quorum_is_of_those_that_lost_nothing_or_of_all(void **state)
     (void)state;
     open_in_boot(&rig, in_memory, 8);
     rig_durable(&rig);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
     vote_reply(&rig, RAFT_PREVOTE_REPLY, 2, 2, RAFT_NEEDS_REPAIR);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
@@ -519,7 +519,7 @@ static void two_that_lost_nothing_elect_one_that_has_all_they_have(void **state)
     (void)state;
     open_in_boot(&rig, in_memory, 8);
     rig_durable(&rig);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     vote_reply(&rig, RAFT_PREVOTE_REPLY, 2, 2, 0);
     vote_reply(&rig, RAFT_PREVOTE_REPLY, 3, 2, 0);
     vote_reply(&rig, RAFT_VOTE_REPLY, 2, 2, 0);
@@ -535,7 +535,7 @@ static void who_is_rebooted_votes_and_says_so(void **state)
     (void)state;
     open_in_boot(&rig, in_memory, 8);
     rig_durable(&rig);
-    rig.now.ns += 2 * SEC_NS; /* Wait until any lease promise has expired. */
+    rig.now.ns += 2 * NS_PER_SEC; /* Wait until any lease promise has expired. */
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_VOTE, .from = {2}, .term = {4}, .index = {2}, .log_term = {1}});
     const struct raft_msg *m = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
@@ -553,7 +553,7 @@ static void damage_weighs_more_than_a_power_cut(void **state)
     rig_turn(&rig);
     assert_true(rig_info(&rig).needs_repair);
     assert_false(rig_info(&rig).rebooted);
-    rig_tick_after(&rig, 3 * SEC_NS);
+    rig_tick_after(&rig, 3 * NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
@@ -589,7 +589,7 @@ static void P25_a_lone_primary_reads_with_those_it_writes_with(void **state)
                                              .round = rig.raft->round,
                                              .sent_ns = rig.now.ns});
         }
-        rig_tick_after(&rig, SEC_NS);
+        rig_tick_after(&rig, NS_PER_SEC);
         assert_int_equal(raft_lease_valid(rig.raft, rig.now), ack == 0);
         rig_close(&rig);
     }
@@ -674,7 +674,7 @@ static void a_start_meets_what_was_discarded_again(void **state)
     raft_restore(rig.raft, &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
     raft_restored(rig.raft);
     /* No leader commits the replacement, so the entry's outcome stays unknown. */
-    rig_tick_after(&rig, 60 * SEC_NS);
+    rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_discarded, 1);
     assert_false(rig.out.discarded_are_lost);
     assert_int_equal(rig.out.discarded[0].index.v, 2);
@@ -699,7 +699,7 @@ static void a_start_meets_at_once_what_was_discarded_in_turn(void **state)
     for (size_t i = 0; i < sizeof found / sizeof *found; i++)
         raft_restore(rig.raft, &found[i]);
     raft_restored(rig.raft);
-    rig_tick_after(&rig, 60 * SEC_NS);
+    rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_discarded, 3);
     assert_int_equal(rig.out.discarded[2].term.v, 3);
     rig_close(&rig);
@@ -726,22 +726,22 @@ static void lag_is_the_age_of_the_newest_echo_whose_entries_are_applied(void **s
     open_ruled(&rig, 3, async);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
     rig_durable(&rig);
-    rig.now.ns += 100 * MS_NS;
-    const uint64_t first = rig.now.ns - 50 * MS_NS;
+    rig.now.ns += 100 * NS_PER_MS;
+    const uint64_t first = rig.now.ns - 50 * NS_PER_MS;
     stamped(&rig, first, 2, 0);
     /* The staleness is unknown, because the follower has not applied the leader's last
      * entry. */
     assert_int_equal(rig_info(&rig).fresh_ns, 0);
     assert_int_equal(rig_info(&rig).leader_last.v, 2);
-    stamped(&rig, first + MS_NS, 2, 2);
+    stamped(&rig, first + NS_PER_MS, 2, 2);
     rig_apply(&rig);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
+    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
     /* The leader now has a third entry, which is not applied here. */
-    stamped(&rig, first + 2 * MS_NS, 3, 2);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
+    stamped(&rig, first + 2 * NS_PER_MS, 3, 2);
+    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
     /* A stamp in the future cannot be this follower's own, and is ignored. */
-    stamped(&rig, rig.now.ns + SEC_NS, 2, 2);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
+    stamped(&rig, rig.now.ns + NS_PER_SEC, 2, 2);
+    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
     rig_close(&rig);
 }
 
@@ -757,13 +757,13 @@ static void a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection(
                                      .round = rig.raft->round,
                                      .sent_ns = rig.now.ns,
                                      .stamp_ns = 4242});
-    rig_tick_after(&rig, 200 * MS_NS);
+    rig_tick_after(&rig, 200 * NS_PER_MS);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     assert_int_equal(m->stamp_ns, 4242);
     assert_int_equal(m->last.v, rig.raft->log.last.v);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    rig_tick_after(&rig, 200 * MS_NS);
+    rig_tick_after(&rig, 200 * NS_PER_MS);
     m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     assert_int_equal(m->stamp_ns, 0);

@@ -4,7 +4,7 @@
 
 #include "rig.h"
 
-#define FAR_NS (600 * MS_NS)
+#define FAR_NS (600 * NS_PER_MS)
 
 /* Makes server 1 the leader of three voters, of which servers 2 and 3 are far away. */
 static void lead_far_voters(struct rig *rig, struct rtt_table *rtts)
@@ -100,11 +100,11 @@ static void a_leader_without_a_quorum_does_not_become_idle(void **state)
         rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {id}});
     }
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {4}});
-    for (uint64_t ns = 0; ns < RAFT_ELECTION_ROUND_TRIPS * FAR_NS; ns += 100 * MS_NS) {
+    for (uint64_t ns = 0; ns < RAFT_ELECTION_ROUND_TRIPS * FAR_NS; ns += 100 * NS_PER_MS) {
         assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
         rig_ack(&rig, 4, rig.raft->log.last.v);
         rig_durable(&rig);
-        rig_tick_after(&rig, 100 * MS_NS);
+        rig_tick_after(&rig, 100 * NS_PER_MS);
         assert_false(rig.out.quiet);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);

@@ -11,16 +11,16 @@ static struct instant clock_of_test(void *ctx)
 {
     const struct half *h = ctx;
 
-    return (struct instant){h->s.now.ns + TURN_MS * MS_NS};
+    return (struct instant){h->s.now.ns + TURN_MS * NS_PER_MS};
 }
 
 static struct half *slow_new(void)
 {
     struct half *h = half_new();
 
-    h->s.config.limits.slow_ns = 10 * MS_NS;
+    h->s.config.limits.slow_ns = 10 * NS_PER_MS;
     h->s.config.limits.slow_calls_max = 4;
-    h->s.config.limits.latency_ns = 100 * MS_NS;
+    h->s.config.limits.latency_ns = 100 * NS_PER_MS;
     h->s.wall.ms = 1700000000000;
     half_client(h, 1);
     return h;
@@ -33,9 +33,9 @@ static void call(struct half *h, enum command_id id, struct bytes argument,
                  struct pending_reply **answer)
 {
     struct client *c = hmap_find(&h->s.client->by_conn, 1);
-    const struct bytes args[] = {bytes_of_str(command_row(id)->name), argument, argument};
+    const struct bytes args[] = {bytes_of_str(command_by_id(id)->name), argument, argument};
 
-    calls_begin(&h->s, command_row(id), 2);
+    calls_begin(&h->s, command_by_id(id), 2);
     if (answer != NULL) {
         *answer = pending_reply_open(&c->client_ctx);
     } else {
@@ -43,8 +43,8 @@ static void call(struct half *h, enum command_id id, struct bytes argument,
         reply_ok(&r);
         pending_reply_now_done(&h->s, &c->client_ctx);
     }
-    c->client_ctx.last_command = command_row(id);
-    calls_note(&h->s, &c->client_ctx, args, command_row(id)->arity == 2 ? 2 : 3);
+    c->client_ctx.last_command = command_by_id(id);
+    calls_note(&h->s, &c->client_ctx, args, command_by_id(id)->arity == 2 ? 2 : 3);
 }
 
 static void answered(struct half *h, struct pending_reply *a, const char *reply)
@@ -65,7 +65,7 @@ static void expect_told(struct half *h, const char *wanted)
     struct reply r = {&out, 2};
 
     slowlog_command(&h->s, &(struct client_ctx){.restricted = false},
-                    command_row(COMMAND_SLOWLOG_GET), args, 3, &r);
+                    command_by_id(COMMAND_SLOWLOG_GET), args, 3, &r);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, wanted);
     buf_free(&out);
@@ -78,10 +78,10 @@ static void a_call_lasts_from_its_turn_to_its_answer(void **state)
     struct pending_reply *a;
 
     call(h, COMMAND_SET, BYTES_OF("k"), &a);
-    h->s.now.ns += 25 * MS_NS;
+    h->s.now.ns += 25 * NS_PER_MS;
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);
-    assert_int_equal(of(h, COMMAND_SET)->ns, 25 * MS_NS);
+    assert_int_equal(of(h, COMMAND_SET)->ns, 25 * NS_PER_MS);
     expect_told(h, "*1\r\n*6\r\n:0\r\n:1700000000\r\n:25000\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n"
                    "$1\r\nk\r\n$11\r\n127.0.0.1:5\r\n$0\r\n\r\n");
     half_free(h);
@@ -100,7 +100,7 @@ static void what_is_answered_at_once_lasts_as_long_as_its_turn(void **state)
     assert_int_equal(of(h, COMMAND_GET)->calls, 0);
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(of(h, COMMAND_GET)->calls, 2);
-    assert_int_equal(of(h, COMMAND_GET)->ns, 2 * TURN_MS * MS_NS);
+    assert_int_equal(of(h, COMMAND_GET)->ns, 2 * TURN_MS * NS_PER_MS);
     /* The GETs are not in the slow log, because other work made the iteration slow. */
     expect_told(h, "*0\r\n");
     buf_free(&out);
@@ -115,13 +115,13 @@ static void a_pipeline_that_waits_together_is_told_once(void **state)
 
     for (int i = 0; i < 5; i++)
         call(h, COMMAND_SET, BYTES_OF("k"), &a[i]);
-    h->s.now.ns += 5 * MS_NS;
+    h->s.now.ns += 5 * NS_PER_MS;
     answered(h, a[0], "+OK\r\n"); /* 5 ms is below the slow log threshold. */
-    h->s.now.ns += 7 * MS_NS;
+    h->s.now.ns += 7 * NS_PER_MS;
     answered(h, a[1], "+OK\r\n");
     answered(h, a[2], "+OK\r\n");
     assert_int_equal(h->s.route->calls.n_slow, 1);
-    h->s.now.ns += 12 * MS_NS;
+    h->s.now.ns += 12 * NS_PER_MS;
     answered(h, a[3], "+OK\r\n");
     assert_int_equal(h->s.route->calls.n_slow, 2);
     answered(h, a[4], "-ERR no\r\n");
@@ -140,7 +140,7 @@ static void the_list_has_the_last_calls_and_no_passwords(void **state)
 
     for (uint32_t i = 0; i < 9; i++) {
         call(h, i % 2 == 0 ? COMMAND_SET : COMMAND_AUTH, BYTES_OF("secret"), &a);
-        h->s.now.ns += SEC_NS;
+        h->s.now.ns += NS_PER_SEC;
         answered(h, a, "+OK\r\n");
     }
     assert_int_equal(h->s.route->calls.n_slow, 4);
@@ -161,7 +161,7 @@ static void who_goes_leaves_calls_that_are_counted(void **state)
 
     call(h, COMMAND_SET, BYTES_OF("k"), &a);
     server_client_closed(&h->s, (struct conn_id){1});
-    h->s.now.ns += 20 * MS_NS;
+    h->s.now.ns += 20 * NS_PER_MS;
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);
     assert_int_equal(h->s.route->calls.n_slow, 1);

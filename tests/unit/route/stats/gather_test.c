@@ -44,8 +44,8 @@ static struct rig *rig_new(void)
     r->mem = mem_for_test();
     r->s.mem = &r->mem;
     rooms_give(&r->rooms, &r->s, NULL);
-    r->s.config.limits.request_timeout_ns = 5 * SEC_NS;
-    r->s.now.ns = 100 * SEC_NS;
+    r->s.config.limits.request_timeout_ns = 5 * NS_PER_SEC;
+    r->s.now.ns = 100 * NS_PER_SEC;
     r->s.identity.server.v = 1;
     r->s.prng = prng_seed(7);
     r->s.meta.servers = r->places;
@@ -74,7 +74,7 @@ static void rig_free(struct rig *r)
 
 static void pass(struct rig *r, uint64_t ms)
 {
-    r->s.now.ns += ms * MS_NS;
+    r->s.now.ns += ms * NS_PER_MS;
     tasks_on_iteration(&r->s);
 }
 
@@ -88,7 +88,7 @@ static void ask(struct rig *r, enum report_kind kind)
 static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t id)
 {
     struct buf b = buf_new(&r->mem);
-    const bool rows = kind != REPORT_TAKEN;
+    const bool rows = kind != REPORT_DIGESTS_STARTED;
     const struct report head = {.kind = kind, .id = id, .n_rows = rows};
     const struct report_row row = {
         .group = {4}, .role = REPORT_FOLLOWER, .term = {from * 10}, .problem = BYTES_OF("none")};
@@ -117,7 +117,7 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
 {
     assert_int_equal(keyspace, 1);
     rig->n_own++;
-    return mem_zero(s->mem, sizeof(struct digests));
+    return mem_alloc_zeroed(s->mem, sizeof(struct digests));
 }
 
 bool digests_ready(struct server *s, struct digests *d)
@@ -276,7 +276,7 @@ static void every_other_server_is_asked_once_and_heard(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    ask(r, REPORT_ASK_REPLICAS);
+    ask(r, REPORT_GET_REPLICAS);
     /* Queries are sent only at the end of the iteration. */
     assert_int_equal(r->n_asked, 0);
     pass(r, 0);
@@ -297,12 +297,12 @@ static void answers_to_other_questions_are_dropped(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    ask(r, REPORT_ASK_REPLICAS);
+    ask(r, REPORT_GET_REPLICAS);
     pass(r, 0);
     const uint64_t id = r->asked.id;
     answer(r, 2, REPORT_REPLICAS, id + 1);
     answer(r, 2, REPORT_DIGESTS, id);
-    answer(r, 2, REPORT_TAKEN, id);
+    answer(r, 2, REPORT_DIGESTS_STARTED, id);
     answer(r, 9, REPORT_REPLICAS, id);
     answer(r, 3, REPORT_REPLICAS, id);
     answer(r, 3, REPORT_REPLICAS, id); /* A duplicate reply. */
@@ -311,7 +311,7 @@ static void answers_to_other_questions_are_dropped(void **state)
     assert_int_equal(r->n_ready, 1);
     assert_int_equal(r->ended[1], PART_SILENT);
     answer(r, 2, REPORT_REPLICAS, id); /* A reply after the timeout. */
-    ask(r, REPORT_ASK_REPLICAS);
+    ask(r, REPORT_GET_REPLICAS);
     pass(r, 0);
     assert_true(r->asked.id != id);
     answer(r, 2, REPORT_REPLICAS, id);
@@ -327,7 +327,7 @@ static void who_was_silent_is_hardly_waited_for_until_it_is_heard(void **state)
 
     for (uint32_t i = 0; i < 3; i++) {
         if (i == 2) r->peers[1].heard = r->s.now;
-        ask(r, REPORT_ASK_REPLICAS);
+        ask(r, REPORT_GET_REPLICAS);
         pass(r, 0);
         answer(r, 3, REPORT_REPLICAS, r->asked.id);
         pass(r, 99);
@@ -345,13 +345,13 @@ static void digests_that_are_taken_are_waited_for(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
     answer(r, 2, REPORT_DIGESTS, r->asked.id);
-    answer(r, 3, REPORT_TAKEN, r->asked.id);
+    answer(r, 3, REPORT_DIGESTS_STARTED, r->asked.id);
     pass(r, 30000);
     /* A repeated acknowledgement does not extend the timeout. */
-    answer(r, 3, REPORT_TAKEN, r->asked.id);
+    answer(r, 3, REPORT_DIGESTS_STARTED, r->asked.id);
     pass(r, 29000);
     assert_int_equal(r->n_ready, 0);
     pass(r, 1000);
@@ -360,7 +360,7 @@ static void digests_that_are_taken_are_waited_for(void **state)
     assert_int_equal(r->ended[2], PART_SILENT);
 
     /* No other server acknowledges this query, and the local digests are slow. */
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     r->own_ready = false;
     r->peers[1].heard = r->peers[2].heard = r->s.now;
     pass(r, 0);
@@ -380,10 +380,10 @@ static void a_lost_or_restarted_server_is_not_waited_for(void **state)
     struct rig *r = rig_new();
 
     r->peers[1].way = NULL;
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
     assert_int_equal(r->n_asked, 1);
-    answer(r, 3, REPORT_TAKEN, r->asked.id);
+    answer(r, 3, REPORT_DIGESTS_STARTED, r->asked.id);
     assert_int_equal(r->n_ready, 0);
     r->peers[2].incarnation.v++;
     pass(r, 0);
@@ -398,13 +398,13 @@ static void who_asks_meanwhile_shares_the_next_one(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    ask(r, REPORT_ASK_DIGESTS);
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
     assert_int_equal(r->n_asked, OTHERS);
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
     /* The second query waits until the first has finished. */
     assert_int_equal(r->n_asked, OTHERS);
@@ -414,7 +414,7 @@ static void who_asks_meanwhile_shares_the_next_one(void **state)
     answer(r, 3, REPORT_DIGESTS, id);
     assert_int_equal(r->n_ready, 2);
     assert_int_equal(r->n_asked, 2 * OTHERS);
-    ask(r, REPORT_ASK_REPLICAS); /* A query of a different kind starts immediately. */
+    ask(r, REPORT_GET_REPLICAS); /* A query of a different kind starts immediately. */
     pass(r, 0);
     assert_int_equal(r->n_asked, 3 * OTHERS);
     rig_free(r);
@@ -425,9 +425,9 @@ static void nothing_is_gathered_for_clients_that_have_gone(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS);
     r->answers[0].client_ctx = NULL;
     r->answers[1].client_ctx = NULL;
     pass(r, 0);
@@ -437,8 +437,8 @@ static void nothing_is_gathered_for_clients_that_have_gone(void **state)
     assert_int_equal(r->n_asked, OTHERS);
     answer(r, 2, REPORT_DIGESTS, r->asked.id);
 
-    ask(r, REPORT_ASK_DIGESTS); /* Two clients share a query, and only one disconnects. */
-    ask(r, REPORT_ASK_DIGESTS);
+    ask(r, REPORT_GET_DIGESTS); /* Two clients share a query, and only one disconnects. */
+    ask(r, REPORT_GET_DIGESTS);
     r->answers[2].client_ctx = NULL;
     pass(r, 0);
     assert_non_null(r->s.route->gathers);
@@ -451,7 +451,7 @@ static void a_server_alone_answers_in_the_same_turn(void **state)
     struct rig *r = rig_new();
 
     r->peers[1].way = r->peers[2].way = NULL;
-    ask(r, REPORT_ASK_REPLICAS);
+    ask(r, REPORT_GET_REPLICAS);
     pass(r, 0);
     assert_int_equal(r->n_ready, 1);
     assert_int_equal(r->n_asked, 0);

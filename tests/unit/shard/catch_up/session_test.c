@@ -99,7 +99,7 @@ static enum catch_up_state run(struct pair *p)
     uint64_t place;
 
     while (catch_up_state(p->receiver) == CATCH_UP_RUNNING) {
-        p->shard->now.ns += 10 * MS_NS;
+        p->shard->now.ns += 10 * NS_PER_MS;
         step(p, p->receiver, p->sender);
         step(p, p->sender, p->receiver);
         while (catch_up_take_record(p->receiver, &got)) {
@@ -174,7 +174,7 @@ static void a_distant_sender_keeps_8_mb_in_flight(void **state)
     struct rtt_table rtts = rtt_table_new(&p->w->mem);
     (void)state;
 
-    rtt_add_sample(&rtts, (struct server_id){2}, 0, 250 * MS_NS);
+    rtt_add_sample(&rtts, (struct server_id){2}, 0, 250 * NS_PER_MS);
     p->shard->config.raft.rtts = &rtts;
     catch_up_free(p->receiver);
     p->receiver = catch_up_new(p->shard, &(struct catch_up_config){.peer = {2}});
@@ -226,7 +226,7 @@ static void a_long_scan_is_no_timeout(void **state)
 
     /* The receiver scans one range in 10 seconds, and the sender does no work at all. */
     for (uint32_t i = 0; i < 100; i++) {
-        p->shard->now.ns += 10 * SEC_NS;
+        p->shard->now.ns += 10 * NS_PER_SEC;
         (void)catch_up_work(p->receiver, 1);
         for (; catch_up_next_message(p->sender, &space, &message); message.len = 0)
             assert_true(catch_up_receive(p->receiver, buf_bytes(&message)));
@@ -234,7 +234,7 @@ static void a_long_scan_is_no_timeout(void **state)
             assert_true(catch_up_receive(p->sender, buf_bytes(&message)));
         assert_int_equal(catch_up_state(p->sender), CATCH_UP_RUNNING);
     }
-    p->shard->now.ns += 21 * SEC_NS;
+    p->shard->now.ns += 21 * NS_PER_SEC;
     assert_int_equal(catch_up_state(p->sender), CATCH_UP_TIMED_OUT);
     buf_free(&message);
     pair_free(p);

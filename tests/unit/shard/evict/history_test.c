@@ -15,7 +15,7 @@ static uint32_t key(uint64_t i)
 
 static struct instant at_s(uint64_t seconds)
 {
-    return (struct instant){seconds * SEC_NS};
+    return (struct instant){seconds * NS_PER_SEC};
 }
 
 /* Writes 1000 new keys in each second, and checks that the table grows in small steps. */
@@ -27,7 +27,7 @@ static struct history *filled(struct mem *mem)
         const size_t before = mem->used;
         (void)history_advance(h, i, at_s(i / 1000));
         history_record(h, key(i));
-        assert_true(mem->used <= before + MEM_PART + 1024);
+        assert_true(mem->used <= before + MEM_SLAB_BYTES + 1024);
     }
     (void)history_advance(h, KEYS, at_s(KEYS / 1000));
     return h;
@@ -142,7 +142,7 @@ static void hashes_follow_from_places(void **state)
     (void)state;
     const struct bytes name = BYTES_OF("cache:{user}1");
 
-    assert_int_equal(history_hash_at(key_place_of(name)), history_hash(name));
+    assert_int_equal(history_hash_at(key_position_of(name)), history_hash(name));
 }
 
 static void malformed_reports_are_refused(void **state)

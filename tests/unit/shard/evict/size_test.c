@@ -7,24 +7,25 @@
 
 struct removal {
     struct kv_job job;
-    struct ekey key;
+    struct engine_key key;
 };
 
 static int remove_record(struct kv_job *job, struct kv_txn *txn)
 {
-    return job->ops->remove(txn, ekey_bytes(&((struct removal *)(void *)job)->key));
+    return job->ops->remove(txn, engine_key_bytes(&((struct removal *)(void *)job)->key));
 }
 
 /* Restarts replica `id` without the stored record of the key `name`. */
 static void hide(struct shards *w, uint32_t id, struct bytes name)
 {
     struct kv_memory *kv = w->at[id].kv;
-    struct removal j = {.job = {.run = remove_record, .writes = true, .ops = kv_memory_kv(kv).ops}};
+    struct removal j = {
+        .job = {.run = remove_record, .writes = true, .ops = kv_memory_as_kv(kv).ops}};
 
     (void)shards_digest(w, id);
     shards_crash(w, id);
-    ekey_data(&j.key, 1, key_place_of(name).v, name);
-    assert_int_equal(kv_memory_run(kv, &j.job, 0), 0);
+    engine_key_for_item(&j.key, 1, key_position_of(name).v, name);
+    assert_int_equal(kv_memory_run_job(kv, &j.job, 0), 0);
     shards_start(w, id, false);
 }
 

@@ -65,16 +65,16 @@ static void expect_digests_equal(struct shards *w)
 
 static void expect_nothing_stored(struct shards *w)
 {
-    const struct key_place keys = {0}, pages = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS};
-    struct key_place at;
+    const struct key_position keys = {0}, pages = {(uint64_t)POSITION_PAGE << KEY_POSITION_BITS};
+    struct key_position at;
     struct bytes key;
     struct item item;
 
     for (uint32_t id = 1; id <= w->n; id++) {
         struct store *store = shard_store(w->at[id].shard);
-        assert_false(store_walk_all(store, keys, 0, &at, &key, &item));
-        assert_false(store_walk_all(store, pages, 0, &at, &key, &item));
-        assert_int_equal(store_count(store), 0);
+        assert_false(store_next_key_or_tombstone(store, keys, 0, &at, &key, &item));
+        assert_false(store_next_key_or_tombstone(store, pages, 0, &at, &key, &item));
+        assert_int_equal(store_key_count(store), 0);
     }
 }
 
@@ -331,12 +331,12 @@ static void a_start_counts_a_string_that_took_the_place_of_a_collection(void **s
     shards_crash(w, 1);
     shards_start(w, 1, false);
     shards_run(w, 3000);
-    assert_int_equal(store_count(shard_store(w->at[1].shard)), 1);
+    assert_int_equal(store_key_count(shard_store(w->at[1].shard)), 1);
     assert_string_equal(ask(w, 1, "DEL k"), ":1\r\n");
     shards_free(w);
 }
 
-static bool takes(uint8_t type, struct bytes field, struct write w)
+static bool takes(uint8_t type, struct bytes field, struct cell_write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
 
@@ -348,13 +348,13 @@ static void writes_that_no_command_makes_are_refused(void **state)
     struct mem mem = mem_for_test();
     struct buf name = buf_new(&mem);
     uint8_t score[SCORE_BYTES];
-    const struct write put = {.kind = WRITE_PUT, .value = {score, sizeof score}};
-    const struct write empty = {.kind = WRITE_PUT};
+    const struct cell_write put = {.kind = WRITE_PUT, .value = {score, sizeof score}};
+    const struct cell_write empty = {.kind = WRITE_PUT};
     (void)state;
 
-    part_put_field(&name, BYTES_OF("a"));
+    tree_key_append_field(&name, BYTES_OF("a"));
     const struct bytes field = buf_bytes(&name), head = {NULL, 0};
-    score_store(score, 1);
+    score_encode(score, 1);
     assert_true(takes(ITEM_ZSET, field, put));
     assert_false(takes(ITEM_ZSET, field, empty));
     assert_false(takes(ITEM_ZSET, head, empty));
@@ -363,13 +363,14 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(takes(ITEM_LIST, field, put));
     assert_false(takes(ITEM_STRING, field, put));
     assert_false(takes(ITEM_ZSET | SITE_ONLY_SEEN, field, put));
-    assert_false(takes(ITEM_MARK, head, put));
-    assert_false(takes(ITEM_MARK, field, (struct write){.kind = WRITE_REMOVE}));
+    assert_false(takes(ITEM_TOMBSTONE, head, put));
+    assert_false(takes(ITEM_TOMBSTONE, field, (struct cell_write){.kind = WRITE_REMOVE}));
     assert_false(takes(ITEM_TYPE_END, field, put));
-    assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
-    assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
+    assert_false(takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_ADD}));
+    assert_false(
+        takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_PUT, .expires_at_ms = 1}));
     assert_false(site_collection_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
-    score_store(score, NAN);
+    score_encode(score, NAN);
     assert_false(takes(ITEM_ZSET, field, put));
     buf_free(&name);
 }
@@ -382,7 +383,7 @@ static bool offer_mass_write(struct shards *w, struct dot dot)
     struct buf meta = buf_new(&mem), effects = buf_new(&mem);
 
     buf_put_u8(&meta, ITEM_HASH | SITE_MASS);
-    mass_encode(&meta, &(struct mass_write){.dot = dot});
+    bulk_write_encode(&meta, &(struct bulk_write){.dot = dot});
     effect_encode(
         &effects,
         &(struct effect){.kind = EFFECT_REMOVE, .key = BYTES_OF("h"), .meta = buf_bytes(&meta)});

@@ -99,7 +99,9 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
         shard_want_checkpoint(w->at[1].shard);
         shards_pump(w); /* Each iteration writes one part of the checkpoint. */
         struct term term;
-        for (int i = 0; i < 3 && store_mixed(shard_store(w->at[1].shard), &term).v == 0; i++)
+        for (int i = 0;
+             i < 3 && store_partial_checkpoint_index(shard_store(w->at[1].shard), &term).v == 0;
+             i++)
             shards_run(w, 5);
         shards_crash(w, 1);
         shards_start(w, 1, false);
@@ -173,7 +175,7 @@ static void a_delete_is_forgotten_once_all_have_it(void **state)
 {
     const struct policy lww = policy_of(CONFLICT_LWW);
     struct shards *w = shards_new_sites(2, &lww);
-    struct wall at;
+    struct wall_time at;
     (void)state;
 
     shards_expect(w, 1, "SET k 1", "+OK\r\n");
@@ -182,7 +184,7 @@ static void a_delete_is_forgotten_once_all_have_it(void **state)
     shards_expect(w, 1, "DEL k", ":1\r\n");
     run_and_forget(w);
     /* The tombstone is kept, because replica 2 has not received the delete. */
-    assert_true(store_next_deadline(shard_store(w->at[1].shard), &at));
+    assert_true(store_next_expiry_time(shard_store(w->at[1].shard), &at));
     shards_isolate(w, 2, false);
     run_and_forget(w);
     for (uint32_t id = 1; id <= 2; id++) {
@@ -226,7 +228,7 @@ static void a_site_tells_who_lacks_what_and_what_waits(void **state)
     assert_int_equal(link_of(w, 1, 3).to_send, 3);
     /* Replica 2 would forward replica 1's writes. */
     assert_int_equal(link_of(w, 2, 3).to_send, 3);
-    assert_in_range(link_of(w, 1, 3).behind_ns / MS_NS, 5000, 5500);
+    assert_in_range(link_of(w, 1, 3).behind_ns / NS_PER_MS, 5000, 5500);
 
     struct shard_site_info info = info_of(w, 1, 100);
     assert_int_equal(info.to_forget, 2);
@@ -292,7 +294,7 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
     struct shards *w = shards_new_sites(2, &crdt);
-    struct digest first, second;
+    struct store_digest first, second;
     (void)state;
 
     part(w, true);
@@ -359,15 +361,15 @@ static void put_copy(struct shard *s, struct buf *text)
     assert_non_null(x);
     while (store_export_read(x, BACKUP_RECORD_MAX, &out))
         continue;
-    while (backup_read(&reader, (struct bytes){out.at + at, out.len - at}, &r, &used) ==
-           BACKUP_READ) {
+    while (backup_read_record(&reader, (struct bytes){out.at + at, out.len - at}, &r, &used) ==
+           BACKUP_OK) {
         at += used;
-        if (r.kind == BACKUP_BESIDE) buf_putf(text, "%d:", (int)r.values);
+        if (r.kind == BACKUP_SIBLINGS) buf_putf(text, "%d:", (int)r.n_siblings);
         if (r.kind == BACKUP_KEY)
             buf_putf(text, "%.*s=%.*s ", (int)r.key.len, (const char *)r.key.at, (int)r.value.len,
                      (const char *)r.value.at);
     }
-    assert_true(reader.ended);
+    assert_true(reader.has_trailer);
     buf_put_u8(text, 0);
     buf_free(&out);
     store_export_close(x);

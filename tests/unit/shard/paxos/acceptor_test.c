@@ -237,9 +237,9 @@ static void a_second_large_slot_waits_for_the_next_iteration(void **state)
     put_fill(w, BYTES_OF("{a}"), &fills);
     put_fill(w, BYTES_OF("{b}"), &fills);
     assert_true(acceptor_receive(to, (struct server_id){1}, buf_bytes(&fills), NULL, true));
-    assert_int_equal(store_count(to->store), 1);
+    assert_int_equal(store_key_count(to->store), 1);
     shards_run(w, 20);
-    assert_int_equal(store_count(to->store), 2);
+    assert_int_equal(store_key_count(to->store), 2);
     buf_free(&fills);
     shards_free(w);
 }
@@ -292,14 +292,14 @@ static void a_write_of_other_keys_is_refused_whole(void **state)
                                 .type = ITEM_STRING,
                                 .flags = EFFECT_CREATED,
                                 .key = BYTES_OF("{a}1")},
-                        other = {.kind = EFFECT_CLEAR, .key = BYTES_OF("{b}1")};
+                        other = {.kind = EFFECT_DELETE, .key = BYTES_OF("{b}1")};
     struct paxos_stamp stamp = next_state(bucket, 1);
     struct buf meta = buf_new(&w->mem), payload = buf_new(&w->mem);
     (void)state;
 
     stamp.kind = PAXOS_WRITE;
     paxos_stamp_put(&meta, &stamp);
-    entry_put_meta(&payload, buf_bytes(&meta));
+    entry_encode_meta(&payload, buf_bytes(&meta));
     effect_encode(&payload, &mine);
     effect_encode(&payload, &other);
     assert_int_equal(acceptor_log.write(s, &stamp, buf_bytes(&payload), NULL), PAXOS_SENSELESS);

@@ -45,9 +45,9 @@ static void expect_copy(struct store_export *copy, const char *key, const char *
     while (store_export_read(copy, 1 << 20, &bytes))
         continue;
     while (at < bytes.len) {
-        assert_int_equal(
-            backup_read(&reader, (struct bytes){bytes.at + at, bytes.len - at}, &record, &used),
-            BACKUP_READ);
+        assert_int_equal(backup_read_record(&reader, (struct bytes){bytes.at + at, bytes.len - at},
+                                            &record, &used),
+                         BACKUP_OK);
         at += used;
         if (record.kind != BACKUP_KEY || !bytes_equal(record.key, bytes_of_str(key))) continue;
         assert_true(bytes_equal(record.value, bytes_of_str(value)));

@@ -242,12 +242,12 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
         shard_expire(w->at[leader].shard, w->wall, w->now);
         shards_run(w, 100);
     }
-    assert_int_equal(store_count_system(shard_store(w->at[leader].shard)), 20);
+    assert_int_equal(store_system_item_count(shard_store(w->at[leader].shard)), 20);
     for (int i = 0; i < 100; i++) {
         shard_expire(w->at[leader].shard, w->wall, w->now);
         shards_run(w, 100);
     }
-    assert_int_equal(store_count_system(shard_store(w->at[leader].shard)), 0);
+    assert_int_equal(store_system_item_count(shard_store(w->at[leader].shard)), 0);
     expect_once(w, leader, "one more", "INCR n", ":22\r\n");
     shards_assert_equal(w);
     shards_free(w);
@@ -271,7 +271,7 @@ static void the_young_stay_while_the_old_are_forgotten(void **state)
         shard_expire(w->at[id].shard, w->wall, w->now);
         shards_run(w, 100);
     }
-    assert_int_equal(store_count_system(shard_store(w->at[id].shard)), 1);
+    assert_int_equal(store_system_item_count(shard_store(w->at[id].shard)), 1);
     expect_once(w, id, "young", "INCR n", ":2\r\n");
     shards_free(w);
 }
@@ -287,9 +287,9 @@ static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void *
 
     /* The test cluster runs every replica in each iteration. To imitate an idle follower,
      * postpone the follower's next periodic sample of its applied index. */
-    follower->ages.next.ns = w->now.ns + w->dedup_keep_ns - 1100 * MS_NS;
+    follower->ages.next.ns = w->now.ns + w->dedup_keep_ns - 1100 * NS_PER_MS;
     expect_once(w, old, "id", "INCR n", ":1\r\n");
-    shards_run(w, w->dedup_keep_ns / MS_NS - 1000);
+    shards_run(w, w->dedup_keep_ns / NS_PER_MS - 1000);
     shard_transfer(w->at[old].shard, (struct server_id){next}, w->now);
     shards_run(w, 100);
     expect_once(w, next, "id", "INCR n", ":1\r\n");

@@ -36,14 +36,14 @@ static long info_field(struct shards *w, uint32_t id, const char *line, const ch
 /* Asserts that lock `a` ends at `end`, or at most `late_ms` after it. */
 static void assert_ends(struct shards *w, uint32_t id, struct instant end, long late_ms)
 {
-    const long left_ms = (long)((end.ns - w->now.ns) / MS_NS);
+    const long left_ms = (long)((end.ns - w->now.ns) / NS_PER_MS);
 
     assert_in_range(info_field(w, id, "LOCK INFO a", "left-ms"), left_ms, left_ms + late_ms);
 }
 
 static struct instant after_ttl(const struct shards *w)
 {
-    return (struct instant){w->now.ns + TTL_MS * MS_NS};
+    return (struct instant){w->now.ns + TTL_MS * NS_PER_MS};
 }
 
 static uint32_t transfer(struct shards *w, uint32_t from)
@@ -173,7 +173,7 @@ static void older_servers_get_the_remaining_time_as_the_ttl(void **state)
     w->at[old].shard->config.meta = &mixed;
     transfer(w, old);
     assert_ends(w, next, end, TRANSFER_MS);
-    assert_true(store_find_system(shard_store(w->at[next].shard), BYTES_OF("\4a"), &item));
+    assert_true(store_find_system_item(shard_store(w->at[next].shard), BYTES_OF("\4a"), &item));
     assert_int_equal(item.value.at[0], 1);
     shards_free(w);
 }
@@ -205,7 +205,7 @@ static void many_locks_are_logged_in_batches(void **state)
     assert_true(shards_info(w, next).last.v - before > LOCKS / 128);
     for (int i = 0; i < LOCKS; i += 37) {
         snprintf(line, sizeof line, "LOCK INFO %d", i);
-        const long left_ms = 60000 - (long)((w->now.ns - granted.ns) / MS_NS);
+        const long left_ms = 60000 - (long)((w->now.ns - granted.ns) / NS_PER_MS);
         assert_in_range(info_field(w, next, line, "left-ms"), left_ms, left_ms + TRANSFER_MS);
     }
     shards_free(w);

@@ -87,7 +87,7 @@ static void a_lease_ends_by_the_leaders_clock_and_log(void **state)
     assert_false(shard_freed(w->at[id].shard, &what));
     /* The lock's item is gone, and only the item with the last token remains. */
     for (uint32_t i = 1; i <= 3; i++)
-        assert_int_equal(store_count_system(shard_store(w->at[i].shard)), 1);
+        assert_int_equal(store_system_item_count(shard_store(w->at[i].shard)), 1);
     assert_true(number(w, id, "LOCK ACQUIRE a 500") > first);
     shards_free(w);
 }
@@ -198,8 +198,8 @@ static void the_first_token_of_an_epoch_waits(void **state)
 
     assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100"), SHARD_PARKED);
     const struct shard_parking p = shard_parking(w->at[id].shard);
-    assert_true(p.until.ns > w->now.ns && p.until.ns <= w->now.ns + EARLY_MS * MS_NS);
-    shards_run(w, (p.until.ns - w->now.ns) / MS_NS - 10);
+    assert_true(p.until.ns > w->now.ns && p.until.ns <= w->now.ns + EARLY_MS * NS_PER_MS);
+    shards_run(w, (p.until.ns - w->now.ns) / NS_PER_MS - 10);
     assert_false(shard_freed(w->at[id].shard, &what));
     shards_run(w, 20);
     assert_true(shard_freed(w->at[id].shard, &what));
@@ -227,7 +227,7 @@ static void one_waits_for_as_long_as_it_says_and_passes_nobody(void **state)
     assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100 WAIT 500"), SHARD_PARKED);
     const struct shard_parking p = shard_parking(w->at[id].shard);
     assert_int_equal(p.what, hash64(BYTES_OF("a")));
-    assert_int_equal(p.until.ns, w->now.ns + 500 * MS_NS);
+    assert_int_equal(p.until.ns, w->now.ns + 500 * NS_PER_MS);
     w->since = w->now;
     shards_run(w, 500);
     shards_expect(w, id, "LOCK ACQUIRE a 100 WAIT 500", "$-1\r\n");

@@ -206,7 +206,7 @@ static uint64_t unchanged_ms(struct shards *w, uint32_t id, const char *key)
     struct log_index change;
 
     assert_int_equal(shards_watch(w, id, bytes_of_str(key), &change), SHARD_TAKEN);
-    return shard_unchanged(w->at[id].shard, &change) / MS_NS;
+    return shard_unchanged(w->at[id].shard, &change) / NS_PER_MS;
 }
 
 /* A missing key counts as unchanged only since the shard's last delete, because that
@@ -508,7 +508,7 @@ static void a_script_that_is_prepared_touches_what_it_names(void **state)
 /* Changes a byte in the stored item number `part` of a replica's only transaction record. */
 static void corrupt_item(const struct replica *replica, uint32_t part)
 {
-    const struct kv kv = kv_memory_kv(replica->kv);
+    const struct kv kv = kv_memory_as_kv(replica->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes key, value;
     struct data_key item;
@@ -518,13 +518,13 @@ static void corrupt_item(const struct replica *replica, uint32_t part)
     while (!data_key_decode(key, &item) || item.suffix.at[0] != SYSTEM_TXN ||
            load_u32le(item.suffix.at + item.suffix.len - 4) != part)
         assert_true(kv.ops->next(reader, &key, &value));
-    uint8_t *stored = kv_memory_stored(replica->kv, key, &len);
+    uint8_t *stored = kv_memory_raw_record(replica->kv, key, &len);
     stored[len / 2] ^= 1;
-    store_release(shard_store(replica->shard)); /* The store may hold an intact copy. */
+    store_release_records(shard_store(replica->shard)); /* The store may hold an intact copy. */
     kv.ops->reader_close(kv.engine, reader);
 }
 
-static void read_by_commit(struct shard *s, struct wall now)
+static void read_by_commit(struct shard *s, struct wall_time now)
 {
     struct shard_reply_condition condition;
 
@@ -532,7 +532,7 @@ static void read_by_commit(struct shard *s, struct wall now)
     assert_int_equal(shard_settle(s, &one.id, TXN_COMMITS, &condition), SHARD_BUSY);
 }
 
-static void read_by_inquiry(struct shard *s, struct wall now)
+static void read_by_inquiry(struct shard *s, struct wall_time now)
 {
     struct shard_reply_condition condition;
     enum txn_state state;
@@ -541,18 +541,18 @@ static void read_by_inquiry(struct shard *s, struct wall now)
     assert_int_equal(shard_tell(s, &one.id, true, &state, &condition), SHARD_BUSY);
 }
 
-static void read_by_watermark(struct shard *s, struct wall now)
+static void read_by_watermark(struct shard *s, struct wall_time now)
 {
     assert_int_equal(shard_watermark(s, now).time_ms, 0);
 }
 
 /* The record becomes corrupt while the leader runs, so the check at the start cannot find
  * it. The leader must halt, and another replica must be able to commit. */
-static void expect_halt(void (*read)(struct shard *s, struct wall now), uint32_t part)
+static void expect_halt(void (*read)(struct shard *s, struct wall_time now), uint32_t part)
 {
     struct shards *w = shards_new(3, 3);
     const uint32_t old = shards_lead(w);
-    const struct kv kv = kv_memory_kv(w->at[old].kv);
+    const struct kv kv = kv_memory_as_kv(w->at[old].kv);
     static char large[2 * SYSTEM_VALUE_MAX] = "SET b ";
     const char *const lines[] = {"SET a 2", large};
 

@@ -39,7 +39,7 @@ static void begin(bool lww)
 
 static struct dot writes(uint32_t site, struct deed deed)
 {
-    static const struct write without_rule;
+    static const struct cell_write without_rule;
     const uint32_t writer = oracle_writer(o, site + 1);
     const uint32_t n = seen[site].n[writer] + 1U;
     const struct oracle_write w = {writer, n, n, ++time_us, &seen[site]};

@@ -20,15 +20,15 @@ static uint32_t jobs, failing_job;
 
 static int run(void *engine, struct kv_job *job)
 {
-    return kv_memory_run(engine, job, ++jobs == failing_job ? ENOSPC : 0);
+    return kv_memory_run_job(engine, job, ++jobs == failing_job ? ENOSPC : 0);
 }
 
 static int set_up(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    copy = (struct engine_copy){.from = kv_memory_kv(kv_memory_new(&mem)),
-                                .to = kv_memory_kv(kv_memory_new(&mem)),
+    copy = (struct engine_copy){.from = kv_memory_as_kv(kv_memory_new(&mem)),
+                                .to = kv_memory_as_kv(kv_memory_new(&mem)),
                                 .run = run,
                                 .mem = &mem,
                                 .step_bytes = STEP_BYTES};
@@ -52,19 +52,19 @@ static bool has_generation(struct kv kv, uint32_t gen)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes key, value;
-    struct ekey prefix;
+    struct engine_key prefix;
 
-    ekey_kind(&prefix, 'D', gen);
-    const bool has = kv.ops->seek_in(reader, ekey_bytes(&prefix), prefix.len, &key, &value);
+    engine_key_for_prefix(&prefix, 'D', gen);
+    const bool has = kv.ops->seek_in(reader, engine_key_bytes(&prefix), prefix.len, &key, &value);
     kv.ops->reader_close(kv.engine, reader);
     return has;
 }
 
 static void corrupt_range(uint32_t first, uint32_t last)
 {
-    const struct ekey from = sample_key(first), to = sample_key(last);
+    const struct engine_key from = sample_key(first), to = sample_key(last);
 
-    kv_memory_corrupt_range(copy.from.engine, ekey_bytes(&from), ekey_bytes(&to));
+    kv_memory_corrupt_range(copy.from.engine, engine_key_bytes(&from), engine_key_bytes(&to));
 }
 
 static void a_copy_omits_only_obsolete_generations(void **state)
@@ -78,17 +78,17 @@ static void a_copy_omits_only_obsolete_generations(void **state)
     assert_false(has_generation(copy.to, SAMPLE_OBSOLETE_GEN));
     assert_false(engine_copy_is_unfinished(copy.to));
     /* The counter of generations, whose second copy ends the record, passes the highest one. */
-    const uint8_t *counter = kv_memory_stored(copy.to.engine, BYTES_OF("G"), &len);
+    const uint8_t *counter = kv_memory_raw_record(copy.to.engine, BYTES_OF("G"), &len);
     assert_int_equal(load_u32le(counter + len - sizeof(uint32_t)), 4);
 }
 
 static void a_corrupt_record_stays_corrupt(void **state)
 {
     (void)state;
-    const struct ekey key = sample_key(0);
+    const struct engine_key key = sample_key(0);
     size_t len;
 
-    kv_memory_stored(copy.from.engine, ekey_bytes(&key), &len)[50] ^= 1;
+    kv_memory_raw_record(copy.from.engine, engine_key_bytes(&key), &len)[50] ^= 1;
     assert_int_equal(engine_copy_run(&copy), 0);
     assert_int_equal(sample_check(copy.to, ROUNDS).corrupt, 1);
 }
@@ -118,8 +118,8 @@ static void records_outside_an_unreadable_range_are_copied(void **state)
     for (uint64_t i = 0; i < unit_seeds(30); i++) {
         const uint32_t first = (uint32_t)prng_below(&prng, SAMPLE_RECORDS);
         const uint32_t other = (uint32_t)prng_below(&prng, SAMPLE_RECORDS);
-        const struct ekey a = sample_key(first), b = sample_key(other);
-        const bool is_ascending = bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0;
+        const struct engine_key a = sample_key(first), b = sample_key(other);
+        const bool is_ascending = bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0;
         assert_int_equal(tear_down(state) + set_up(state), 0);
         corrupt_range(is_ascending ? first : other, is_ascending ? other : first);
         assert_int_equal(engine_copy_run(&copy), 0);
@@ -132,11 +132,11 @@ static void records_outside_an_unreadable_range_are_copied(void **state)
 
 static void change_destination(void *ctx, struct bytes next, uint64_t copied_bytes)
 {
-    const struct ekey key = sample_key(0);
+    const struct engine_key key = sample_key(0);
     size_t len;
 
     (void)ctx, (void)next, (void)copied_bytes;
-    kv_memory_stored(copy.to.engine, ekey_bytes(&key), &len)[50] = 0;
+    kv_memory_raw_record(copy.to.engine, engine_key_bytes(&key), &len)[50] = 0;
 }
 
 static void a_changed_destination_fails_the_copy(void **state)

@@ -25,7 +25,7 @@ struct side {
 struct rig {
     struct mem mem;
     struct side source, target;
-    struct wall now;
+    struct wall_time now;
     struct buf large;
 };
 
@@ -38,19 +38,19 @@ static void view_emit(void *ctx, const struct effect *e)
 {
     struct side *s = ctx;
 
-    assert_true(effect_is_sound(e));
+    assert_true(effect_is_valid(e));
     if (s->mirror != NULL) store_stage(s->mirror->store, s->mirror->index, e);
     store_stage(s->store, s->index, e);
 }
 
 static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
-    store_read(((struct side *)ctx)->store, key, from, len, out);
+    store_read_value(((struct side *)ctx)->store, key, from, len, out);
 }
 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    return store_page(((struct side *)ctx)->store, id, number);
+    return store_get_page(((struct side *)ctx)->store, id, number);
 }
 
 static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
@@ -70,12 +70,12 @@ static void run_on(struct rig *r, struct side *s, const char *text, bool may_wri
     const struct view view = {.ctx = s,
                               .find = view_find,
                               .emit = view_emit,
-                              .read = view_read,
-                              .page = view_page,
-                              .chunk = view_page,
+                              .read_value = view_read,
+                              .get_page = view_page,
+                              .get_string_page = view_page,
                               .read_page = view_read_page,
                               .orders_hashes = true,
-                              .batches = true,
+                              .allows_batches = true,
                               .scratch = &r->mem};
     const struct command *container;
     struct bytes args[ARGS_MAX];
@@ -97,8 +97,8 @@ static void run_on(struct rig *r, struct side *s, const char *text, bool may_wri
                                        .view = &view,
                                        .reply = &(struct reply){&s->reply, 2},
                                        .may_write = may_write,
-                                       .steps_max = 1,
-                                       .stopped = &stopped});
+                                       .scan_keys_max = 1,
+                                       .aborted = &stopped});
     assert_true(s->reply.at[0] != '-');
 }
 
@@ -134,7 +134,7 @@ static void side_open(struct rig *r, struct side *s)
 
     *s = (struct side){.engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
     s->store = store_open(
-        &(struct store_config){.group = {1}, .kv = kv_memory_kv(s->engine), .mem = &r->mem},
+        &(struct store_config){.group = {1}, .kv = kv_memory_as_kv(s->engine), .mem = &r->mem},
         &found);
 }
 
@@ -176,28 +176,28 @@ static int tear_down(void **state)
 static struct store_export *open_export(struct rig *r)
 {
     struct side *s = &r->source;
-    struct kv_job *job = store_checkpoint(s->store,
-                                          &(struct store_base){.index = {s->index.v - 1}});
+    struct kv_job *job = store_checkpoint_job(s->store,
+                                              &(struct store_base){.index = {s->index.v - 1}});
 
-    store_job_done(s->store, job, kv_memory_run(s->engine, job, 0));
-    return store_export_open(&r->mem, kv_memory_kv(s->engine), (struct group_id){1});
+    store_job_done(s->store, job, kv_memory_run_job(s->engine, job, 0));
+    return store_export_open(&r->mem, kv_memory_as_kv(s->engine), (struct group_id){1});
 }
 
 /* Applies a snapshot of the source to the target, which then follows the source. Returns the
  * result of the last step. */
-static enum export_effects copy_snapshot(struct rig *r, struct store_export *x)
+static enum export_effects_result copy_snapshot(struct rig *r, struct store_export *x)
 {
     struct buf chunk = buf_new(&r->mem);
-    enum export_effects result;
+    enum export_effects_result result;
     struct effect e;
 
     do {
         const size_t before = chunk.len;
         size_t budget = 500;
-        result = store_export_effects(x, CHUNK_BYTES, &budget, &chunk);
+        result = store_export_read_effects(x, CHUNK_BYTES, &budget, &chunk);
         assert_true(chunk.len - before < STORE_PIECE_BYTES + CHUNK_BYTES);
         if (result != EXPORT_EFFECTS_CHUNK && result != EXPORT_EFFECTS_END) continue;
-        for (struct cursor in = cursor_of(buf_bytes(&chunk)); cursor_left(&in) > 0;) {
+        for (struct cursor in = cursor_of(buf_bytes(&chunk)); cursor_remaining(&in) > 0;) {
             assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
             view_emit(&r->target, &e);
         }
@@ -213,7 +213,7 @@ static enum export_effects copy_snapshot(struct rig *r, struct store_export *x)
 static void begin_mirroring(struct rig *r)
 {
     assert_int_equal(copy_snapshot(r, open_export(r)), EXPORT_EFFECTS_END);
-    assert_int_equal(store_count(r->target.store), store_count(r->source.store));
+    assert_int_equal(store_key_count(r->target.store), store_key_count(r->source.store));
 }
 
 static void strings_keep_their_form(void **state)
@@ -313,7 +313,7 @@ static void a_batch_removal_needs_no_index_by_name(void **state)
 static void a_corrupt_page_fails_the_snapshot(void **state)
 {
     struct rig *r = *state;
-    const struct kv kv = kv_memory_kv(r->source.engine);
+    const struct kv kv = kv_memory_as_kv(r->source.engine);
     struct bytes key, value;
     size_t len;
 
@@ -325,7 +325,7 @@ static void a_corrupt_page_fails_the_snapshot(void **state)
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
     assert_true(kv.ops->next(reader, &key, &value));
-    uint8_t *stored = kv_memory_stored(r->source.engine, key, &len);
+    uint8_t *stored = kv_memory_raw_record(r->source.engine, key, &len);
     kv.ops->reader_close(kv.engine, reader);
     stored[len / 2] ^= 1;
     assert_int_equal(copy_snapshot(r, x), EXPORT_EFFECTS_CORRUPT);

@@ -23,8 +23,8 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena arena = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena arena = {.pool = &grave};
     static const size_t key_lens[] = {0, 1, 399, 400, 401, 16383, 16384, KEY_MAX};
     static const size_t value_lens[] = {0, 1, 100, 1 << 20, (1 << 20) + 1, 3 << 20};
     static const size_t meta_lens[] = {0, 0, 1, 127, 128, ITEM_META_MAX};
@@ -33,25 +33,25 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
     for (size_t i = 0; i < sizeof key_lens / sizeof key_lens[0]; i++)
         for (size_t j = 0; j < sizeof value_lens / sizeof value_lens[0]; j++) {
             const size_t meta_len = meta_lens[(i + j) % 6];
-            const struct node_content of = {.what = NODE_RECORD,
-                                            .more = 1,
-                                            .place = 9,
+            const struct node_content of = {.kind = NODE_RECORD,
+                                            .key_delta = 1,
+                                            .position = 9,
                                             .key = key_of(key_lens[i]),
                                             .meta = {key_room + 9, meta_len},
                                             .value = {value, value_lens[j]},
                                             .type = ITEM_STRING,
-                                            .deadline_ms = -5,
-                                            .change = {UINT64_MAX}};
+                                            .expires_at_ms = -5,
+                                            .changed_at_index = {UINT64_MAX}};
             const struct node *n = node_new(&arena, 1, &of);
-            struct record r;
+            struct item_record r;
 
             assert_true(bytes_equal(node_key(n), of.key));
             assert_true(bytes_equal(node_meta(n), of.meta));
             assert_true(bytes_equal(node_value(n), of.value));
             assert_true(record_decode(node_record(n), &r));
             assert_int_equal(r.type, ITEM_STRING);
-            assert_int_equal(r.deadline_ms, -5);
-            assert_int_equal(r.change.v, UINT64_MAX);
+            assert_int_equal(r.expires_at_ms, -5);
+            assert_int_equal(r.changed_at_index.v, UINT64_MAX);
             assert_int_equal(r.length, of.value.len);
             assert_true(bytes_equal(r.meta, of.meta));
             assert_int_equal((r.flags & RECORD_META) != 0, meta_len > 0);
@@ -61,7 +61,7 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
             if ((r.flags & RECORD_PIECES) == 0) assert_true(bytes_equal(r.value, of.value));
         }
     arena_release_all(&arena);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
 }
 
 /* The format must not change: existing disks use it, and version 0.1.0 must be able to
@@ -71,19 +71,19 @@ static void a_record_without_meta_is_as_ever(void **state)
     (void)state;
     static const uint8_t want[] = "\1\0\7\0\0\0\0\0\0\0\11\0\0\0\0\0\0\0value";
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena arena = {.grave = &grave};
-    const struct node_content of = {.what = NODE_RECORD,
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena arena = {.pool = &grave};
+    const struct node_content of = {.kind = NODE_RECORD,
                                     .key = BYTES_OF("key"),
                                     .value = BYTES_OF("value"),
                                     .type = ITEM_STRING,
-                                    .deadline_ms = 7,
-                                    .change = {9}};
+                                    .expires_at_ms = 7,
+                                    .changed_at_index = {9}};
 
     const struct bytes record = node_record(node_new(&arena, 1, &of));
     assert_true(bytes_equal(record, (struct bytes){want, sizeof want - 1}));
     arena_release_all(&arena);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
 }
 
 /* Each input has its own heap allocation, so that the sanitizer detects a read past the
@@ -100,15 +100,15 @@ static void no_bytes_make_a_decoder_read_past_them(void **state)
         for (size_t j = 0; j < len; j++)
             at[j] = (uint8_t)(prng_chance(&rng, 500) ? prng_below(&rng, 4) : prng_next(&rng));
         const struct bytes in = {at, len};
-        struct record r = {.length = 77};
-        struct root root = {.keys = 77};
+        struct item_record r = {.length = 77};
+        struct root_record root = {.keys = 77};
 
         if (record_decode(in, &r))
             assert_true(r.value.len + r.meta.len <= len);
         else
             assert_int_equal(r.length, 77);
-        if (!root_decode(in, &mem, &root)) assert_int_equal(root.keys, 77);
-        root_free(&root, &mem);
+        if (!root_record_decode(in, &mem, &root)) assert_int_equal(root.keys, 77);
+        root_record_free(&root, &mem);
         free(at);
     }
 }
@@ -116,26 +116,26 @@ static void no_bytes_make_a_decoder_read_past_them(void **state)
 static void a_root_comes_back_as_it_was(void **state)
 {
     (void)state;
-    static const size_t lens[] = {0, 1, 127, 128, 16383, 16384, EXTRA_MAX};
+    static const size_t lens[] = {0, 1, 127, 128, 16383, 16384, ROOT_EXTRA_BYTES_MAX};
     struct mem mem = mem_for_test();
 
     for (size_t i = 0; i < sizeof lens / sizeof lens[0]; i++) {
-        struct root root = {.gen = 3, .keys = 4, .system = 5}, back = {0};
+        struct root_record root = {.gen = 3, .keys = 4, .system_items = 5}, back = {0};
         const struct store_base base = {{1}, {2}, key_of(lens[i])};
-        uint8_t at[ROOT_MAX];
+        uint8_t at[ROOT_RECORD_BYTES_MAX];
 
-        root_set_base(&root, &mem, &base);
-        const size_t len = root_encode(&root, at);
-        assert_true(root_decode((struct bytes){at, len}, &mem, &back));
+        root_record_set_base(&root, &mem, &base);
+        const size_t len = root_record_encode(&root, at);
+        assert_true(root_record_decode((struct bytes){at, len}, &mem, &back));
         assert_int_equal(back.gen, 3);
         assert_int_equal(back.keys, 4);
-        assert_int_equal(back.system, 5);
-        assert_int_equal(root_base(&back).index.v, 1);
-        assert_int_equal(root_base(&back).term.v, 2);
-        assert_true(bytes_equal(root_base(&back).extra, base.extra));
-        assert_false(root_decode((struct bytes){at, len - 1}, &mem, &back));
-        root_free(&root, &mem);
-        root_free(&back, &mem);
+        assert_int_equal(back.system_items, 5);
+        assert_int_equal(root_record_base(&back).index.v, 1);
+        assert_int_equal(root_record_base(&back).term.v, 2);
+        assert_true(bytes_equal(root_record_base(&back).extra, base.extra));
+        assert_false(root_record_decode((struct bytes){at, len - 1}, &mem, &back));
+        root_record_free(&root, &mem);
+        root_record_free(&back, &mem);
         assert_int_equal(mem.used, 0);
     }
 }
@@ -143,21 +143,21 @@ static void a_root_comes_back_as_it_was(void **state)
 static void keys_order_as_their_parts_do(void **state)
 {
     (void)state;
-    uint8_t room[SUFFIX_MAX];
-    struct ekey a, b;
+    uint8_t room[KEY_SUFFIX_MAX];
+    struct engine_key a, b;
 
-    ekey_data(&a, 1, 5, BYTES_OF("zz"));
-    ekey_data(&b, 1, 6, BYTES_OF("a"));
-    assert_true(bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0);
-    ekey_data(&a, 255, 5, BYTES_OF("z"));
-    ekey_data(&b, 256, 4, BYTES_OF("a"));
-    assert_true(bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0);
-    ekey_due(&a, 1, 255, 9, BYTES_OF("z"));
-    ekey_due(&b, 1, 256, 1, BYTES_OF("a"));
-    assert_true(bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0);
-    ekey_piece(&a, 1, 1, suffix_of(key_of(KEY_MAX), room), 255);
-    ekey_piece(&b, 1, 1, suffix_of(key_of(KEY_MAX), room), 256);
-    assert_true(bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0);
+    engine_key_for_item(&a, 1, 5, BYTES_OF("zz"));
+    engine_key_for_item(&b, 1, 6, BYTES_OF("a"));
+    assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
+    engine_key_for_item(&a, 255, 5, BYTES_OF("z"));
+    engine_key_for_item(&b, 256, 4, BYTES_OF("a"));
+    assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
+    engine_key_for_expiry(&a, 1, 255, 9, BYTES_OF("z"));
+    engine_key_for_expiry(&b, 1, 256, 1, BYTES_OF("a"));
+    assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
+    engine_key_for_piece(&a, 1, 1, engine_key_suffix(key_of(KEY_MAX), room), 255);
+    engine_key_for_piece(&b, 1, 1, engine_key_suffix(key_of(KEY_MAX), room), 256);
+    assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
     assert_true(a.len <= KV_KEY_MAX);
 }
 

@@ -23,26 +23,26 @@ static uint32_t gen_of(uint32_t n)
 
 static uint64_t place_of(uint32_t n)
 {
-    return (n + UINT64_C(1)) * ((UINT64_C(1) << KEY_PLACE_BITS) / (SAMPLE_RECORDS + 1));
+    return (n + UINT64_C(1)) * ((UINT64_C(1) << KEY_POSITION_BITS) / (SAMPLE_RECORDS + 1));
 }
 
-static struct ekey key_in(uint32_t gen, uint32_t n)
+static struct engine_key key_in(uint32_t gen, uint32_t n)
 {
     uint8_t suffix[sizeof n];
     const struct bytes name = {suffix, sizeof suffix};
-    struct ekey key;
+    struct engine_key key;
 
     store_u32be(suffix, n);
     if (n % 8 == 6)
-        ekey_piece(&key, gen, place_of(n), name, 0);
+        engine_key_for_piece(&key, gen, place_of(n), name, 0);
     else if (n % 8 == 7)
-        ekey_due(&key, gen, 1000 + n, place_of(n), name);
+        engine_key_for_expiry(&key, gen, 1000 + n, place_of(n), name);
     else
-        ekey_data(&key, gen, place_of(n), name);
+        engine_key_for_item(&key, gen, place_of(n), name);
     return key;
 }
 
-struct ekey sample_key(uint32_t n)
+struct engine_key sample_key(uint32_t n)
 {
     return key_in(gen_of(n), n);
 }
@@ -69,10 +69,10 @@ static struct bytes value_of(uint32_t n, uint32_t rounds, uint8_t room[VALUE_BYT
 
 static struct bytes root_of(uint32_t shard, uint32_t rounds)
 {
-    static uint8_t room[ROOT_MAX];
-    const struct root root = {.index = {rounds}, .term = {1}, .gen = gen_of_shard(shard)};
+    static uint8_t room[ROOT_RECORD_BYTES_MAX];
+    const struct root_record root = {.index = {rounds}, .term = {1}, .gen = gen_of_shard(shard)};
 
-    return (struct bytes){room, root_encode(&root, room)};
+    return (struct bytes){room, root_record_encode(&root, room)};
 }
 
 /* ---- writing ---- */
@@ -82,22 +82,23 @@ struct round_job {
     uint32_t round;
 };
 
-static void put(const struct kv_job *job, struct kv_txn *txn, struct ekey key, struct bytes value)
+static void put(const struct kv_job *job, struct kv_txn *txn, struct engine_key key,
+                struct bytes value)
 {
-    assert_int_equal(job->ops->put(txn, ekey_bytes(&key), value), 0);
+    assert_int_equal(job->ops->put(txn, engine_key_bytes(&key), value), 0);
 }
 
 static int write_round(struct kv_job *job, struct kv_txn *txn)
 {
     const uint32_t round = ((struct round_job *)(void *)job)->round;
     uint8_t room[VALUE_BYTES_MAX];
-    struct ekey key;
+    struct engine_key key;
 
     if (round == 0) assert_int_equal(job->ops->put(txn, BYTES_OF("I"), SAMPLE_IDENTITY), 0);
     for (uint32_t n = 0; round == 0 && n < OBSOLETE_RECORDS; n++)
         put(job, txn, key_in(SAMPLE_OBSOLETE_GEN, n), BYTES_OF("obsolete"));
     for (uint32_t shard = 0; shard < SHARDS; shard++) {
-        ekey_root(&key, (struct group_id){shard + 1});
+        engine_key_for_root(&key, (struct group_id){shard + 1});
         put(job, txn, key, root_of(shard, round + 1));
     }
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
@@ -106,11 +107,11 @@ static int write_round(struct kv_job *job, struct kv_txn *txn)
         if (exists(n, round + 1))
             put(job, txn, key, value_of(n, round + 1, room));
         else
-            assert_int_equal(job->ops->remove(txn, ekey_bytes(&key)), 0);
+            assert_int_equal(job->ops->remove(txn, engine_key_bytes(&key)), 0);
     }
     for (const char *kind = "DPT"; round == SAMPLE_ROUNDS - 1 && *kind != 0; kind++) {
-        ekey_kind(&key, *kind, SAMPLE_OBSOLETE_GEN);
-        assert_int_equal(job->ops->remove_prefix(txn, ekey_bytes(&key)), 0);
+        engine_key_for_prefix(&key, *kind, SAMPLE_OBSOLETE_GEN);
+        assert_int_equal(job->ops->remove_prefix(txn, engine_key_bytes(&key)), 0);
     }
     return 0;
 }
@@ -138,10 +139,10 @@ static void expect_covered(const struct checker *c, uint32_t n)
     const bool needs_place = sample_key(n).at[0] == 'D';
     struct bytes list = BYTES_OF("");
     struct lost_range r;
-    struct ekey key;
+    struct engine_key key;
 
-    ekey_kind(&key, 'U', gen_of(n));
-    (void)c->ops->get(c->reader, ekey_bytes(&key), &list);
+    engine_key_for_prefix(&key, 'U', gen_of(n));
+    (void)c->ops->get(c->reader, engine_key_bytes(&key), &list);
     for (struct cursor in = cursor_of(list); get_u64(&in, &r.first) && get_u64(&in, &r.last);)
         if (!needs_place || (r.first <= place_of(n) && place_of(n) <= r.last)) return;
     fail_msg("record %u is missing, and no lost range covers it", n);
@@ -162,8 +163,8 @@ static void check_lookups(struct checker *c)
     struct bytes value;
 
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
-        const struct ekey key = sample_key(n);
-        if (c->ops->get(c->reader, ekey_bytes(&key), &value)) {
+        const struct engine_key key = sample_key(n);
+        if (c->ops->get(c->reader, engine_key_bytes(&key), &value)) {
             expect_record(c, n, value);
             c->result.corrupt += kv_is_corrupt(value);
         } else if (exists(n, c->rounds)) {
@@ -177,15 +178,15 @@ static void check_lookups(struct checker *c)
 static void check_iteration(const struct checker *c, char kind, uint32_t gen)
 {
     struct bytes key, value;
-    struct ekey prefix;
+    struct engine_key prefix;
 
-    ekey_kind(&prefix, kind, gen);
-    bool more = c->ops->seek_in(c->reader, ekey_bytes(&prefix), prefix.len, &key, &value);
+    engine_key_for_prefix(&prefix, kind, gen);
+    bool more = c->ops->seek_in(c->reader, engine_key_bytes(&prefix), prefix.len, &key, &value);
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
-        const struct ekey wanted = sample_key(n);
+        const struct engine_key wanted = sample_key(n);
         if (more && c->ops->last_check(c->reader) == KV_KEY_LOST) return;
-        if (!ekey_is_of(ekey_bytes(&wanted), kind, gen)) continue;
-        if (more && bytes_equal(key, ekey_bytes(&wanted))) {
+        if (!engine_key_has_prefix(engine_key_bytes(&wanted), kind, gen)) continue;
+        if (more && bytes_equal(key, engine_key_bytes(&wanted))) {
             expect_record(c, n, value);
             c->ops->release(c->reader, NULL, 0);
             more = c->ops->next(c->reader, &key, &value);
@@ -200,11 +201,11 @@ static void check_iteration(const struct checker *c, char kind, uint32_t gen)
 static void check_roots(struct checker *c)
 {
     struct bytes value;
-    struct ekey key;
+    struct engine_key key;
 
     for (uint32_t shard = 0; shard < SHARDS; shard++) {
-        ekey_root(&key, (struct group_id){shard + 1});
-        assert_true(c->ops->get(c->reader, ekey_bytes(&key), &value));
+        engine_key_for_root(&key, (struct group_id){shard + 1});
+        assert_true(c->ops->get(c->reader, engine_key_bytes(&key), &value));
         assert_true(bytes_equal(value, root_of(shard, c->rounds)));
     }
 }

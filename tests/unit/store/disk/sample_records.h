@@ -15,7 +15,7 @@ enum { SAMPLE_RECORDS = 4000, SAMPLE_ROUNDS = 6, SAMPLE_OBSOLETE_GEN = 2 };
 #define SAMPLE_IDENTITY BYTES_OF("\x01 identity")
 
 /* Returns the key of record `n`. */
-struct ekey sample_key(uint32_t n);
+struct engine_key sample_key(uint32_t n);
 /* Commits the rounds from `first` up to, but not including, `end`. */
 void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job), uint32_t first,
                   uint32_t end);

@@ -39,30 +39,30 @@ static void what_is_not_released_stays_whole(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena a = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena a = {.pool = &grave};
     struct prng rng = prng_seed(1);
     uint32_t first = 1, last = 0;
 
     while (last < PIECES - 50) {
         for (uint64_t n = prng_range(&rng, 1, 50); n > 0; n--)
             make(&a, ++last, prng_below(&rng, prng_chance(&rng, 5) ? 600000 : 300));
-        if (prng_chance(&rng, 200)) arena_seal(&a);
+        if (prng_chance(&rng, 200)) arena_seal_chunk(&a);
         if (prng_chance(&rng, 200)) {
             first += (uint32_t)prng_below(&rng, last - first + 2);
-            arena_release(&a, first - 1);
+            arena_release_upto(&a, first - 1);
         }
         if (prng_chance(&rng, 200)) {
             const uint32_t dead = (uint32_t)prng_below(&rng, last - first + 2);
             last -= dead;
             if (dead > 0) arena_rollback(&a, pieces[last + 1].at, last);
         }
-        grave_empty(&grave, prng_chance(&rng, 500) ? UINT32_MAX : 1);
+        chunk_pool_shrink(&grave, prng_chance(&rng, 500) ? UINT32_MAX : 1);
         expect_whole(first, last);
     }
     arena_release_all(&a);
     assert_int_equal(a.bytes, 0);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(grave.bytes, 0);
     assert_int_equal(mem.used, 0);
 }
@@ -71,8 +71,8 @@ static void what_is_rolled_back_takes_no_room(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena a = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena a = {.pool = &grave};
 
     for (uint32_t i = 1; i <= 100; i++)
         make(&a, i, 50);
@@ -85,7 +85,7 @@ static void what_is_rolled_back_takes_no_room(void **state)
     }
     expect_whole(1, 100);
     arena_release_all(&a);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
@@ -93,18 +93,18 @@ static void what_is_released_is_used_again_and_given_back_in_steps(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena a = {.grave = &grave}, b = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena a = {.pool = &grave}, b = {.pool = &grave};
 
     for (uint64_t i = 1; i <= 10000; i++)
         arena_alloc(&a, 400, i);
     const uint64_t held = a.bytes;
     assert_true(held >= 4000000 && held < 5000000);
-    arena_release(&a, 10000);
+    arena_release_upto(&a, 10000);
     assert_int_equal(grave.bytes, held);
 
     const size_t used = mem.used;
-    grave_empty(&grave, 1);
+    chunk_pool_shrink(&grave, 1);
     assert_true(mem.used < used && mem.used > used / 2);
     const size_t left = mem.used;
     for (uint64_t i = 1; i <= 10000; i++)
@@ -112,7 +112,7 @@ static void what_is_released_is_used_again_and_given_back_in_steps(void **state)
     /* The second arena mostly reuses the first arena's chunks. */
     assert_true(mem.used < left + left / 2);
     arena_release_all(&b);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
@@ -122,8 +122,8 @@ static void a_small_arena_takes_no_large_chunk_of_another(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena full = {.grave = &grave}, fresh = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena full = {.pool = &grave}, fresh = {.pool = &grave};
 
     for (uint32_t i = 1; i <= PIECES; i++)
         make(&full, i, 300);
@@ -138,7 +138,7 @@ static void a_small_arena_takes_no_large_chunk_of_another(void **state)
     assert_true(grave.bytes < left);
     expect_whole(1, PIECES);
     arena_release_all(&fresh);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
@@ -146,64 +146,64 @@ static void a_map_lives_in_an_arena_and_goes_with_it(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
+    struct chunk_pool grave = {.mem = &mem};
     struct arena_mem m;
     struct prng rng = prng_seed(2);
 
     arena_mem_init(&m, &grave);
     struct omap *map = omap_new(&m.mem);
     for (int i = 0; i < 20000; i++)
-        *omap_slot(map, prng_below(&rng, 5000)) = map;
+        *omap_find_or_insert(map, prng_below(&rng, 5000)) = map;
     const uint64_t held = m.arena.bytes;
     /* Freed map nodes are reused, so the arena does not grow. */
     for (int turn = 0; turn < 5; turn++) {
         for (uint64_t key = 0; key < 5000; key++)
             omap_remove(map, key);
         for (uint64_t key = 0; key < 5000; key++)
-            *omap_slot(map, key) = map;
+            *omap_find_or_insert(map, key) = map;
     }
     omap_verify(map);
     assert_true(m.arena.bytes <= held + (64 << 10));
     arena_release_all(&m.arena);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
 /* A block is released together with the allocation that references it. The arena accounts
- * for the block's size at the time of arena_hold(), although the block may grow later. */
+ * for the block's size at the time of arena_ref_block(), although the block may grow later. */
 static void a_block_is_held_as_long_as_its_piece(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena a = {.grave = &grave};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena a = {.pool = &grave};
     struct block *blocks[4];
     void *third = NULL;
 
     for (uint64_t i = 0; i < 4; i++) {
         struct buf bytes = buf_new(&mem);
         buf_put(&bytes, "some bytes", 10);
-        blocks[i] = block_take(&bytes);
+        blocks[i] = block_from_buf(&bytes);
         void *piece = arena_alloc(&a, 16, i + 1);
         if (i == 2) third = piece;
-        arena_hold(&a, blocks[i], i + 1);
+        arena_ref_block(&a, blocks[i], i + 1);
         buf_put(&blocks[i]->bytes, "and more", 8);
         block_unref(blocks[i]);
     }
     const uint64_t before = a.bytes;
-    arena_release(&a, 1);
+    arena_release_upto(&a, 1);
     assert_int_equal(a.bytes, before - 10);
     arena_rollback(&a, third, 2);
     assert_int_equal(a.bytes, before - 30);
     assert_true(bytes_equal(buf_bytes(&blocks[1]->bytes), BYTES_OF("some bytesand more")));
     struct buf bytes = buf_new(&mem);
     buf_put(&bytes, "another", 7);
-    struct block *another = block_take(&bytes);
-    arena_hold(&a, another, 2);
+    struct block *another = block_from_buf(&bytes);
+    arena_ref_block(&a, another, 2);
     block_unref(another);
     arena_release_all(&a);
     assert_int_equal(a.bytes, 0);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 

@@ -11,7 +11,7 @@
 #include "store/memory/index.h"
 
 /* KEYS is large enough for more than 2^16 buckets, from which size the index splits
- * buckets by their tags (TAG_FROM in index.c). */
+ * buckets by their tags (TAG_FIRST_BIT in index.c). */
 enum { KEYS = 500000, STEPS = 2000000 };
 
 /* Returns a new version of `key`. In every thousand keys, two have the same place (hash),
@@ -24,26 +24,26 @@ static struct node *version_new(struct arena *arena, uint32_t key, uint32_t vers
     const uint64_t place = key % 1000 == 1 ? key - 1 : key;
 
     return node_new(arena, 0,
-                    &(struct node_content){.what = NODE_RECORD,
-                                           .place = place * 0x9E3779B97F4A7C15 >> 2,
+                    &(struct node_content){.kind = NODE_RECORD,
+                                           .position = place * 0x9E3779B97F4A7C15 >> 2,
                                            .key = at,
                                            .type = ITEM_STRING,
-                                           .change = {version}});
+                                           .changed_at_index = {version}});
 }
 
-static struct node *find(const struct index *x, const struct node *like)
+static struct node *find(const struct hash_index *x, const struct node *like)
 {
-    const uint64_t *entry = index_find(x, like->place, node_key(like));
-    return entry != NULL ? index_node(entry) : NULL;
+    const uint64_t *entry = hash_index_find(x, like->position, node_key(like));
+    return entry != NULL ? hash_index_entry_node(entry) : NULL;
 }
 
 static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test(), own = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena arena = {.grave = &grave}, probes = {.grave = &grave};
-    struct index index = {.mem = &own};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena arena = {.pool = &grave}, probes = {.pool = &grave};
+    struct hash_index index = {.mem = &own};
     struct prng rng = prng_seed(3);
     struct node **newest = calloc(KEYS, sizeof *newest);
     uint64_t living = 0;
@@ -53,40 +53,40 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
         const struct node *probe = version_new(&probes, key, i);
 
         assert_ptr_equal(find(&index, probe), newest[key]);
-        index_prefetch(&index, probe->place);
-        index_prefetch_nodes(&index, &probe->place, 1);
+        hash_index_prefetch_bucket(&index, probe->position);
+        hash_index_prefetch_nodes(&index, &probe->position, 1);
         if (newest[key] == NULL) {
             newest[key] = version_new(&arena, key, i);
-            index_add(&index, newest[key]);
+            hash_index_add(&index, newest[key]);
             living++;
         } else if (prng_chance(&rng, 300)) {
-            index_remove(&index, index_entry(&index, newest[key]));
+            hash_index_remove(&index, hash_index_find_node(&index, newest[key]));
             newest[key] = NULL;
             living--;
         } else {
             struct node *n = version_new(&arena, key, i);
-            index_replace(index_find(&index, n->place, node_key(n)), n);
-            assert_null(index_entry(&index, newest[key]));
+            hash_index_replace(hash_index_find(&index, n->position, node_key(n)), n);
+            assert_null(hash_index_find_node(&index, newest[key]));
             newest[key] = n;
         }
-        arena_rewind(&probes);
+        arena_reset(&probes);
     }
-    assert_int_equal(index.used, living);
+    assert_int_equal(index.n_entries, living);
     assert_true(own.used < living * 16);
     for (uint32_t key = 0; key < KEYS; key++) {
         assert_ptr_equal(find(&index, version_new(&probes, key, 0)), newest[key]);
-        arena_rewind(&probes);
+        arena_reset(&probes);
     }
 
     /* Freeing in steps returns memory before the last step. */
     const uint64_t before = own.used;
-    assert_true(index_free_some(&index, index.sets - 1000) > 0);
+    assert_true(hash_index_free_buckets(&index, index.n_buckets - 1000) > 0);
     assert_in_range(own.used, 1, before / 50);
-    index_clear(&index);
+    hash_index_clear(&index);
     assert_null(find(&index, version_new(&probes, 0, 0)));
     arena_release_all(&arena);
     arena_release_all(&probes);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
     assert_int_equal(own.used, 0);
     free(newest);

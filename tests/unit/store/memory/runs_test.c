@@ -26,21 +26,21 @@ static int compare(const void *a, const void *b)
     return the_greater_first(NULL, x->number, y->number);
 }
 
-static void expect_same(const struct runs *r, const struct runs_item *sorted, uint32_t n,
+static void expect_same(const struct sorted_runs *r, const struct runs_item *sorted, uint32_t n,
                         uint64_t from)
 {
     /* The search hint is kept between calls, so it is often stale. */
-    static struct runs_walk near;
-    struct runs_walk walk = near = runs_from(r, from, &near);
+    static struct runs_iter near;
+    struct runs_iter walk = near = runs_iter_from(r, from, &near);
     struct runs_item item;
 
     for (uint32_t i = 0; i < n; i++) {
         if (sorted[i].key < from) continue;
-        assert_true(runs_next(r, &walk, &item));
+        assert_true(runs_iter_next(r, &walk, &item));
         assert_int_equal(item.key, sorted[i].key);
         assert_int_equal(item.number, sorted[i].number);
     }
-    assert_false(runs_next(r, &walk, &item));
+    assert_false(runs_iter_next(r, &walk, &item));
 }
 
 /* Covers keys from 64 bits down to a single bit, added in batches of one to thousands. */
@@ -53,7 +53,7 @@ static void they_are_in_order_however_they_came(void **state)
     struct runs_item *batch = malloc(MOST * sizeof *batch);
 
     for (uint32_t round = 0; round < 60; round += unit_is_quick() ? 14 : 1) {
-        struct runs r = {.mem = &mem, .tie = the_greater_first};
+        struct sorted_runs r = {.mem = &mem, .compare_tied = the_greater_first};
         const uint32_t shift = (uint32_t)prng_below(&rng, 64);
         uint32_t n = 0;
 
@@ -64,7 +64,7 @@ static void they_are_in_order_however_they_came(void **state)
             for (uint32_t i = 0; i < len; i++)
                 batch[i] = sorted[n + i] = (struct runs_item){prng_next(&rng) >> shift, n + i};
             n += len;
-            runs_add(&r, batch, len);
+            runs_add_batch(&r, batch, len);
         }
         qsort(sorted, n, sizeof *sorted, compare);
         expect_same(&r, sorted, n, 0);

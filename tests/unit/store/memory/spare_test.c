@@ -12,7 +12,7 @@ static struct node *node_of(struct arena *arena, size_t value_len)
     static const uint8_t value[1000];
 
     return node_new(arena, 0,
-                    &(struct node_content){.what = NODE_RECORD,
+                    &(struct node_content){.kind = NODE_RECORD,
                                            .key = {value, 8},
                                            .value = {value, value_len},
                                            .type = ITEM_STRING});
@@ -22,32 +22,32 @@ static void a_place_is_taken_once_and_only_when_nobody_reads_it(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena arena = {.grave = &grave};
-    struct spares spares = {.mem = &mem};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena arena = {.pool = &grave};
+    struct node_free_lists spares = {.mem = &mem};
 
     for (uint32_t i = 0; i < NODES; i++)
-        spares_put(&spares, node_of(&arena, 100));
+        free_lists_add(&spares, node_of(&arena, 100));
     const size_t size = node_size(node_of(&arena, 100));
-    assert_null(spares_take(&spares, size));
-    spares_release(&spares);
+    assert_null(free_lists_pop(&spares, size));
+    free_lists_allow_reuse(&spares);
     struct node *late = node_of(&arena, 100);
-    spares_put(&spares, late);
+    free_lists_add(&spares, late);
 
     for (uint32_t i = 0; i < NODES; i++) {
-        struct node *n = spares_take(&spares, size);
+        struct node *n = free_lists_pop(&spares, size);
         assert_non_null(n);
         assert_ptr_not_equal(n, late);
-        assert_false(n->found);
-        n->found = true;
+        assert_false(n->is_recently_used);
+        n->is_recently_used = true;
     }
-    assert_null(spares_take(&spares, size));
-    spares_release(&spares);
-    assert_ptr_equal(spares_take(&spares, size), late);
+    assert_null(free_lists_pop(&spares, size));
+    free_lists_allow_reuse(&spares);
+    assert_ptr_equal(free_lists_pop(&spares, size), late);
 
-    spares_forget(&spares);
+    free_lists_clear(&spares);
     arena_release_all(&arena);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
@@ -55,21 +55,21 @@ static void a_place_of_another_size_is_not_taken(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct grave grave = {.mem = &mem};
-    struct arena arena = {.grave = &grave};
-    struct spares spares = {.mem = &mem};
+    struct chunk_pool grave = {.mem = &mem};
+    struct arena arena = {.pool = &grave};
+    struct node_free_lists spares = {.mem = &mem};
     const size_t size = node_size(node_of(&arena, 100));
 
     /* The first node has a different size but belongs to the same free list. */
-    spares_put(&spares, node_of(&arena, 100 + SPARE_KINDS * arena_round(1)));
-    spares_put(&spares, node_of(&arena, 300));
-    spares_release(&spares);
-    assert_null(spares_take(&spares, size));
+    free_lists_add(&spares, node_of(&arena, 100 + FREE_LIST_COUNT * arena_aligned_size(1)));
+    free_lists_add(&spares, node_of(&arena, 300));
+    free_lists_allow_reuse(&spares);
+    assert_null(free_lists_pop(&spares, size));
 
-    spares_forget(&spares);
-    assert_null(spares_take(&spares, size));
+    free_lists_clear(&spares);
+    assert_null(free_lists_pop(&spares, size));
     arena_release_all(&arena);
-    grave_empty(&grave, UINT32_MAX);
+    chunk_pool_shrink(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 

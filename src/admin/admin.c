@@ -54,7 +54,7 @@ bool admin_is_up(const struct server *s, struct server_id id)
 void admin_address_of(const struct server *s, struct server_id id, struct address *out)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
-    const struct meta_text *text = server == NULL ? NULL : &server->client;
+    const struct meta_text *text = server == NULL ? NULL : &server->client_address;
 
     admin_address((struct bytes){text == NULL ? NULL : (const uint8_t *)text->at,
                                  text == NULL ? 0 : text->len},
@@ -63,8 +63,8 @@ void admin_address_of(const struct server *s, struct server_id id, struct addres
 
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, BYTES_OF("default"));
-    return k == NULL ? NULL : meta_shard_of(&s->meta, k->id, i);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
+    return k == NULL ? NULL : meta_keyspace_shard_at(&s->meta, k->id, i);
 }
 
 struct server_id admin_master(const struct server *s, const struct meta_shard *shard)
@@ -77,7 +77,8 @@ struct server_id admin_master(const struct server *s, const struct meta_shard *s
         if (guess.v != 0) return guess;
     }
     if (leader.v != 0 && admin_is_up(s, leader)) return leader;
-    if (shard->lead.v != 0 && admin_is_up(s, shard->lead)) return shard->lead;
+    if (shard->preferred_leader.v != 0 && admin_is_up(s, shard->preferred_leader))
+        return shard->preferred_leader;
     if (admin_members_up(s, shard, up) > 0) return up[0];
     return leader.v != 0 || shard->n_voters == 0 ? leader : shard->voters[0];
 }
@@ -118,13 +119,13 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
     *position = 0;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct shard *shard = s->all_groups[i]->shard;
-        struct raft_peer peer;
+        struct raft_peer_status peer;
         if (shard == NULL) continue;
-        const uint64_t applied = shard_applied(shard).v;
+        const uint64_t applied = shard_applied_index(shard).v;
         *position += applied;
-        for (uint32_t p = 0; raft_peer(shard_raft(shard), p, &peer); p++)
+        for (uint32_t p = 0; raft_get_peer_status(shard_raft(shard), p, &peer); p++)
             if (peer.match.v < applied)
-                all[meta_server_place(m, peer.id)].behind += applied - peer.match.v;
+                all[meta_server_index(m, peer.id)].behind += applied - peer.match.v;
     }
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;

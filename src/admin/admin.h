@@ -163,7 +163,8 @@ void admin_sentinel(struct server *s, const struct command *command, const struc
 /* Executes a LATENCY subcommand (latency.c). */
 void admin_latency(struct server *s, const struct command *command, const struct bytes *args,
                    uint32_t n_args, struct reply *r);
-/* Returns a server's state as SERVER LIST shows it. `held` comes from meta_held(). */
+/* Returns a server's state as SERVER LIST shows it. `held` comes from
+ * meta_count_server_replicas(). */
 const char *admin_server_state(const struct meta_server *server, uint32_t held);
 /* Executes SERVER LIST (servers.c). */
 void admin_servers(struct server *s, struct reply *r);

@@ -144,7 +144,7 @@ static void count_voters(struct assessment *a, const struct raft_health *local,
                          const struct server_id *ids, uint32_t n, const struct raft_rules *rules,
                          struct tally *t)
 {
-    const uint32_t needed = a->multi ? 1 : quorum_needed(rules, n);
+    const uint32_t needed = a->multi ? 1 : quorum_to_stay_available(rules, n);
     uint32_t responding = 0, working = 0, healthy = 0;
     bool any_broken_link = false;
 
@@ -159,7 +159,7 @@ static void count_voters(struct assessment *a, const struct raft_health *local,
         t->any_refuses |= v->responds && refuses;
         any_broken_link |= v->has_broken_link;
     }
-    t->can_write &= working >= (a->multi ? 1 : quorum_with_leader(rules, n));
+    t->can_write &= working >= (a->multi ? 1 : quorum_to_accept_writes(rules, n));
     t->can_elect &= working >= needed;
     t->responds &= responding >= (a->multi ? 1 : quorum_to_commit(rules, n));
     t->responding = responding;
@@ -183,7 +183,7 @@ static struct tally count_members(struct assessment *a, const struct meta_shard 
         if (c->n_old > 0) count_voters(a, local, c->old, c->n_old, &c->old_rules, &t);
         return t;
     }
-    const struct raft_rules rules = meta_rules(a->policy, shard->n_voters);
+    const struct raft_rules rules = meta_raft_rules(a->policy, shard->n_voters);
     count_voters(a, local, shard->voters, shard->n_voters, &rules, &t);
     if (a->paxos && !shard->settled && shard->n_old > 0)
         count_voters(a, local, shard->old, shard->n_old, &rules, &t);
@@ -194,10 +194,10 @@ static struct tally count_members(struct assessment *a, const struct meta_shard 
  * for, as with FAILOVER manual. */
 static bool has_learners(struct assessment *a, const struct meta_shard *shard)
 {
-    const struct raft_rules rules = meta_rules(a->policy, shard->n_voters);
+    const struct raft_rules rules = meta_raft_rules(a->policy, shard->n_voters);
     uint32_t n = 0;
 
-    if (shard->n_voters > 1 || !rules.early) return true;
+    if (shard->n_voters > 1 || !rules.replies_before_commit) return true;
     for (uint32_t i = 0; i < shard->n_learners; i++) {
         const struct server_view *v = view_of(a, shard->learners[i]);
         n += v->responds && !v->log_full;
@@ -231,7 +231,7 @@ static const char *write_failure(struct assessment *a, const struct meta_shard *
     if (refusal != NULL) return refusal;
     if (local != NULL && local->config->n_voters == 1 &&
         local->config->voters[0].v == a->server->identity.server.v) {
-        if (local->needs_repair) return refusal_text(SHARD_DAMAGED);
+        if (local->needs_repair) return refusal_text(SHARD_LOG_CORRUPT);
         if (local->disk_stuck) return "the disk of this server does not respond";
     }
     if (!t->responds) return "no quorum";
@@ -340,7 +340,7 @@ static bool assess_batch(struct assessment *a, uint32_t keyspace, uint32_t first
     uint32_t n = 0;
 
     for (; n < BATCH_SHARDS; n++) {
-        shards[n] = meta_shard_of(&a->server->meta, keyspace, first + n);
+        shards[n] = meta_keyspace_shard_at(&a->server->meta, keyspace, first + n);
         if (shards[n] == NULL) break;
         mem_prefetch(&shards[n]->group);
         mem_prefetch(shards[n]->voters);
@@ -370,12 +370,13 @@ static bool policy_tolerates_failure(const struct assessment *a)
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *server = m->servers[i];
         const bool may_vote = p == NULL || p->n_regions == 0 ||
-                              regions_row_votes(p, regions_row(p, meta_region_of(m, server->id)));
+                              regions_row_can_vote(
+                                  p, regions_find_row(p, meta_server_region(m, server->id)));
         servers += server->state == SERVER_ACTIVE && may_vote;
     }
-    const uint32_t n = place_voters(servers, p != NULL ? p->replicas : 3, a->multi);
-    const struct raft_rules rules = meta_rules(p, n);
-    return n > (a->multi ? 1 : quorum_needed(&rules, n));
+    const uint32_t n = placement_voter_count(servers, p != NULL ? p->replicas : 3, a->multi);
+    const struct raft_rules rules = meta_raft_rules(p, n);
+    return n > (a->multi ? 1 : quorum_to_stay_available(&rules, n));
 }
 
 /* Returns why the server is not in service, whatever the state of its shards, or NULL. */

@@ -155,7 +155,7 @@ static void give(struct server *s, struct backup *b, const struct backup_part *p
 
 void backup_reply_no_export(struct shard *shard, struct reply *r)
 {
-    if (shard_reshard_final(shard).v != 0)
+    if (shard_reshard_final_index(shard).v != 0)
         reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
                        "that SHARD LIST shows now");
     else
@@ -168,7 +168,7 @@ static void open_part(struct server *s, struct begin *w, struct backup_part *p)
     struct shard *shard = server_group_state_find(s, w->group)->shard;
     struct reply r = {&w->task.answer->bytes, w->task.resp};
 
-    p->copy = shard_export(shard);
+    p->copy = shard_open_export(shard);
     if (p->copy == NULL) {
         backup_reply_no_export(shard, &r);
         return;
@@ -194,10 +194,10 @@ static bool is_written(struct server *s, struct begin *w)
         open_part(s, w, &part);
         return true;
     }
-    if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns) return false;
+    if (shard_applied_index(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns) return false;
     w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * NS_PER_MS;
-    if (shard_busy(gs->shard)) return false;
-    shard_want_checkpoint(gs->shard);
+    if (shard_has_storage_job(gs->shard)) return false;
+    shard_request_checkpoint(gs->shard);
     group_state_touch(s, gs);
     return false;
 }
@@ -214,7 +214,7 @@ static bool is_complete(struct server *s, struct begin *w)
         return true;
     if (!shard_has_caught_up(gs->shard, w->catches_up_to)) return false;
     w->catches_up_to.ns = 0;
-    w->wanted = shard_status(gs->shard).last;
+    w->wanted = shard_raft_status(gs->shard).last;
     return true;
 }
 
@@ -267,7 +267,7 @@ static void moved(struct server *s, struct client_ctx *c, const struct meta_shar
         client_ctx_error_code(s, c, ERROR_NOLEADER);
         return;
     }
-    snprintf(text, sizeof text, "MOVED %u %s", shard->slot_first, server->client.at);
+    snprintf(text, sizeof text, "MOVED %u %s", shard->slot_first, server->client_address.at);
     client_ctx_error(s, c, text);
 }
 
@@ -316,7 +316,8 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
 
     /* BACKUP FIX opened a reader for this shard, but the shard's keyspace has been
      * dropped since. The reader of a shard that a resharding has replaced stays valid. */
-    if (fixed.copy != NULL && !is_known(s, group) && meta_reshard_successor(&s->meta, group) == 0) {
+    if (fixed.copy != NULL && !is_known(s, group) &&
+        meta_reshard_successor_keyspace(&s->meta, group) == 0) {
         store_export_close(fixed.copy);
         fixed.copy = NULL;
     }
@@ -340,7 +341,7 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
                                           .too_late = begin_too_late,
                                           .end = begin_end};
     struct begin *w = task_new(s, c, &kind);
-    const struct raft_info info = shard_status(server_group_state_find(s, group)->shard);
+    const struct raft_info info = shard_raft_status(server_group_state_find(s, group)->shard);
 
     w->group = group;
     w->term = info.term;

@@ -74,7 +74,7 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
 /* Executes BACKUP FIX, which freezes the state of the shards that BACKUP HOLD has paused,
  * and opens a reader of that state for each shard. */
 void backup_fix(struct server *s, struct client_ctx *c);
-/* Replies with the reason why shard_export() has failed for the shard. */
+/* Replies with the reason why shard_open_export() has failed for the shard. */
 void backup_reply_no_export(struct shard *shard, struct reply *r);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */

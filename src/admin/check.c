@@ -114,12 +114,12 @@ static struct checked_shard *shard_begin_check(struct server *s, const struct me
 {
     struct meta_target target;
 
-    meta_target_of(&s->meta, record, &target);
+    meta_get_target_members(&s->meta, record, &target);
     const uint32_t members = target.n_voters + target.n_learners;
     const uint32_t n = members + record->n_withdrawn;
     struct checked_shard *c = mem_alloc_zeroed(s->mem, sizeof *c + n * sizeof *c->replicas);
     c->group = record->group;
-    c->compares = !meta_has_sites(&s->meta, record);
+    c->compares = !meta_shard_is_leaderless(&s->meta, record);
     for (uint32_t i = 0; i < n; i++)
         c->replicas[c->n++] = (struct checked_replica){
             .server = i < target.n_voters ? target.voters[i]
@@ -282,7 +282,7 @@ static bool check_step(struct server *s, struct task *t)
             put_rows(s, k, *c);
             shard_end_check(s, c);
         }
-        const struct meta_shard *next = meta_shard_of(&s->meta, k->keyspace, k->next);
+        const struct meta_shard *next = meta_keyspace_shard_at(&s->meta, k->keyspace, k->next);
         if (*c == NULL && next != NULL) {
             *c = shard_begin_check(s, next);
             k->next++;
@@ -307,7 +307,7 @@ static void check_end(struct server *s, struct task *t)
 
 void admin_check(struct server *s, struct client_ctx *c, struct bytes name)
 {
-    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL && !bytes_equal(name, bytes_of_str(HEALTH_META_NAME))) {
         client_ctx_error_code(s, c, ERROR_NOKEYSPACE);

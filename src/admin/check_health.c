@@ -55,7 +55,7 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
     for (uint32_t i = 0; i < g->n_parts; i++) {
         const struct gather_part *part = &g->parts[i];
         const struct report_row *row = gather_row(part, shard->group);
-        if (part->state != PART_ANSWERED && meta_server_has(shard, part->server))
+        if (part->state != PART_ANSWERED && meta_shard_has_member(shard, part->server))
             t.unreachable = part->server;
         if (row == NULL) continue;
         const enum integrity_state state = integrity_of_problem(row->problem);
@@ -111,8 +111,8 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
         snprintf(h->help, sizeof h->help, "restore a backup; see docs/operations/integrity.md");
-    } else if (t.corrupt > 1 && meta_has_sites(&s->meta, shard) &&
-               !meta_has_acceptors(&s->meta, shard)) {
+    } else if (t.corrupt > 1 && meta_shard_is_leaderless(&s->meta, shard) &&
+               !meta_shard_is_paxos(&s->meta, shard)) {
         snprintf(h->help, sizeof h->help,
                  "reduce the keyspace to one replica and write the corrupt keys again, or "
                  "restore a backup; see docs/operations/integrity.md");

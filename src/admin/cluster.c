@@ -108,7 +108,7 @@ static void node(const struct slot_map *t, const struct meta_server *server,
     node_slots(t, server->id, &slots);
     const bool replica = !t->is_divided && slots.len == 0 && server->id.v != master.v;
     admin_address_of(s, server->id, &client);
-    admin_address(meta_text_bytes(&server->peer), &peer);
+    admin_address(meta_text_bytes(&server->peer_address), &peer);
     admin_node_id(s, server->id, id);
     if (replica) admin_node_id(s, master, its_master);
     const char *host = with_name ? server->name.at : is_host_name(client.host) ? client.host : "";
@@ -170,7 +170,7 @@ static void info(const struct slot_map *t, struct reply *r)
              "cluster_my_epoch:%llu\r\ncluster_feature_level:%u\r\n",
              led == slots && slots > 0 ? "ok" : "fail", slots, led, slots - led, s->meta.n_servers,
              t->is_divided ? slot_map_masters(t) : led > 0, (unsigned long long)epoch(t),
-             (unsigned long long)epoch(t), s->meta.cluster.feature);
+             (unsigned long long)epoch(t), s->meta.cluster.feature_level);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
 }
@@ -223,12 +223,12 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
                           struct server_id id)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     if (gs == NULL || gs->shard == NULL) return 0;
-    if (id.v != s->identity.server.v && raft_peer_of(shard_raft(gs->shard), id, &peer))
+    if (id.v != s->identity.server.v && raft_find_peer_status(shard_raft(gs->shard), id, &peer))
         return peer.match.v;
-    return shard_applied(gs->shard).v;
+    return shard_applied_index(gs->shard).v;
 }
 
 /* Writes the CLUSTER SHARDS entry of server `id` for the hash slot range `part`. Under

@@ -44,7 +44,7 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
     if (s->wal != NULL) wal_set_keep_bytes(s->wal, s->config.limits.wal_keep_bytes);
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL)
-            shard_set_log_keep(s->all_groups[i]->shard, s->config.limits.wal_keep_bytes);
+            shard_set_log_keep_bytes(s->all_groups[i]->shard, s->config.limits.wal_keep_bytes);
 }
 
 /* ---- GET ---- */
@@ -339,9 +339,9 @@ static bool may_change_policy(const struct server *s, struct set_needs needs, st
         refuse(r, name,
                "the policy cannot be set together with a setting that reloads "
                "files; use two commands");
-    else if (!s->meta.founded)
+    else if (!s->meta.has_cluster)
         refuse(r, name, "this server does not belong to a cluster yet; try again later");
-    else if (s->meta.cluster.feature < META_FEATURE_EVICT)
+    else if (s->meta.cluster.feature_level < META_FEATURE_EVICT)
         refuse(r, name,
                "eviction is not available until all servers run a version that "
                "supports it");

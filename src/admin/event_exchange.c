@@ -33,7 +33,8 @@ static bool send(struct server *s, struct server_id to, enum report_kind kind, s
 
 static void put_event(const struct server *s, const struct cluster_event *e, struct buf *out)
 {
-    if (e->kind == CLUSTER_EVENT_SIDE_EFFECT && s->meta.cluster.feature < META_FEATURE_WARNINGS)
+    if (e->kind == CLUSTER_EVENT_SIDE_EFFECT &&
+        s->meta.cluster.feature_level < META_FEATURE_WARNINGS)
         return;
     status_record_put(out, &(struct status_record){.kind = STATUS_RECORD_EVENT,
                                                    .as.event = {

@@ -26,7 +26,7 @@ static uint64_t evicted_by(const struct server *s, const struct gather_part *par
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         const struct report_row *row = gather_row(part, shard->group);
         if (row != NULL && row->has_usage) return row->usage.evicted;
     }
@@ -40,7 +40,7 @@ struct keyspace_usage keyspace_usage_of(const struct server *s, const struct gat
     struct keyspace_usage u = {.is_known = true};
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         const struct report_row *row = best_row(g, shard->group);
         u.is_known = u.is_known && row != NULL;
         if (row == NULL) continue;
@@ -64,7 +64,7 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
     }
     const struct keyspace_usage u = keyspace_usage_of(s, g, k->id);
     const struct mirror_summary mirror = mirror_summary_of(s, g, k->id);
-    const bool has_usage = policy_limits_data(&k->policy);
+    const bool has_usage = policy_has_memory_options(&k->policy);
     const bool has_mirror = mirror.worst.state != MIRROR_NONE;
     keyspace_info_reply(s, meta_text_bytes(&k->name),
                         (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
@@ -78,9 +78,9 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
 
 bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
 
-    if (k == NULL || (!policy_limits_data(&k->policy) && !k->policy.mirror)) return false;
+    if (k == NULL || (!policy_has_memory_options(&k->policy) && !k->policy.mirror)) return false;
     gather_ask(s, c, REPORT_GET_REPLICAS, k->id, reply_info);
     return true;
 }

@@ -21,7 +21,7 @@ enum { NAMES_SHOWN = 3, NAMES_TEXT = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
 static bool is_unrepairable(struct bytes problem)
 {
-    return problem.len > 0 && refusal_of_text(problem) == SHARD_DAMAGED;
+    return problem.len > 0 && refusal_of_text(problem) == SHARD_LOG_CORRUPT;
 }
 
 static bool is_removal_wait(struct bytes problem)
@@ -139,7 +139,7 @@ static void look_at_set(struct shard_view *a, const struct server_id *ids, uint3
 
     with.voters.n = with.unreachable.n = with.impaired.n = 0;
     with.rules = *rules;
-    with.need = a->has_sites && !a->agree ? 1 : quorum_needed(rules, n);
+    with.need = a->has_sites && !a->agree ? 1 : quorum_to_stay_available(rules, n);
     for (uint32_t i = 0; i < n && i < META_REPLICAS_MAX; i++)
         with.voters.all[with.voters.n++] = ids[i];
     sort_voters(&with);
@@ -167,19 +167,19 @@ static void look_at_members(struct server *s, const struct gather *g,
 
     *a = (struct shard_view){.server = s, .gather = g, .shard = shard};
     a->keyspace = meta_keyspace(&s->meta, shard->keyspace);
-    a->has_sites = meta_has_sites(&s->meta, shard);
-    a->agree = meta_has_acceptors(&s->meta, shard);
+    a->has_sites = meta_shard_is_leaderless(&s->meta, shard);
+    a->agree = meta_shard_is_paxos(&s->meta, shard);
     a->is_flawed = shard->n_withdrawn > 0;
     find_leader(a);
-    if (group_state_replica(gs) != NULL && !a->has_sites) info = shard_status(gs->shard);
+    if (group_state_replica(gs) != NULL && !a->has_sites) info = shard_raft_status(gs->shard);
     if (info.config.n_voters > 0) {
         look_at_set(a, info.config.voters, info.config.n_voters, &info.config.rules);
         if (info.config.n_old > 0)
             look_at_set(a, info.config.old, info.config.n_old, &info.config.old_rules);
         return;
     }
-    const struct raft_rules rules = meta_rules(a->keyspace == NULL ? NULL : &a->keyspace->policy,
-                                               shard->n_voters);
+    const struct raft_rules rules = meta_raft_rules(
+        a->keyspace == NULL ? NULL : &a->keyspace->policy, shard->n_voters);
     look_at_set(a, shard->voters, shard->n_voters, &rules);
     if (a->agree && !shard->settled && shard->n_old > 0)
         look_at_set(a, shard->old, shard->n_old, &rules);
@@ -249,7 +249,7 @@ static void say_cut_off(const struct shard_view *a, struct health *h)
         "start the servers that are down; if they are running, fix the network or query "
         "another server (sennit status --server %s); if their data is permanently lost, "
         "see sennit recover --help",
-        server == NULL ? "HOST:PORT" : server->client.at);
+        server == NULL ? "HOST:PORT" : server->client_address.at);
 }
 
 static void say_missing(const struct shard_view *a, struct health *h)
@@ -283,7 +283,7 @@ static const char *standby_region(const struct shard_view *a)
         const char *region = a->keyspace->policy.regions[row].name;
         for (uint32_t i = 0; i < a->shard->n_learners; i++)
             if (row_at(a, a->shard->learners[i]) != NULL &&
-                bytes_equal(meta_region_of(&a->server->meta, a->shard->learners[i]),
+                bytes_equal(meta_server_region(&a->server->meta, a->shard->learners[i]),
                             bytes_of_str(region)))
                 return region;
     }
@@ -440,7 +440,7 @@ static struct bytes refusal_of(const struct shard_view *a)
     if (a->lead == NULL || a->has_sites || obstacle_of(a->lead).len > 0 || a->voters.n == 1 ||
         a->voters.n - a->unreachable.n >= quorum_to_acknowledge(&a->rules, a->voters.n))
         return a->lead == NULL ? BYTES_OF("") : obstacle_of(a->lead);
-    return bytes_of_str(refusal_text(SHARD_LONELY));
+    return bytes_of_str(refusal_text(SHARD_TOO_FEW_REPLICAS));
 }
 
 /* Returns whether enough MODE paxos replicas replied for a read. A replica that cannot
@@ -541,14 +541,14 @@ static struct remedy remedy_for(const struct shard_view *a, const struct health_
     const enum shard_refusal cause = refusal_of_text(refuses ? a->refusal : a->impairment);
     struct remedy r = {.servers = {{refuses ? a->leader : a->impaired.all[0]}, 1}};
 
-    if (cause == SHARD_DAMAGED) {
+    if (cause == SHARD_LOG_CORRUPT) {
         r.kind = REMEDY_EXPLAIN_RECOVER;
     } else if (cause == SHARD_NO_MEMORY && (refuses || a->unreachable.n == 0)) {
         r.kind = REMEDY_RAISE_MEMORY;
         for (uint32_t i = 0; i < a->voters.n && r.servers.n < META_REPLICAS_MAX; i++)
             if (a->voters.all[i].v != r.servers.all[0].v && has_answered(a, a->voters.all[i]))
                 r.servers.all[r.servers.n++] = a->voters.all[i];
-    } else if (cause == SHARD_NO_ROOM && (refuses || a->unreachable.n == 0)) {
+    } else if (cause == SHARD_DISK_FULL && (refuses || a->unreachable.n == 0)) {
         r.kind = REMEDY_SHOW_DISK;
     } else if (a->unreachable.n > 0 && (a->lead != NULL || able(a) < a->need)) {
         r = (struct remedy){REMEDY_START, a->unreachable};
@@ -619,7 +619,8 @@ static void advise_on_spare_server(struct server *s, const struct gather *g, str
     for (uint32_t i = 1; i < g->n_parts; i++) {
         const struct meta_server *server = meta_server(&s->meta, g->parts[i].server);
         if (server == NULL || server->state != SERVER_ACTIVE ||
-            g->parts[i].state == PART_ANSWERED || meta_held(&s->meta, server->id) > 0)
+            g->parts[i].state == PART_ANSWERED ||
+            meta_count_server_replicas(&s->meta, server->id) > 0)
             continue;
         const struct instant heard = peer_heard(s, server->id);
         const bool is_gone = s->now.ns >= (heard.ns != 0 ? heard.ns : s->started.ns) +
@@ -652,11 +653,11 @@ struct health health_of_keyspace(struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k)
 {
     const uint32_t id = k == NULL ? 0 : k->id;
-    const struct meta_shard *shard, *worst = meta_shard_of(&s->meta, id, 0);
+    const struct meta_shard *shard, *worst = meta_keyspace_shard_at(&s->meta, id, 0);
     struct health_row worst_row = {.level = HEALTH_WELL};
 
-    if (meta_shard_of(&s->meta, id, 1) == NULL) return describe_keyspace(s, g, k, worst);
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, id, i)) != NULL; i++) {
+    if (meta_keyspace_shard_at(&s->meta, id, 1) == NULL) return describe_keyspace(s, g, k, worst);
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, id, i)) != NULL; i++) {
         struct broken_link weakest;
         struct shard_view a;
         const struct health_row row = rate_shard(s, g, shard, &a, &weakest);

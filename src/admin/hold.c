@@ -26,18 +26,18 @@ static struct shard *shard_of(const struct server *s, const struct backup_part *
     return group_state_replica(server_group_state_find(s, p->group));
 }
 
-static enum hold_state held(const struct server *s, const struct backup *b, uint32_t i)
+static enum backup_hold_state held(const struct server *s, const struct backup *b, uint32_t i)
 {
     const struct shard *shard = shard_of(s, &b->parts[i]);
 
-    return shard == NULL ? HOLD_NONE : shard_held(shard, b->client_ctx->number);
+    return shard == NULL ? HOLD_NONE : shard_backup_hold_state(shard, b->client_ctx->number);
 }
 
 void backup_let_go(struct server *s, struct backup *b)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        if (held(s, b, i) != HOLD_NONE) shard_let_go(shard_of(s, p), b->client_ctx->number);
+        if (held(s, b, i) != HOLD_NONE) shard_backup_release(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) store_export_close(p->copy);
         p->copy = NULL;
     }
@@ -70,9 +70,9 @@ static bool hold_step(struct server *s, struct task *t)
         return true;
     }
     for (uint32_t i = 0; i < b->n_parts; i++) {
-        const enum hold_state state = held(s, b, i);
+        const enum backup_hold_state state = held(s, b, i);
         if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
-        if (state != HOLD_QUIET) return false;
+        if (state != HOLD_DRAINED) return false;
     }
     reply_array(&r, b->n_parts);
     for (uint32_t i = 0; i < b->n_parts; i++)
@@ -87,9 +87,9 @@ static void hold_all(struct server *s, struct backup *b, const struct bytes *arg
 {
     for (uint32_t i = 0; i < n_args; i++) {
         struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
-        if (!group_state_leads(gs) || gs->group.v == META_GROUP || shard_is_site(gs->shard) ||
+        if (!group_state_leads(gs) || gs->group.v == META_GROUP || shard_is_leaderless(gs->shard) ||
             !backup_part_of(s, gs->group, &b->parts[b->n_parts]) ||
-            !shard_hold(gs->shard, b->client_ctx->number))
+            !shard_backup_hold(gs->shard, b->client_ctx->number))
             continue;
         b->n_parts++;
         group_state_touch(s, gs);
@@ -116,7 +116,7 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        p->copy = shard_take_copy(shard_of(s, p), b->client_ctx->number);
+        p->copy = shard_backup_take_export(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) continue;
         backup_reply_no_export(shard_of(s, p), r);
         backup_let_go(s, b);
@@ -139,7 +139,7 @@ static bool fix_step(struct server *s, struct task *t)
     }
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
     for (uint32_t i = 0; i < b->n_parts; i++) {
-        const enum hold_state state = held(s, b, i);
+        const enum backup_hold_state state = held(s, b, i);
         if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
         n_written += state == HOLD_WRITTEN;
     }
@@ -180,9 +180,9 @@ void backup_fix(struct server *s, struct client_ctx *c)
         return;
     }
     for (uint32_t i = 0; good && i < b->n_parts; i++) {
-        good = held(s, b, i) == HOLD_QUIET;
+        good = held(s, b, i) == HOLD_DRAINED;
         if (!good) break;
-        shard_fix(shard_of(s, &b->parts[i]), c->number);
+        shard_backup_set_index(shard_of(s, &b->parts[i]), c->number);
         group_state_touch(s, server_group_state_find(s, b->parts[i].group));
     }
     if (!good) {

@@ -72,8 +72,8 @@ struct info {
     struct info_site *sites;
     uint32_t n_sites; /* Number of local MODE multi shards. */
     /* Tombstone statistics of the shard with the oldest tombstone, except that the number
-     * of tombstones (`to_forget`) is the total over all shards. */
-    struct shard_site_info forgets;
+     * of tombstones (`n_tombstones`) is the total over all shards. */
+    struct shard_site_stats forgets;
 
     /* Number of local MODE paxos shards. The three counters on the next line are sums
      * over those shards. */
@@ -86,7 +86,7 @@ struct info {
  * leads are counted. */
 static void count_keys(struct info *i, const struct group_state *gs)
 {
-    if (gs->group.v == META_GROUP || (i->as.deals && !shard_leads(gs->shard))) return;
+    if (gs->group.v == META_GROUP || (i->as.deals && !shard_is_ready_leader(gs->shard))) return;
     const uint8_t database = meta_group_database(&i->s->meta, gs->group);
     const struct store *store = shard_store(gs->shard);
     const struct store_ttl_totals ttls = store_ttl_totals(store);
@@ -100,11 +100,11 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
                     struct shard_totals *totals)
 {
     if (gs->shard == NULL) return;
-    const bool leads = shard_leads(gs->shard);
+    const bool leads = shard_is_ready_leader(gs->shard);
 
     totals->table_bytes += store_memtable_bytes(shard_store(gs->shard));
-    totals->locks += shard_locks(gs->shard);
-    totals->led += leads && !shard_is_site(gs->shard);
+    totals->locks += shard_count_locks(gs->shard);
+    totals->led += leads && !shard_is_leaderless(gs->shard);
     totals->followed += !leads;
     doubts_add(s, gs, &totals->doubts);
 }
@@ -115,8 +115,8 @@ static uint64_t history_total_bytes(const struct server *s)
 
     for (uint32_t at = 0; at < s->n_slots; at++) {
         const struct shard *replica = s->all_groups[at]->shard;
-        if (replica != NULL && shard_history(replica) != NULL)
-            bytes += history_bytes(shard_history(replica));
+        if (replica != NULL && shard_access_history(replica) != NULL)
+            bytes += history_bytes(shard_access_history(replica));
     }
     return bytes;
 }
@@ -131,10 +131,10 @@ static void count_shards(struct info *i)
         if (gs->shard == NULL) continue;
         info_add_shard(i->s, gs, &i->totals);
         const struct store *store = shard_store(gs->shard);
-        const struct raft_info raft = shard_status(gs->shard);
-        i->changes += shard_applied(gs->shard).v - store_checkpoint_base(store).index.v;
+        const struct raft_info raft = shard_raft_status(gs->shard);
+        i->changes += shard_applied_index(gs->shard).v - store_checkpoint_base(store).index.v;
         i->power_losses += raft.power_losses;
-        i->silent += raft.quiet;
+        i->silent += raft.is_idle;
         if (i->format == FORMAT_INFO) count_keys(i, gs);
     }
 }
@@ -164,22 +164,22 @@ static void look_at_others(struct info *i)
     admin_address_of(i->s, i->as.master, &i->master);
 }
 
-static void add_site(struct info *i, const struct causal_site *other)
+static void add_site(struct info *i, const struct causal_peer_status *other)
 {
-    const uint32_t at = meta_server_place(&i->s->meta, other->id);
+    const uint32_t at = meta_server_index(&i->s->meta, other->id);
     /* Skip a replica whose server has just been removed from the cluster. */
     if (at == i->s->meta.n_servers) return;
     struct info_site *site = &i->sites[at];
-    const uint64_t behind_ms = other->behind_ns / NS_PER_MS;
+    const uint64_t behind_ms = other->lag_ns / NS_PER_MS;
 
     site->is_one = true;
-    site->is_up = other->up;
-    site->to_come += other->to_come;
+    site->is_up = other->is_connected;
+    site->to_come += other->n_to_receive;
     site->bytes_sent += other->bytes_sent;
-    if (other->heard.ns == 0 || site->to_send < 0)
+    if (other->last_contact.ns == 0 || site->to_send < 0)
         site->to_send = -1;
     else
-        site->to_send += (int64_t)other->to_send;
+        site->to_send += (int64_t)other->n_to_send;
     if (behind_ms > site->behind_ms) site->behind_ms = behind_ms;
 }
 
@@ -190,16 +190,16 @@ static void look_at_sites(struct info *i)
     i->sites = mem_alloc_zeroed(s->mem, s->meta.n_servers * sizeof *i->sites);
     for (uint32_t at = 0; at < s->n_slots; at++) {
         struct shard *shard = s->all_groups[at]->shard;
-        struct causal_site other;
-        if (shard == NULL || !shard_is_site(shard) || shard_is_acceptor(shard)) continue;
+        struct causal_peer_status other;
+        if (shard == NULL || !shard_is_leaderless(shard) || shard_is_acceptor(shard)) continue;
         i->n_sites++;
-        for (uint32_t n = 0; shard_site(shard, n, s->now, s->wall, &other); n++)
+        for (uint32_t n = 0; shard_get_site_status(shard, n, s->now, s->wall, &other); n++)
             add_site(i, &other);
-        const uint64_t before = i->forgets.to_forget;
-        const struct shard_site_info info = shard_site_info(
+        const uint64_t before = i->forgets.n_tombstones;
+        const struct shard_site_stats info = shard_get_site_stats(
             shard, s->wall, before < TO_FORGET_COUNTED ? TO_FORGET_COUNTED - before : 0);
-        if (info.to_forget_ms > i->forgets.to_forget_ms) i->forgets = info;
-        i->forgets.to_forget = before + info.to_forget;
+        if (info.oldest_tombstone_ms > i->forgets.oldest_tombstone_ms) i->forgets = info;
+        i->forgets.n_tombstones = before + info.n_tombstones;
     }
 }
 

@@ -81,7 +81,7 @@ struct scrape {
 
 static bool is_up(const struct scrape *m, struct server_id id)
 {
-    return m->is_up[meta_server_place(&m->s->meta, id)];
+    return m->is_up[meta_server_index(&m->s->meta, id)];
 }
 
 /* Returns the one server that reports the keys of a shard, so that a sum over the servers
@@ -134,7 +134,7 @@ static void collect_data(struct series *series, const struct meta_keyspace *k,
                          struct shard *replica)
 {
     series->keys += store_key_count(shard_store(replica));
-    if (!policy_limits_data(&k->policy)) return;
+    if (!policy_has_memory_options(&k->policy)) return;
     series->data_bytes += shard_data_size(replica).bytes;
     series->data_limit_bytes += shard_reported_limit(replica);
 }
@@ -146,8 +146,8 @@ static void collect_shards(const struct scrape *m, struct series *series,
     const bool has_leader = k->policy.mode != MODE_MULTI && k->policy.mode != MODE_PAXOS;
     const struct meta_shard *shard;
 
-    series->limits_data |= policy_limits_data(&k->policy);
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
+    series->limits_data |= policy_has_memory_options(&k->policy);
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
         if (replica == NULL) continue;
         const bool reports = key_counter(m, shard, replica, has_leader).v == s->identity.server.v;

@@ -39,7 +39,7 @@ struct mirror_summary mirror_summary_of(const struct server *s, const struct gat
     struct mirror_summary sum = {0};
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         const struct report_row *row = newest_row(g, shard->group);
         if (row != NULL) mirror_summary_add(&sum, shard->group, row->mirror);
     }

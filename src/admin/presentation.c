@@ -34,7 +34,8 @@ static enum server_present presented(const struct server *s, const struct client
 static bool is_a_master(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
-        const struct meta_shard *first = meta_shard_of(&s->meta, s->meta.keyspaces[i]->id, 0);
+        const struct meta_shard *first = meta_keyspace_shard_at(&s->meta, s->meta.keyspaces[i]->id,
+                                                                0);
         if (first != NULL && admin_master(s, first).v == s->identity.server.v) return true;
     }
     return false;

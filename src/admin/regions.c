@@ -24,18 +24,18 @@ uint32_t region_rows(const struct meta *m, const struct meta_keyspace *k,
                      struct region_row rows[REGION_ROWS_MAX])
 {
     struct bytes all[META_SERVERS_MAX];
-    const uint32_t n_all = meta_regions(m, all);
+    const uint32_t n_all = meta_list_regions(m, all);
     uint32_t n = 0;
 
     for (; k != NULL && n < k->policy.n_regions; n++)
         rows[n] = (struct region_row){.name = bytes_of_str(k->policy.regions[n].name),
                                       .wanted = k->policy.regions[n].count,
-                                      .missing = meta_region_missing(m, k, n)};
+                                      .missing = meta_count_missing_in_region(m, k, n)};
     if (n == 0 && n_all == 1 && all[0].len == 0) return 0;
     for (uint32_t i = 0; i < n_all && n < REGION_ROWS_MAX; i++)
         if (!has_row(rows, n, all[i])) rows[n++] = (struct region_row){.name = all[i]};
     for (uint32_t i = 0; i < n; i++)
-        rows[i].loss = meta_region_loss(m, k, rows[i].name);
+        rows[i].loss = meta_region_loss_impact(m, k, rows[i].name);
     return n;
 }
 
@@ -46,7 +46,7 @@ bool region_loss_is_survived(enum region_loss loss)
 
 static uint32_t misplaced_shards(const struct meta *m, const struct meta_keyspace *k)
 {
-    return k == NULL ? 0 : meta_region_misplaced(m, k);
+    return k == NULL ? 0 : meta_count_misplaced_shards(m, k);
 }
 
 void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct reply *r)

@@ -70,7 +70,7 @@ static void holders_of(const struct server *s, const struct gather *g,
     struct meta_target target;
 
     out->n = 0;
-    meta_target_of(&s->meta, shard, &target);
+    meta_get_target_members(&s->meta, shard, &target);
     for (uint32_t i = 0; i < target.n_voters; i++)
         add_holder(out, target.voters[i]);
     for (uint32_t i = 0; i < target.n_learners; i++)
@@ -140,7 +140,7 @@ static void digest_reply(struct server *s, const struct gather *g, struct reply 
 
 void admin_digest(struct server *s, struct client_ctx *c, struct bytes name)
 {
-    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL)
         client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
@@ -159,7 +159,7 @@ struct in_force {
 
 static const char *ack_text(const struct raft_rules *r, char out[8])
 {
-    if (!r->early) return "majority";
+    if (!r->replies_before_commit) return "majority";
     if (r->ack == RAFT_ACK_ALL) return "all";
     if (r->ack == 0) return "async";
     snprintf(out, 8, "%u", r->ack);
@@ -168,7 +168,7 @@ static const char *ack_text(const struct raft_rules *r, char out[8])
 
 static uint32_t copies_of(const struct raft_rules *r, uint32_t n_voters)
 {
-    return r->copies > 0 ? r->copies : n_voters / 2 + 1;
+    return r->commit_quorum > 0 ? r->commit_quorum : n_voters / 2 + 1;
 }
 
 /* Returns the replication rules (acknowledgement, durability, commit quorum) of a Raft
@@ -187,7 +187,8 @@ static struct in_force rules_of(const struct raft_members *m)
         snprintf(f.ack, sizeof f.ack, "%s+%s", old, ack);
     else
         snprintf(f.ack, sizeof f.ack, "%s", ack);
-    f.durability = m->rules.memory && (!joint || m->old_rules.memory) ? "memory" : "fsync";
+    f.durability = m->rules.skips_fsync && (!joint || m->old_rules.skips_fsync) ? "memory"
+                                                                                : "fsync";
     return f;
 }
 
@@ -198,7 +199,7 @@ static struct in_force rules_asked(const struct server *s, const struct meta_sha
 {
     const struct raft_members asked = {
         .n_voters = shard->n_voters,
-        .rules = meta_rules(reconcile_policy(s, shard), shard->n_voters)};
+        .rules = meta_raft_rules(reconcile_policy(s, shard), shard->n_voters)};
 
     if (shard->settled) return rules_of(&asked);
     return (struct in_force){.durability = "", .copies = -1};
@@ -245,15 +246,16 @@ static void look_around(struct server *s, const struct gather *g, const struct m
     out->leader = admin_leader(s, shard->group);
     out->rules = rules_asked(s, shard);
     if (gs == NULL || gs->shard == NULL) return;
-    out->info = shard_status(gs->shard);
+    out->info = shard_raft_status(gs->shard);
     out->rules = rules_of(&out->info.config);
     out->term = out->info.term;
     if (out->info.role == RAFT_LEADER) out->raft = shard_raft(gs->shard);
 }
 
-static bool as_leader_sees(const struct shard_view *a, struct server_id id, struct raft_peer *out)
+static bool as_leader_sees(const struct shard_view *a, struct server_id id,
+                           struct raft_peer_status *out)
 {
-    return a->raft != NULL && raft_peer_of(a->raft, id, out);
+    return a->raft != NULL && raft_find_peer_status(a->raft, id, out);
 }
 
 static const char *role_text(enum report_role role)
@@ -273,7 +275,7 @@ static const char *role_text(enum report_role role)
 static void fill_from_row(const struct shard_view *a, const struct report_row *row,
                           struct replica *out)
 {
-    struct raft_peer p;
+    struct raft_peer_status p;
 
     out->role = role_text(row->role);
     out->leader = row->leader;
@@ -303,7 +305,7 @@ static void fill_without_row(const struct shard_view *a, struct replica *out)
 {
     const struct gather_part *part = gather_part(a->gather, out->server);
     const bool replied = part != NULL && part->state == PART_ANSWERED;
-    struct raft_peer p;
+    struct raft_peer_status p;
 
     *out = (struct replica){.server = out->server,
                             .role = "unknown",
@@ -502,8 +504,8 @@ static uint32_t shard_rows(struct server *s, const struct gather *g, const struc
     holders_of(s, g, shard, &h);
     struct shard_view around;
 
-    if (meta_has_sites(&s->meta, shard)) {
-        const bool agree = meta_has_acceptors(&s->meta, shard);
+    if (meta_shard_is_leaderless(&s->meta, shard)) {
+        const bool agree = meta_shard_is_paxos(&s->meta, shard);
         for (uint32_t i = 0; i < h.n; i++)
             (agree ? reply_acceptor : reply_site)(s, g, shard, h.all[i], r);
         return h.n;
@@ -530,7 +532,8 @@ static void shards_reply(struct server *s, const struct gather *g, struct reply 
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply)
 {
-    const struct meta_keyspace *only = n_args == 3 ? meta_keyspace_named(&s->meta, args[2]) : NULL;
+    const struct meta_keyspace *only = n_args == 3 ? meta_keyspace_by_name(&s->meta, args[2])
+                                                   : NULL;
 
     if (n_args > 3)
         client_ctx_error_code(s, c, ERROR_SYNTAX);

@@ -21,12 +21,12 @@ enum {
 
 static const struct meta_shard *first_shard(const struct server *s, const struct meta_keyspace *k)
 {
-    return k == NULL ? NULL : meta_shard_of(&s->meta, k->id, 0);
+    return k == NULL ? NULL : meta_keyspace_shard_at(&s->meta, k->id, 0);
 }
 
 static const struct meta_keyspace *keyspace_of(const struct server *s, struct bytes name)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
     return first_shard(s, k) == NULL ? NULL : k;
 }
 

@@ -18,8 +18,8 @@ static struct holds holds_of(const struct server *s, struct server_id id)
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->group.v == META_GROUP) continue;
-        h.replicas += meta_server_has(shard, id);
-        h.leads += shard->lead.v == id.v;
+        h.replicas += meta_shard_has_member(shard, id);
+        h.leads += shard->preferred_leader.v == id.v;
     }
     return h;
 }
@@ -66,7 +66,7 @@ void admin_servers(struct server *s, struct reply *r)
     reply_array(r, s->meta.n_servers);
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *server = s->meta.servers[i];
-        const uint32_t held = meta_held(&s->meta, server->id);
+        const uint32_t held = meta_count_server_replicas(&s->meta, server->id);
         const struct holds h = holds_of(s, server->id);
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCKS_PROBLEM_MAX];
@@ -78,8 +78,8 @@ void admin_servers(struct server *s, struct reply *r)
         reply_bulk_str(r, admin_server_state(server, held));
         reply_map_field_int(r, "reachable", admin_is_up(s, server->id));
         pair_text(r, "zone", &server->zone);
-        pair_text(r, "client", &server->client);
-        pair_text(r, "peer", &server->peer);
+        pair_text(r, "client", &server->client_address);
+        pair_text(r, "peer", &server->peer_address);
         reply_map_field_int(r, "replicas", h.replicas);
         reply_map_field_int(r, "leads", h.leads);
         /* Number of shards that must still move off the server. 0 for an active

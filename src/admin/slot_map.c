@@ -10,7 +10,8 @@ static struct server_id shard_master(const struct slot_map *map, const struct me
     struct server_id members[2 * META_REPLICAS_MAX];
     const uint32_t n = admin_members(shard, members);
 
-    if (shard->lead.v != 0 && steer_offers(map->s, map->away, shard->lead)) return shard->lead;
+    if (shard->preferred_leader.v != 0 && steer_offers(map->s, map->away, shard->preferred_leader))
+        return shard->preferred_leader;
     for (uint32_t j = 0; j < n; j++)
         if (steer_offers(map->s, map->away, members[(i + j) % n])) return members[(i + j) % n];
     return map->offered[i % map->n_offered];
@@ -64,7 +65,7 @@ uint32_t slot_map_masters(const struct slot_map *map)
     uint32_t n = 0;
 
     for (uint32_t i = 0; slot_map_range(map, i, &range); i++) {
-        const uint32_t at = meta_server_place(&map->s->meta, range.master);
+        const uint32_t at = meta_server_index(&map->s->meta, range.master);
         n += !counted[at];
         counted[at] = true;
     }

@@ -24,7 +24,7 @@ struct status_request {
 
 bool status_is_member(const struct server *s)
 {
-    return s->meta.founded && (s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING);
+    return s->meta.has_cluster && (s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING);
 }
 
 bool status_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
@@ -170,7 +170,7 @@ bool status_on_iteration(struct server *s)
     const struct status *status = s->admin->status;
 
     if (s->config.without_timeline || !status_is_member(s)) return false;
-    if (s->meta.version_others != status->timeline.meta_version) timeline_follow_metadata(s);
+    if (s->meta.version_non_shard != status->timeline.meta_version) timeline_follow_metadata(s);
     const bool is_tick = s->now.ns >= status->ticked.ns + scan_pause_ms(s, TICK_MS) * NS_PER_MS;
     if (is_tick) tick(s);
     if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE)) return false;

@@ -76,7 +76,9 @@ static void put_server(struct server *s, const struct meta_server *server,
 {
     const bool reachable = part == NULL ? admin_is_up(s, server->id) : part->state == PART_ANSWERED;
     const struct instant seen = reachable ? s->now : peer_heard(s, server->id);
-    const uint32_t held = server->state == SERVER_DRAINING ? meta_held(&s->meta, server->id) : 0;
+    const uint32_t held = server->state == SERVER_DRAINING
+                              ? meta_count_server_replicas(&s->meta, server->id)
+                              : 0;
 
     json_open(out, NULL, '{');
     json_add_text(out, "name", meta_text_bytes(&server->name));
@@ -86,7 +88,7 @@ static void put_server(struct server *s, const struct meta_server *server,
     json_add_bool(out, "reachable", reachable);
     json_add_int_or_null(out, "last_seen_ms", seen.ns != 0,
                          s->wall.ms - (int64_t)((s->now.ns - seen.ns) / NS_PER_MS));
-    json_add_text(out, "client", meta_text_bytes(&server->client));
+    json_add_text(out, "client", meta_text_bytes(&server->client_address));
     json_add_text_or_null(out, "http", status_http_address(s, server->id));
     json_open(out, "broken_links", '[');
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
@@ -213,7 +215,7 @@ static void put_head(struct server *s, const struct gather *g, struct wall_time 
     json_add_text(out, "server",
                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
     json_add_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
-    json_add_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
+    json_add_int_or_null(out, "feature_level", s->meta.has_cluster, s->meta.cluster.feature_level);
     json_add_bool(out, "password", users_require_login(s));
     put_tls_options(s, out);
     json_open(out, "health", '{');
@@ -240,7 +242,7 @@ static void put_tail(const struct server *s, const struct gather *g,
 {
     json_close(out, ']');
     put_list(out, "keyspaces", &lists->keyspaces, lists->n_keyspaces,
-             s->meta.n_keyspaces + s->meta.founded);
+             s->meta.n_keyspaces + s->meta.has_cluster);
     put_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
     reshard_status_put(s, out);
     put_recent(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
@@ -288,7 +290,7 @@ void status_document_put_alone(struct server *s, struct buf *out)
                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
     meta_text_set(&self.region, s->config.region);
     meta_text_set(&self.zone, s->config.zone);
-    meta_text_set(&self.client, s->config.advertise_client);
+    meta_text_set(&self.client_address, s->config.advertise_client);
     explain_alone(s, self.name.at, &health);
     status_figures_put(s, &part.records);
     put_head(s, NULL, s->wall, &health, out);

@@ -28,7 +28,7 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
     struct bytes name, text;
     int64_t number;
 
-    meta_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&resp, 2});
+    meta_eval_keyspace_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&resp, 2});
     struct cursor in = cursor_of(buf_bytes(&resp));
     json_open(out, "policy", '{');
     const bool is_map = reply_read_header(&in, '*', &number);
@@ -83,7 +83,7 @@ static const char *crash_loses(const struct policy *p, uint32_t replicas, uint32
 static void put_guarantee(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
     const struct policy p = k == NULL ? policy_default(MODE_RAFT) : k->policy;
-    const struct meta_shard *shard = meta_shard_of(&s->meta, k == NULL ? 0 : k->id, 0);
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, k == NULL ? 0 : k->id, 0);
     const bool synced = p.durability != DURABILITY_MEMORY || p.mode == MODE_RAFT ||
                         p.mode == MODE_PAXOS;
     /* A keyspace that is being created has no shards yet. */
@@ -155,7 +155,8 @@ static enum role role_of(const struct meta_shard *shard, const struct gather_par
     /* A leader of an older term is about to find out that it was replaced. */
     if (row != NULL && row->role == REPORT_LEADER && row->term.v < newest.v) return ROLE_FOLLOWER;
     if (row != NULL) return roles[row->role];
-    if (shard->group.v != META_GROUP && !meta_server_has(shard, part->server)) return ROLE_NONE;
+    if (shard->group.v != META_GROUP && !meta_shard_has_member(shard, part->server))
+        return ROLE_NONE;
     /* A server that replied without this replica is about to create it. */
     return part->state == PART_ANSWERED ? ROLE_LEARNER : ROLE_LOST;
 }
@@ -336,7 +337,7 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
 static void put_usage(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
                       struct buf *out)
 {
-    const bool has_usage = k != NULL && policy_limits_data(&k->policy);
+    const bool has_usage = k != NULL && policy_has_memory_options(&k->policy);
     const struct keyspace_usage u = has_usage ? keyspace_usage_of(s, g, k->id)
                                               : (struct keyspace_usage){0};
 
@@ -372,7 +373,8 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
     const struct meta_shard *shard;
 
     v.holders = mem_alloc_zeroed(s->mem, g->n_parts * sizeof *v.holders);
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, row->keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, row->keyspace, i)) != NULL;
+         i++) {
         const bool healthy = add_shard(&v, shard);
         if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) || lists->n_shards == SHARDS_LISTED_MAX)
             continue;

@@ -50,7 +50,7 @@ struct timeline {
     /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier
      * changes of the copy are old news, and are not logged. */
     struct wall_time began;
-    uint64_t meta_version;       /* meta.version_others at the last comparison. */
+    uint64_t meta_version;       /* meta.version_non_shard at the last comparison. */
     struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
     struct buf elections;        /* The recent elections, which are logged together. */
     struct wall_time elected_at; /* The time of the first of those elections. */

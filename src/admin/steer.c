@@ -23,7 +23,7 @@ bool steer_away(const struct server *s, const struct meta_keyspace *k)
     const struct meta_shard *shard;
     uint32_t i = 0;
 
-    for (; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++)
+    for (; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++)
         if (outage_is_cut_off(s, shard->group) == one_is_enough) return one_is_enough;
     return i > 0 && !one_is_enough;
 }

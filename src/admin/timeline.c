@@ -80,7 +80,7 @@ static bool drop_removed_server(struct server *s, uint32_t id, void *entry)
 {
     struct member *m = entry;
 
-    if (!meta_was_removed(&s->meta, (struct server_id){id})) return false;
+    if (!meta_server_was_removed(&s->meta, (struct server_id){id})) return false;
     if (m->state != 0 && is_logging(s))
         event_log_add(s, CLUSTER_EVENT_REMOVED, bytes_of_str(m->name), none,
                       "%s was removed from the cluster", m->name);
@@ -133,7 +133,7 @@ void timeline_follow_metadata(struct server *s)
     struct status *status = s->admin->status;
     struct buf scratch = buf_new(s->mem);
 
-    status->timeline.meta_version = s->meta.version_others;
+    status->timeline.meta_version = s->meta.version_non_shard;
     drop_entries(s, &status->members, sizeof(struct member), drop_removed_server);
     drop_entries(s, &status->timeline.keyspaces, sizeof(struct known_keyspace),
                  drop_dropped_keyspace);
@@ -150,7 +150,7 @@ static void begin_logging(struct server *s)
     struct status *status = s->admin->status;
     const struct shard *meta = group_state_replica(
         server_group_state_find(s, (struct group_id){META_GROUP}));
-    const struct raft_info info = meta == NULL ? (struct raft_info){0} : shard_status(meta);
+    const struct raft_info info = meta == NULL ? (struct raft_info){0} : shard_raft_status(meta);
     const bool is_current = info.leader.v != 0 && info.applied.v >= info.leader_last.v &&
                             info.applied.v == info.last.v;
 

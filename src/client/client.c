@@ -491,7 +491,7 @@ static struct resp_limits limits_of(const struct server *s, const struct client 
 
     if (UNLIKELY(!c->client_ctx.authenticated))
         return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX, 64 * 1024};
-    if (UNLIKELY(s->meta.cluster.feature < META_FEATURE_BATCHES))
+    if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_BATCHES))
         return (struct resp_limits){most, FORWARD_ARGS_LEVEL_3_MAX, 64 * 1024};
     return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
 }

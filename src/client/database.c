@@ -19,7 +19,7 @@
 
 static bool has_old_servers(const struct server *s)
 {
-    return s->meta.founded && s->meta.cluster.feature < META_FEATURE_DBS;
+    return s->meta.has_cluster && s->meta.cluster.feature_level < META_FEATURE_DATABASES;
 }
 
 void database_select(struct server *s, struct client *c, struct bytes number)
@@ -50,9 +50,9 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
         client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
     else if (databases[0] == databases[1])
         client_ctx_simple(s, &c->client_ctx, "OK");
-    else if (s->meta.cluster.feature < META_FEATURE_DBS)
+    else if (s->meta.cluster.feature_level < META_FEATURE_DATABASES)
         client_ctx_error_code(s, &c->client_ctx,
-                              s->meta.founded ? ERROR_DB_VERSION : ERROR_NOLEADER);
+                              s->meta.has_cluster ? ERROR_DB_VERSION : ERROR_NOLEADER);
     else
         keyspace_swap(s, &c->client_ctx,
                       &(struct meta_command){.kind = META_COMMAND_SWAP,
@@ -68,7 +68,7 @@ void database_swap_mirror(struct server *s, struct client *c, const struct bytes
     else if (database_parse_number(args[2], &first) != ERROR_NONE ||
              database_parse_number(args[3], &second) != ERROR_NONE)
         client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
-    else if (meta_keyspace_named(&s->meta, args[4]) == NULL)
+    else if (meta_keyspace_by_name(&s->meta, args[4]) == NULL)
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOKEYSPACE);
     else
         keyspace_swap(s, &c->client_ctx,
@@ -134,7 +134,7 @@ static bool lookup_step(struct server *s, struct task *t)
         return false;
     }
     t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
+    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.has_cluster) return false;
     if (has_old_servers(s)) return lookup_end(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {
         if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
@@ -167,7 +167,7 @@ static bool needs_shard(const struct client *c, const struct command *command,
                command->id == COMMAND_SWAPDB;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
     return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
-           shard_patience(command, args, n_args) > 0 || blocking_parse(&call, s->wall, s->mem);
+           shard_lock_wait_ms(command, args, n_args) > 0 || blocking_parse(&call, s->wall, s->mem);
 }
 
 static bool looks_at_keys(const struct command *command)
@@ -188,7 +188,7 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     static const struct task_kind kind = {
         .size = sizeof(struct lookup), .step = lookup_step, .too_late = lookup_too_late};
 
-    if (c->lookup == LOOKUP_DONE || !s->meta.founded) return false;
+    if (c->lookup == LOOKUP_DONE || !s->meta.has_cluster) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
     uint8_t to = database_written_by_command(command, args, n_args, from);

@@ -58,7 +58,7 @@ static bool mode_inlines(const struct server *s, const struct exec_order *o, enu
      * batch, so KEYS runs separately if there is a request id. */
     case COMMAND_KEYS:
         return has_leader && !o->keys_too_many && !o->has_request_id &&
-               s->meta.cluster.feature >= META_FEATURE_EXEC_KEYS;
+               s->meta.cluster.feature_level >= META_FEATURE_EXEC_KEYS;
     }
     return false;
 }

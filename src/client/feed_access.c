@@ -54,11 +54,11 @@ static bool lookup_step(struct server *s, struct task *t)
     }
     if (t->last.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
     t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
+    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.has_cluster) return false;
     const struct meta_shard *shard = key.len == 0 || feed_name_is_live(&s->meta, key)
                                          ? NULL
-                                         : meta_route(&s->meta, t->answer->client_ctx->database,
-                                                      key);
+                                         : meta_shard_for_key(&s->meta,
+                                                              t->answer->client_ctx->database, key);
     if (shard == NULL) return lookup_finish(t, ERROR_FEED_UNKNOWN);
     task_call(s, t, exists_request(s, shard->group, key));
     return false;
@@ -98,7 +98,7 @@ static enum feed_access classify_list(struct server *s, struct client *c,
                                       uint32_t n_args)
 {
     if (c->multi || permission_lacks(s, c, command, args, n_args)) return FEED_ACCESS_NONE;
-    if (c->lookup == LOOKUP_DONE || meta_keyspace_named(&s->meta, args[2]) != NULL)
+    if (c->lookup == LOOKUP_DONE || meta_keyspace_by_name(&s->meta, args[2]) != NULL)
         return FEED_ACCESS_READS;
     return lookup_start(s, c, BYTES_OF(""));
 }
@@ -125,8 +125,8 @@ enum feed_access feed_access_classify(struct server *s, struct client *c,
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return FEED_ACCESS_NONE;
     if (command->id == COMMAND_KEYSPACE_FEED) return classify_list(s, c, command, args, n_args);
     for (uint32_t at = 0; (at = command_next_key(command, at, args, n_args)) != 0;) {
-        if (!feed_name_read(args[at], &name)) continue;
-        if (feed_name_shard(&s->meta, &name) != NULL)
+        if (!feed_name_parse_text(args[at], &name)) continue;
+        if (feed_name_find_shard(&s->meta, &name) != NULL)
             any_live = true;
         else if (unknown.len == 0)
             unknown = args[at];

@@ -30,7 +30,7 @@ static inline enum feed_access feed_access_of(struct server *s, struct client *c
     if (command == NULL) return FEED_ACCESS_NONE;
     bool is_likely = command->id == COMMAND_KEYSPACE_FEED;
     for (uint32_t i = 1; i < n_args; i++)
-        is_likely |= feed_name_is_likely(args[i]);
+        is_likely |= feed_name_has_prefix(args[i]);
     return UNLIKELY(is_likely) ? feed_access_classify(s, c, command, args, n_args)
                                : FEED_ACCESS_NONE;
 }

@@ -63,7 +63,7 @@ static struct group_id keyless_group(const struct server *s, const struct client
 {
     if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
         return c->client_ctx.queue_group;
-    const struct meta_shard *shard = meta_route(&s->meta, c->queue_database, BYTES_OF(""));
+    const struct meta_shard *shard = meta_shard_for_key(&s->meta, c->queue_database, BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
@@ -98,7 +98,7 @@ static enum error_code queue_route(struct server *s, struct client *c,
     /* The transaction now spans several shards. EXEC will divide its commands among
      * them. */
     c->queue_apart = true;
-    *group = meta_route(&s->meta, c->queue_database, args[1])->group;
+    *group = meta_shard_for_key(&s->meta, c->queue_database, args[1])->group;
     return ERROR_NONE;
 }
 

@@ -58,7 +58,7 @@ static void keyspace_read(struct server *s, struct client *c, const struct bytes
     if (bytes_equal_nocase(args[1], "info"))
         keyspace_info_reply(s, args[2], 0, &r);
     else
-        meta_command(&s->meta, NULL, args, n_args, &change, &r);
+        meta_eval_keyspace_command(&s->meta, NULL, args, n_args, &change, &r);
     pending_reply_now_done(s, &c->client_ctx);
     check(effects.len == 0);
     buf_free(&effects);

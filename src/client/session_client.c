@@ -425,11 +425,11 @@ void session_client_command(struct server *s, struct client *c, const struct com
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
     case COMMAND_CLIENT_IMPORT:
-        if (s->meta.cluster.feature >= META_FEATURE_MIRROR)
+        if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
             set_flag(s, c, &c->client_ctx.imports, args[2]);
         else
             client_ctx_error_code(s, &c->client_ctx,
-                                  s->meta.founded ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
+                                  s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
         return;
     case COMMAND_CLIENT_TRACKING:
     case COMMAND_CLIENT_CACHING:

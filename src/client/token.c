@@ -18,7 +18,7 @@
  * record of the connection's own writes stays, because WAIT needs it.
  *
  * The replica that evaluates a later command checks its state against the connection's
- * position with shard_position(). The position of the reply then replaces the old one.
+ * position with shard_check_position(). The position of the reply then replaces the old one.
  * route/source_positions.h handles positions from before or after a resharding. */
 #include "base/hash.h"
 #include "base/hex.h"
@@ -40,22 +40,22 @@ static void settle(struct server *s, struct client_ctx_seen *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
-    if (group_state_leads(gs) && shard_is_site(gs->shard)) {
+    if (group_state_leads(gs) && shard_is_leaderless(gs->shard)) {
         /* In MODE multi, the connection may have read from another server's replica. If
          * this server's replica still lacks writes that the connection saw there, keep
          * the old position. */
-        if (shard_position(gs->shard, &p->seen) != POSITION_HERE) return;
-        const struct shard_position here = shard_session(gs->shard);
+        if (shard_check_position(gs->shard, &p->seen) != POSITION_REACHED) return;
+        const struct shard_position here = shard_session_position(gs->shard);
         /* An index of 0 means that this replica currently cannot write to its log, and so
          * cannot provide a newer position. The token then keeps the old position. */
         if (here.index.v > 0) p->seen = here;
         group_state_touch(s, gs);
         return;
     }
-    if (p->seen.settled || gs == NULL || gs->shard == NULL) return;
+    if (p->seen.is_committed || gs == NULL || gs->shard == NULL) return;
     const struct shard_position here = shard_position_at(gs->shard, p->seen.index);
     if (here.term.v == p->seen.term.v && here.index.v == p->seen.index.v)
-        p->seen.settled = here.settled;
+        p->seen.is_committed = here.is_committed;
 }
 
 static bool is_in_token(const struct client *c, const struct client_ctx_seen *p)
@@ -93,7 +93,7 @@ void token_give(struct server *s, struct client *c)
         buf_put_varint(&token, p->group.v);
         buf_put_varint(&token, p->seen.index.v);
         buf_put_varint(&token, p->seen.term.v);
-        buf_put_u8(&token, p->seen.settled);
+        buf_put_u8(&token, p->seen.is_committed);
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     hex_encode(&text, buf_bytes(&token));
@@ -119,7 +119,7 @@ static bool position_get(struct cursor *in, struct client_ctx_seen *out)
     if (!get_varint(in, &out->seen.term.v) || out->seen.term.v == 0) return false;
     if (!get_u8(in, &settled) || settled > 1) return false;
     out->group.v = (uint32_t)group;
-    out->seen.settled = settled == 1;
+    out->seen.is_committed = settled == 1;
     return true;
 }
 

@@ -63,9 +63,9 @@ static bool is_valid(struct server *s, struct user_command *u)
 {
     struct buf effects = buf_new(s->mem), *out = &u->task.answer->bytes;
 
-    meta_users_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
-                       u->args, u->n_args, &(struct meta_change){&effects},
-                       &(struct reply){out, u->task.resp});
+    meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
+                          u->args, u->n_args, &(struct meta_change){&effects},
+                          &(struct reply){out, u->task.resp});
     buf_free(&effects);
     if (out->at[0] == '-') return false;
     out->len = 0;
@@ -154,7 +154,7 @@ static const char *refusal_of(const struct server *s, const struct bytes *args, 
             if (changes_passwords(args[i]))
                 return "ERR the passwords of the user 'default' come from password-file; "
                        "change that file, or create another user";
-    return meta_users_refusal(&s->meta);
+    return meta_users_unsupported_error(&s->meta);
 }
 
 static void start(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
@@ -194,7 +194,7 @@ void users_change(struct server *s, struct client *c, const struct command *comm
 {
     (void)command;
     /* A cluster that cannot store users has none, and its backups must keep working. */
-    if (is_subcommand(args, "dump") && meta_users_refusal(&s->meta) != NULL) {
+    if (is_subcommand(args, "dump") && meta_users_unsupported_error(&s->meta) != NULL) {
         struct reply r = pending_reply_now(&c->client_ctx);
         reply_bulk_str(&r, "");
         pending_reply_now_done(s, &c->client_ctx);

@@ -107,13 +107,13 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
 static bool ask_position(struct server *s, struct wait *w, struct group_id source)
 {
     const struct meta *m = &s->meta;
-    const struct group_range heirs = meta_reshard_heirs(m, source);
-    const uint32_t keyspace = meta_reshard_successor(m, source);
+    const struct group_range heirs = meta_reshard_successor_shards(m, source);
+    const uint32_t keyspace = meta_reshard_successor_keyspace(m, source);
     /* After a further resharding, any shard of the keyspace may have the write. */
-    const bool asks_all = meta_reshard_successor(m, heirs.first) != 0;
+    const bool asks_all = meta_reshard_successor_keyspace(m, heirs.first) != 0;
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         if (shard->slot_last < w->slot) continue;
         if (!asks_all && !group_range_has(heirs, shard->group)) continue;
         struct request *r = source_positions_request(s, w->task.answer->client_ctx, shard->group,
@@ -145,7 +145,7 @@ static void note_commit(struct wait *w)
     struct shard_position *wrote = &w->task.answer->client_ctx->positions[w->at].wrote;
 
     if (seen->index.v == wrote->index.v && seen->term.v == wrote->term.v)
-        wrote->settled |= seen->settled;
+        wrote->is_committed |= seen->is_committed;
 }
 
 /* Processes the leader's reply to WAIT, which is the number of replicas that have the
@@ -160,7 +160,8 @@ static bool counted(struct server *s, struct wait *w)
     const bool asked_position = w->asks_position;
 
     w->called = w->asks_position = false;
-    if (last->outcome == ERROR_CLOSED && meta_reshard_successor(&s->meta, last->group) != 0)
+    if (last->outcome == ERROR_CLOSED &&
+        meta_reshard_successor_keyspace(&s->meta, last->group) != 0)
         return false;
     if (is_late(s, w) &&
         (is_deposed || last->outcome == ERROR_NOLEADER || last->outcome == ERROR_NOQUORUM)) {
@@ -188,7 +189,7 @@ static bool needs_poll(const struct server *s, const struct wait *w, struct grou
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
-    return w->synced || w->poll != NULL || (shard != NULL && meta_has_acceptors(&s->meta, shard));
+    return w->synced || w->poll != NULL || (shard != NULL && meta_shard_is_paxos(&s->meta, shard));
 }
 
 /* Polls the replicas of one shard for whether they have the connection's last write.
@@ -225,7 +226,8 @@ static bool follow_reshardings(struct server *s, struct wait *w, struct client_c
 {
     for (uint32_t i = 0; w->at < c->n_positions && i < c->n_positions; i++) {
         const struct client_ctx_seen at = c->positions[i];
-        if (at.wrote.index.v == 0 || meta_reshard_successor(&s->meta, at.group) == 0) continue;
+        if (at.wrote.index.v == 0 || meta_reshard_successor_keyspace(&s->meta, at.group) == 0)
+            continue;
         copies_end(s, w->poll);
         w->poll = NULL;
         if (ask_position(s, w, at.group)) return false;
@@ -273,12 +275,13 @@ static void wait_end(struct server *s, struct task *t)
  * keyspace. This is the result of WAIT for a connection that has written nothing. */
 static int64_t copies_there_are(const struct server *s)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, BYTES_OF("default"));
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
     const struct meta_shard *shard;
     struct server_id up[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    for (uint32_t i = 0; k != NULL && (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
+    for (uint32_t i = 0; k != NULL && (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL;
+         i++) {
         const uint32_t members = admin_members_up(s, shard, up);
         if (i == 0 || members < n) n = members;
     }
@@ -339,7 +342,7 @@ void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *a
     int64_t local = 0, wanted = 0, ms = 0;
     const char *error = waitaof_parse(args, &local, &wanted, &ms);
 
-    if (error == NULL && s->meta.cluster.feature < META_FEATURE_COPIES)
+    if (error == NULL && s->meta.cluster.feature_level < META_FEATURE_COPIES)
         error = "ERR WAITAOF needs feature level 4; upgrade the remaining servers first";
     if (error != NULL) {
         client_ctx_error(s, c, error);

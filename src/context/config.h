@@ -54,14 +54,14 @@ struct server_limits {
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
     /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable
-     * reaches this size. checkpoint_bound() raises the threshold for large shards. */
+     * reaches this size. checkpoint_log_limit_bytes() raises the threshold for large shards. */
     uint64_t table_bytes_max;
     uint64_t kept_bytes_max; /* Maximum size of the read cache. */
     /* Maximum number of keys that a checkpoint writes in one storage engine
      * transaction. */
     uint32_t checkpoint_part_keys;
     /* The shards write checkpoints once the write-ahead log has grown by this many bytes.
-     * checkpoint_bound() raises the threshold on servers with much data. */
+     * checkpoint_log_limit_bytes() raises the threshold on servers with much data. */
     uint64_t log_bytes_checkpoint;
     /* How long a request waits for a leader or a majority. */
     uint64_t request_timeout_ns;
@@ -172,7 +172,7 @@ struct server_config {
     /* The client port is reachable from other machines, and --insecure is not set. Only
      * local clients may then log in without a password. */
     bool is_exposed;
-    /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set
+    /* Highest feature level that this server supports; 0 means META_FEATURE_LEVEL_MAX. Tests set
      * this field to act as other versions. */
     uint32_t feature;
     /* Disables relaying messages through a third server when the direct link between two

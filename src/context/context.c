@@ -243,7 +243,7 @@ void context_begin(struct server *s, const struct server_config *config, struct 
     s->scripts->ctx = s;
     s->scripts->run_time_ns = config->run_time_ns;
     s->scripts->limit_ns = &s->config.limits.script_limit_ns;
-    if (s->config.feature == 0) s->config.feature = META_FEATURE;
+    if (s->config.feature == 0) s->config.feature = META_FEATURE_LEVEL_MAX;
     meta_init(&s->meta, s->mem, s->config.feature);
 }
 

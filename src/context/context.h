@@ -99,7 +99,7 @@ static inline bool group_state_leads(const struct group_state *gs)
 {
     const struct shard *replica = group_state_replica(gs);
 
-    return replica != NULL && shard_leads(replica);
+    return replica != NULL && shard_is_ready_leader(replica);
 }
 
 /* ---- state shared by all modules ---- */
@@ -232,10 +232,10 @@ struct server {
     uint32_t n_backups; /* The running backups and snapshots of the change feed. */
     struct store_read_cache kept;
     struct store_shared stores;
-    struct shard_rate transfer_rate;
+    struct shard_rate_limit transfer_rate;
     struct site_budget site_budget;
     struct keyspace_stats_table keyspace_stats;
-    struct shard_work work;
+    struct shard_work_budget work;
     struct notifications notifications;
     struct script_cache *scripts; /* The script cache (script/cache.h). */
 

@@ -124,15 +124,15 @@ void keyspace_stats_follow(struct server *s)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;
 
-    if (t->version == s->meta.version_others && t->n_shards == s->meta.n_shards) return;
-    t->version = s->meta.version_others;
+    if (t->version == s->meta.version_non_shard && t->n_shards == s->meta.n_shards) return;
+    t->version = s->meta.version_non_shard;
     t->n_shards = s->meta.n_shards;
     relabel(s);
     free_dropped(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL)
-            shard_count_into(gs->shard, &keyspace_stats_of_group(s, gs->group)->shards);
+            shard_set_counts(gs->shard, &keyspace_stats_of_group(s, gs->group)->shards);
     }
 }
 

@@ -52,7 +52,7 @@ struct keyspace_stats_table {
     struct keyspace_stats left_other;
     /* Keyspaces with a higher id belong to "(other)". 0 if no keyspace does. */
     uint32_t last_labelled;
-    /* meta.version_others and meta.n_shards at the last keyspace_stats_follow(). */
+    /* meta.version_non_shard and meta.n_shards at the last keyspace_stats_follow(). */
     uint64_t version;
     uint32_t n_shards;
     /* The prefixes of keys in keyspace `default` that route/stats/cross_slot.h has noted. */

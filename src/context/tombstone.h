@@ -5,7 +5,7 @@
  *
  * The tombstone prevents a group's first voter from bootstrapping the group a second time
  * if the group is placed on this server again. The value is the replica's last term and
- * vote (raft_state_encode()), or empty if the replica did not know them. */
+ * vote (raft_hard_state_encode()), or empty if the replica did not know them. */
 #pragma once
 
 #include "base/bytes.h"

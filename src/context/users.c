@@ -84,7 +84,7 @@ static bool are_equal(struct mem *mem, const struct acl_user *a, const struct ac
 static struct acl_user *default_of(const struct server *s, struct bytes record)
 {
     const struct user_entry *current = users_entry(s, META_USER_DEFAULT);
-    struct acl_user *user = meta_users_load(s->mem, record, META_USER_DEFAULT);
+    struct acl_user *user = meta_users_load_user(s->mem, record, META_USER_DEFAULT);
 
     if (user == NULL) return NULL;
     if (s->config.password.len > 0) {
@@ -113,7 +113,7 @@ static bool add_stored(const struct server *s, struct users *next, struct meta_u
     return add(next,
                (struct user_entry){is_same ? current->user
                                            : acl_user_decode(s->mem, stored.name, stored.encoded),
-                                   stored.created, stored.encoded});
+                                   stored.created_revision, stored.encoded});
 }
 
 /* Fills next->entries from next->enforced. Returns false if a user is unreadable. */
@@ -124,13 +124,13 @@ static bool build(const struct server *s, struct users *next)
     bool ok = true;
 
     next->capacity = 1;
-    for (struct cursor in = meta_users_open(record); meta_users_next(&in, &stored);)
+    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, &stored);)
         next->capacity++;
     next->entries = mem_alloc(s->mem, next->capacity * sizeof *next->entries);
-    for (struct cursor in = meta_users_open(record); ok && meta_users_next(&in, &stored);)
+    for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
         if (bytes_compare(stored.name, META_USER_DEFAULT) < 0) ok = add_stored(s, next, stored);
     ok = ok && add(next, (struct user_entry){.user = default_of(s, record)});
-    for (struct cursor in = meta_users_open(record); ok && meta_users_next(&in, &stored);)
+    for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
         if (bytes_compare(stored.name, META_USER_DEFAULT) > 0) ok = add_stored(s, next, stored);
     return ok;
 }
@@ -179,7 +179,7 @@ void users_begin(struct server *s, void (*on_change)(struct server *s))
     s->users = mem_alloc(s->mem, sizeof *s->users);
     *s->users = (struct users){
         .enforced = buf_new(s->mem),
-        .admin = meta_users_load(s->mem, BYTES_OF(""), META_USER_DEFAULT),
+        .admin = meta_users_load_user(s->mem, BYTES_OF(""), META_USER_DEFAULT),
         .nobody = acl_user_new(s->mem, META_USER_DEFAULT),
         .on_change = on_change,
         .committed = buf_new(s->mem),

@@ -40,8 +40,9 @@ static inline bool users_check(const struct server *s, const struct acl_user *us
 
     uint32_t access;
     const uint32_t at = acl_keyspace_arg_index(c, &access);
-    const struct meta_keyspace *k = at != 0 ? meta_keyspace_named(&s->meta, args[at]) : NULL;
-    if (k == NULL || !k->policy.numbered || acl_check_with_key(user, c, args, n_args, NULL, access))
+    const struct meta_keyspace *k = at != 0 ? meta_keyspace_by_name(&s->meta, args[at]) : NULL;
+    if (k == NULL || !k->policy.is_numbered_db ||
+        acl_check_with_key(user, c, args, n_args, NULL, access))
         return true;
     *denial = (struct acl_denial){ACL_DENIED_KEY, BYTES_OF("*"), ACL_ALL_KEYS};
     return false;

@@ -60,7 +60,7 @@ void absence_report(struct server *s)
 {
     struct buf rows = buf_new(s->mem);
 
-    if (s->meta.cluster.feature < META_FEATURE_ABSENCE) return;
+    if (s->meta.cluster.feature_level < META_FEATURE_ABSENCE) return;
     if (s->now.ns < s->controller->absences_due.ns) return;
     s->controller->absences_due.ns = s->now.ns + REPORT_EVERY_MS * NS_PER_MS;
     encode_absences(s, &rows);

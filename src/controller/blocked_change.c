@@ -15,7 +15,7 @@ static bool keeps_refusing(const struct server *s, const struct group_state *gs,
                            const struct meta_shard *record)
 {
     struct refused_transfers *seen = &gs->controller->integrity->refused;
-    const uint64_t count = shard_refused_transfers(gs->shard);
+    const uint64_t count = shard_count_refused_transfers(gs->shard);
 
     if (seen->version != record->version)
         *seen = (struct refused_transfers){.version = record->version, .count = count};
@@ -31,11 +31,11 @@ static bool keeps_refusing(const struct server *s, const struct group_state *gs,
 static bool are_others_empty(const struct server *s, const struct group_state *gs,
                              const struct meta_shard *record)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
     /* A replica that recovers from a corrupt log is not ready either, but may have writes. */
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
-        if (site.to_come > 0) return false;
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
+        if (site.n_to_receive > 0) return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (record->voters[i].v != s->identity.server.v &&
             integrity_of_peer(s, gs, record->voters[i]) != INTEGRITY_ABSENT)
@@ -47,7 +47,7 @@ static bool is_blocked(const struct server *s, const struct group_state *gs,
                        const struct meta_shard *record)
 {
     return gs->controller->integrity != NULL && shard_is_corrupt(gs->shard) &&
-           meta_may_postpone(&s->meta, record, s->identity.server) &&
+           meta_can_postpone_change(&s->meta, record, s->identity.server) &&
            keeps_refusing(s, gs, record) &&
            (shard_is_acceptor(gs->shard) || are_others_empty(s, gs, record));
 }
@@ -69,7 +69,8 @@ static bool send_command(struct server *s, struct group_state *gs, const struct 
 
 void blocked_change_step(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
-    const bool is_postponed = record->is_postponed && meta_server_has(record, s->identity.server);
+    const bool is_postponed = record->is_postponed &&
+                              meta_shard_has_member(record, s->identity.server);
 
     if (is_postponed) group_state_watch(s, gs);
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || s->phase != PHASE_RUNNING)

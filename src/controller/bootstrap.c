@@ -208,11 +208,11 @@ static void describe(const struct server *s, const struct bootstrap *b, char out
 {
     const char *separator = b->problem[0] != 0 ? "; " : "";
 
-    if (s->meta.cluster.forming != 0)
+    if (s->meta.cluster.forming_size != 0)
         snprintf(out, STATUS_MAX,
                  "waiting for the new cluster to have its %u servers and their "
                  "replicas%s%s",
-                 s->meta.cluster.forming, separator, b->problem);
+                 s->meta.cluster.forming_size, separator, b->problem);
     else if (s->identity.server.v != 0)
         snprintf(out, STATUS_MAX, "waiting for the cluster metadata%s%s", separator, b->problem);
     else if (is_joining(s))
@@ -257,7 +257,7 @@ bool bootstrap_on_iteration(struct server *s)
 {
     const bool is_member = s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING;
 
-    if (s->meta.cluster.forming == 0 && (s->waits_for == NULL || is_member)) {
+    if (s->meta.cluster.forming_size == 0 && (s->waits_for == NULL || is_member)) {
         if (s->waits_for != NULL) server_log(s, LOG_INFO, "the cluster is ready");
         s->waits_for = NULL;
         return false;
@@ -289,7 +289,7 @@ void bootstrap_command(struct server *s, struct reply *r)
     bootstrap_request_init(s);
     if (s->waits_for != NULL) {
         const struct bootstrap *b = state_of(s);
-        state = s->meta.cluster.forming != 0                 ? "forming"
+        state = s->meta.cluster.forming_size != 0            ? "forming"
                 : s->identity.server.v != 0 || is_joining(s) ? "joining"
                 : b->empty_processes != 0                    ? "creating"
                                                              : "searching";

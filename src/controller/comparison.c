@@ -43,19 +43,19 @@ void comparison_free(struct server *s, struct integrity *in)
 
 /* ---- each member ---- */
 
-static enum raft_verdict verdict_of(const struct integrity_compare *request, uint64_t hash,
-                                    enum raft_verdict before)
+static enum raft_digest_result verdict_of(const struct integrity_compare *request, uint64_t hash,
+                                          enum raft_digest_result before)
 {
     if (request->outcome == OUTCOME_MAJORITY)
-        return hash == request->hash ? RAFT_VERDICT_NONE : RAFT_VERDICT_DIVERGED;
-    if (request->outcome == OUTCOME_DISPUTED && before == RAFT_VERDICT_NONE)
-        return RAFT_VERDICT_DISPUTED;
+        return hash == request->hash ? RAFT_DIGEST_NONE : RAFT_DIGEST_DIVERGED;
+    if (request->outcome == OUTCOME_DISPUTED && before == RAFT_DIGEST_NONE)
+        return RAFT_DIGEST_DISPUTED;
     return before;
 }
 
 static bool has_other_members(const struct group_state *gs)
 {
-    const struct raft_members members = shard_status(gs->shard).config;
+    const struct raft_members members = shard_raft_status(gs->shard).config;
 
     return members.n_voters + members.n_learners > 1;
 }
@@ -69,14 +69,14 @@ static struct integrity_digest serve(struct server *s, struct group_state *gs, u
 
     if (in->compared_id != id && request->outcome == OUTCOME_PENDING) {
         in->compared_id = id;
-        shard_digest_at(gs->shard, (struct log_index){request->index});
+        shard_start_digest_at(gs->shard, (struct log_index){request->index});
         group_state_touch(s, gs);
     }
     digest.progress = shard_digest_progress(gs->shard, &digest.hash);
     if (request->outcome == OUTCOME_PENDING) return digest;
     if (in->compared_id == id && digest.progress == DIGEST_KNOWN) {
-        shard_set_verdict(gs->shard,
-                          verdict_of(request, digest.hash, raft_verdict(shard_raft(gs->shard))));
+        shard_set_comparison_result(
+            gs->shard, verdict_of(request, digest.hash, raft_digest_result(shard_raft(gs->shard))));
         if (request->outcome == OUTCOME_MAJORITY && digest.hash == request->hash &&
             has_other_members(gs))
             shard_confirm_digest(gs->shard);
@@ -103,7 +103,7 @@ void comparison_message(struct server *s, struct group_state *gs, struct server_
     if (m->kind == INTEGRITY_DIGEST) {
         for (uint32_t i = 0; c != NULL && c->id == m->id && i < c->n; i++)
             if (c->members[i].id.v == from.v) take_digest(s, c, &c->members[i], m->digest);
-    } else if (!shard_is_site(gs->shard) && from.v == shard_leader(gs->shard).v) {
+    } else if (!shard_is_leaderless(gs->shard) && from.v == shard_leader(gs->shard).v) {
         const struct integrity_message reply = {
             .kind = INTEGRITY_DIGEST, .id = m->id, .digest = serve(s, gs, m->id, &m->compare)};
         integrity_send(s, from, gs->group, &reply);
@@ -112,7 +112,7 @@ void comparison_message(struct server *s, struct group_state *gs, struct server_
 
 static void start(struct server *s, struct group_state *gs, uint32_t attempts)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const struct raft_members *members = &info.config;
     const uint32_t n = (uint32_t)members->n_voters + members->n_learners;
     struct comparison *c = mem_alloc_zeroed(s->mem, sizeof *c + n * sizeof *c->members);
@@ -222,7 +222,7 @@ static void end(struct server *s, struct integrity *in, enum integrity_outcome o
 static bool may_start(struct group_state *gs)
 {
     return group_state_leads(gs) && !store_has_frozen_memtable(shard_store(gs->shard)) &&
-           !shard_status(gs->shard).joint;
+           !shard_raft_status(gs->shard).joint;
 }
 
 /* Returns whether this leader lacks records and no replica can repair it. All replicas may
@@ -232,7 +232,7 @@ static bool needs_recount(const struct server *s, struct group_state *gs)
     const struct integrity *in = gs->controller->integrity;
 
     return in->status.is_blocked && s->now.ns >= in->recount_at.ns && group_state_leads(gs) &&
-           !shard_is_site(gs->shard) &&
+           !shard_is_leaderless(gs->shard) &&
            store_corruption_status(shard_store(gs->shard)).has_missing_records &&
            has_other_members(gs);
 }

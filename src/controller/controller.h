@@ -98,7 +98,7 @@ struct controller {
     uint64_t meta_seen;
     /* The group ids (u32) of the shard records that have changed since then. */
     struct buf changed_shards;
-    /* meta.version_others when the peers were last compared with the metadata. */
+    /* meta.version_non_shard when the peers were last compared with the metadata. */
     uint64_t peers_seen;
     /* On the meta leader: maps the group id of each shard that was reported as settled to
      * 1 + the reported version. The reports are due at `settled_at` (settled.h). */
@@ -172,7 +172,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
 bool reconcile_alive(const struct server *s, struct server_id id);
 /* Returns the callbacks through which the meta module queries server health and
  * leaders. */
-struct meta_judge reconcile_judge(struct server *s);
+struct meta_observer reconcile_judge(struct server *s);
 /* Applies a committed effect of the meta shard to the in-memory metadata. `ctx` is the
  * server. */
 void reconcile_effect(void *ctx, const struct effect *e);

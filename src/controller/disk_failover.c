@@ -33,13 +33,15 @@ static uint32_t rank_of(const struct server *s, struct server_id id)
 
 static bool is_multi(const struct server *s, const struct meta_shard *record)
 {
-    return meta_has_sites(&s->meta, record) && !meta_has_acceptors(&s->meta, record);
+    return meta_shard_is_leaderless(&s->meta, record) && !meta_shard_is_paxos(&s->meta, record);
 }
 
 static uint32_t quorum_rank(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_rules(reconcile_policy(s, record), record->n_voters);
-    const uint32_t needed = is_multi(s, record) ? 1 : quorum_needed(&rules, record->n_voters);
+    const struct raft_rules rules = meta_raft_rules(reconcile_policy(s, record), record->n_voters);
+    const uint32_t needed = is_multi(s, record)
+                                ? 1
+                                : quorum_to_stay_available(&rules, record->n_voters);
     uint32_t n[RANKS] = {0};
 
     for (uint32_t i = 0; i < record->n_voters; i++)
@@ -64,8 +66,8 @@ bool disk_failover_is_unfit(const void *server, struct server_id id)
  * full disk would complete the quorum (D4). */
 static bool quorum_is_full(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_rules(reconcile_policy(s, record), record->n_voters);
-    const uint32_t needed = quorum_with_leader(&rules, record->n_voters);
+    const struct raft_rules rules = meta_raft_rules(reconcile_policy(s, record), record->n_voters);
+    const uint32_t needed = quorum_to_accept_writes(&rules, record->n_voters);
     uint32_t with_space = 0, responding = 0;
 
     if (is_multi(s, record)) return false;
@@ -86,10 +88,12 @@ static uint32_t leader_cost(const struct server *s, const struct meta_shard *rec
                             struct server_id id)
 {
     const struct policy *policy = reconcile_policy(s, record);
-    const uint32_t row = policy == NULL ? 0 : regions_row(policy, meta_region_of(&s->meta, id));
+    const uint32_t row = policy == NULL
+                             ? 0
+                             : regions_find_row(policy, meta_server_region(&s->meta, id));
 
     return rank_of(s, id) << 24 | (uint32_t)clocks_off(s, id) << 23 | row << 1 |
-           (id.v != record->lead.v);
+           (id.v != record->preferred_leader.v);
 }
 
 /* Transfers leadership if this server has it and a successor is ready (D1). The search starts
@@ -97,7 +101,7 @@ static uint32_t leader_cost(const struct server *s, const struct meta_shard *rec
 static void leave_leadership(struct server *s, struct group_state *gs,
                              const struct meta_shard *record)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     struct server_id best = {0};
 
     if (info.role != RAFT_LEADER || info.transferring) return;
@@ -108,7 +112,7 @@ static void leave_leadership(struct server *s, struct group_state *gs,
         if (best.v == 0 || leader_cost(s, record, id) < leader_cost(s, record, best)) best = id;
     }
     if (best.v == 0) return;
-    shard_transfer(gs->shard, best, s->now);
+    shard_transfer_leadership(gs->shard, best, s->now);
     group_state_touch(s, gs);
 }
 
@@ -145,10 +149,10 @@ static bool has_working_replica(const struct server *s, const struct group_state
  * reason logs an entry that covers them, which a failed disk cannot do. */
 static bool others_have_received_all(struct server *s, struct group_state *gs)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
-        if (rank_of(s, site.id) == RANK_WORKS && site.lacks_received) return false;
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
+        if (rank_of(s, site.id) == RANK_WORKS && site.is_missing_received) return false;
     return true;
 }
 
@@ -157,14 +161,14 @@ static bool others_have_received_all(struct server *s, struct group_state *gs)
 static bool is_behind(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     const bool receives = s->route->disks.own < DISK_FULL;
-    struct causal_site site;
+    struct causal_peer_status site;
     struct server_id from;
     uint64_t missing_ns;
 
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site) &&
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site) &&
                          shard_missing_writes(gs->shard, i, s->now, &from, &missing_ns);
          i++)
-        if (site.to_come > site.to_send && can_serve(s, gs, record, site.id) &&
+        if (site.n_to_receive > site.n_to_send && can_serve(s, gs, record, site.id) &&
             disk_state_of(s, site.id) != DISK_HUNG &&
             (!receives || missing_ns > CAUGHT_UP_MS * NS_PER_MS))
             return true;
@@ -207,7 +211,7 @@ static void update_shard(struct server *s, struct group_state *gs)
         return;
     }
     d->quorum_is_full = quorum_is_full(s, record);
-    if (meta_has_sites(&s->meta, record)) {
+    if (meta_shard_is_leaderless(&s->meta, record)) {
         update_withholding(s, gs, record);
         return;
     }

@@ -28,7 +28,7 @@ enum { WAIT_TIMEOUTS = 4 };
 
 const struct meta_server *failover_server(const struct server *s, struct bytes text)
 {
-    const struct meta_server *named = meta_server_named(&s->meta, text);
+    const struct meta_server *named = meta_server_by_name(&s->meta, text);
     int64_t id;
 
     if (named != NULL) return named;
@@ -54,7 +54,7 @@ struct options {
 static bool names_region(const struct server *s, const struct bytes *args, uint32_t n)
 {
     if (!bytes_equal_nocase(args[0], "region")) return false;
-    return meta_server_named(&s->meta, args[0]) == NULL ||
+    return meta_server_by_name(&s->meta, args[0]) == NULL ||
            (n > 1 && !bytes_equal_nocase(args[1], "force"));
 }
 
@@ -81,7 +81,7 @@ static const char *read_options(const struct server *s, const struct bytes *args
     }
     if (o->region.len == 0) return NULL;
     if (o->to.v != 0) return error_by_code(ERROR_SYNTAX)->text;
-    if (s->meta.cluster.feature < META_FEATURE_REGIONS)
+    if (s->meta.cluster.feature_level < META_FEATURE_REGIONS)
         return "ERR TO REGION is not available until all servers run a version that "
                "supports it";
     return NULL;
@@ -94,7 +94,7 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace->id, i)) != NULL; i++) {
         const bool avoided = disk_failover_avoids(s, server_group_state(s, shard->group), to);
         if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to) && !avoided) continue;
         struct reply r = pending_reply_now(c);
@@ -182,7 +182,7 @@ static bool failover_step(struct server *s, struct task *t)
      * leader failed. */
     f->at += f->told;
     f->told = false;
-    const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->at);
     if (shard == NULL) {
         reply_ok(&reply);
         return true;
@@ -204,10 +204,10 @@ static struct server_id leader_at_home(const struct server *s, const struct meta
 
     for (uint32_t i = 0; i < shard->n_voters && policy != NULL; i++) {
         const struct server_id id = shard->voters[i];
-        if (regions_row(policy, meta_region_of(&s->meta, id)) != 0) continue;
+        if (regions_find_row(policy, meta_server_region(&s->meta, id)) != 0) continue;
         if (id.v != s->identity.server.v && !peer_reachable(s, id)) continue;
         if (found.v == 0 || disk_state_of(s, id) < disk_state_of(s, found) ||
-            (id.v == shard->lead.v && disk_state_of(s, id) == DISK_OK))
+            (id.v == shard->preferred_leader.v && disk_state_of(s, id) == DISK_OK))
             found = id;
     }
     return found;
@@ -218,7 +218,7 @@ static bool votes_have_moved(const struct server *s, const struct failover *f)
     const struct meta_shard *shard;
 
     if (reconcile_known(s).v < f->begun.v) return false;
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, f->keyspace, i)) != NULL; i++)
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, f->keyspace, i)) != NULL; i++)
         if (!shard->settled || leader_at_home(s, shard).v == 0) return false;
     return true;
 }
@@ -251,7 +251,7 @@ static bool home_step(struct server *s, struct task *t)
     if (!f->has_moved && !votes_have_moved(s, f)) return false;
     f->has_moved = true;
     t->deadline.ns = 0;
-    const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->at);
     if (shard == NULL) {
         reply_ok(&(struct reply){&t->answer->bytes, t->resp});
         return true;
@@ -287,7 +287,7 @@ static bool region_may_lead(struct server *s, struct client_ctx *c,
     const struct policy *p = &keyspace->policy;
 
     if (to.v == 0 || p->n_regions == 0 ||
-        regions_row_votes(p, regions_row(p, meta_region_of(&s->meta, to))))
+        regions_row_can_vote(p, regions_find_row(p, meta_server_region(&s->meta, to))))
         return true;
     struct reply r = pending_reply_now(c);
     reply_errorf(&r,
@@ -303,7 +303,7 @@ static bool region_may_lead(struct server *s, struct client_ctx *c,
 void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
                     uint32_t n_args)
 {
-    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, args[1]);
+    const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, args[1]);
     struct options o = {.force = false};
     const char *wrong = read_options(s, args, n_args, &o);
     const struct server_id to = o.to;
@@ -312,7 +312,7 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
     if (keyspace == NULL) {
         wrong = error_by_code(ERROR_NOKEYSPACE)->text;
     } else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY) {
-        wrong = keyspace_error(ERROR_NEEDS_LEADER, "failover", keyspace, text);
+        wrong = keyspace_error_format(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }
     if (wrong != NULL) {
         client_ctx_error(s, c, wrong);

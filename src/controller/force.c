@@ -2,12 +2,13 @@
 /* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
  * ones. Also moves the single voter of a keyspace with FAILOVER manual.
  *
- *    1. The meta leader raises the epoch of every shard of the keyspace (meta_force()).
+ *    1. The meta leader raises the epoch of every shard of the keyspace
+ *       (meta_begin_forced_failover()).
  *    2. Each server fences its replicas, which then refuse messages of older epochs. Once
  *       that is on disk, the server reports where their logs end (META_COMMAND_FENCED).
  *    3. When all live members have reported, or after a timeout, the meta leader chooses
- *       the replica with the longest log (meta_decree()), after waiting until any lease
- *       of an old leader that missed the fencing has expired.
+ *       the replica with the longest log (meta_choose_failover_leader()), after waiting until any
+ *       lease of an old leader that missed the fencing has expired.
  *    4. The chosen replica becomes leader and the only voter. The planner adds voters
  *       later. A replica whose log conflicts with the new leader's is rebuilt, and saves
  *       its extra entries (see Epochs in raft.h, and rollback.c).
@@ -32,7 +33,7 @@ struct force_reports {
     uint32_t epoch, n;
     /* When the first and the latest report of a replica's log position arrived. */
     struct instant since, newest;
-    struct meta_fenced at[META_REPLICAS_MAX];
+    struct meta_failover_report at[META_REPLICAS_MAX];
 };
 
 struct force {
@@ -53,7 +54,7 @@ static void begin_epoch(struct server *s, struct group_state *gs, const struct m
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
     config.voters[0] = s->identity.server;
-    config.rules = meta_rules(reconcile_policy(s, shard), 1);
+    config.rules = meta_raft_rules(reconcile_policy(s, shard), 1);
     for (uint8_t i = 0; i < shard->n_voters; i++)
         if (shard->voters[i].v != s->identity.server.v)
             config.learners[config.n_learners++] = shard->voters[i];
@@ -62,7 +63,7 @@ static void begin_epoch(struct server *s, struct group_state *gs, const struct m
             config.learners[config.n_learners++] = shard->learners[i];
     server_log(s, LOG_WARNING, "forced failover: this server will lead shard %u in epoch %u",
                shard->group.v, shard->epoch);
-    shard_decree(gs->shard, shard->epoch, &config, s->now);
+    shard_force_failover(gs->shard, shard->epoch, &config, s->now);
     group_state_touch(s, gs);
 }
 
@@ -75,17 +76,19 @@ static bool look_at(struct server *s, const struct meta_shard *shard, struct met
     struct group_state *gs = server_group_state_find(s, shard->group);
 
     if (group_state_replica(gs) == NULL) return false;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const bool bug_unfenced = s->config.mutant == MUTANT_force_unfenced;
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
-        shard_fence(gs->shard, shard->epoch, s->now);
+        shard_fence_older_epochs(gs->shard, shard->epoch, s->now);
         group_state_touch(s, gs);
         return false;
     }
-    if (!info.state_durable || !raft_may_begin(shard_raft(gs->shard), shard->epoch)) return false;
-    if (shard->decree == DECREE_NAMED && shard->named.v == s->identity.server.v)
+    if (!info.state_durable || !raft_may_lead_new_epoch(shard_raft(gs->shard), shard->epoch))
+        return false;
+    if (shard->forced_failover == FORCED_FAILOVER_NAMED &&
+        shard->failover_leader.v == s->identity.server.v)
         begin_epoch(s, gs, shard);
-    if (shard->decree != DECREE_FENCED) return false;
+    if (shard->forced_failover != FORCED_FAILOVER_FENCED) return false;
     *row = (struct meta_command_row){.group = shard->group,
                                      .epoch = shard->epoch | (info.needs_repair ? row_doubtful : 0),
                                      .last_term = info.last_term,
@@ -99,7 +102,7 @@ void force_on_iteration(struct server *s)
 
     for (uint32_t i = 0; i < s->n_slots && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
         const struct meta_shard *shard = meta_shard(&s->meta, s->all_groups[i]->group);
-        if (shard != NULL && shard->decree != DECREE_NONE)
+        if (shard != NULL && shard->forced_failover != FORCED_FAILOVER_NONE)
             o.n_rows += look_at(s, shard, &o.rows[o.n_rows]);
     }
     if (o.n_rows > 0) (void)reconcile_tell(s, &o);
@@ -111,13 +114,14 @@ void force_report(struct server *s, struct server_id from, const struct meta_com
 {
     const uint32_t epoch = row->epoch & ~row_doubtful;
     const struct meta_shard *shard = meta_shard(&s->meta, row->group);
-    const struct meta_fenced report = {.id = from,
-                                       .last_term = row->last_term,
-                                       .last = row->last,
-                                       .needs_repair = (row->epoch & row_doubtful) != 0};
+    const struct meta_failover_report report = {.id = from,
+                                                .last_term = row->last_term,
+                                                .last_index = row->last,
+                                                .needs_repair = (row->epoch & row_doubtful) != 0};
 
-    if (shard == NULL || shard->decree != DECREE_FENCED || shard->epoch != epoch) return;
-    if (!meta_server_may_have(shard, from)) return;
+    if (shard == NULL || shard->forced_failover != FORCED_FAILOVER_FENCED || shard->epoch != epoch)
+        return;
+    if (!meta_shard_may_have_replica(shard, from)) return;
     struct group_state *gs = server_group_state(s, row->group);
     if (gs->controller->fenced == NULL)
         gs->controller->fenced = mem_alloc_zeroed(s->mem, sizeof *gs->controller->fenced);
@@ -136,14 +140,16 @@ void force_report(struct server *s, struct server_id from, const struct meta_com
 void force_evaluate(struct server *s, const struct meta_command *o, struct meta_change *change,
                     struct reply *reply)
 {
-    const struct meta_judge judge = reconcile_judge(s);
+    const struct meta_observer judge = reconcile_judge(s);
 
     if (o->kind == META_COMMAND_HOME) {
-        meta_move_home(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change, reply);
+        meta_move_home_region(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change,
+                              reply);
         return;
     }
-    if (o->kind == META_COMMAND_FORCE ? meta_force(&s->meta, o->keyspace, o->server, change)
-                                      : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
+    if (o->kind == META_COMMAND_FORCE
+            ? meta_begin_forced_failover(&s->meta, o->keyspace, o->server, change)
+            : meta_move_single_voter(&s->meta, o->keyspace, o->server, change)) {
         /* A forced leader may lack the seal, or writes that the destinations have. The
          * restart is in the same log entry, so that no cutover can come between. */
         if (o->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
@@ -166,7 +172,7 @@ static uint32_t expected(const struct server *s, const struct meta_shard *shard)
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        if (!meta_server_may_have(shard, id)) continue;
+        if (!meta_shard_may_have_replica(shard, id)) continue;
         n += id.v == s->identity.server.v || peer_reachable(s, id);
     }
     return n;
@@ -194,14 +200,15 @@ bool force_plan(struct server *s, struct meta_change *change)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        if (shard->decree != DECREE_FENCED) continue;
+        if (shard->forced_failover != FORCED_FAILOVER_FENCED) continue;
         const struct group_state *gs = server_group_state_find(s, shard->group);
         if (gs == NULL || gs->controller->fenced == NULL ||
             gs->controller->fenced->epoch != shard->epoch)
             continue;
         if (!all_have_reported(s, shard, gs->controller->fenced)) continue;
-        if (meta_decree(&s->meta, shard->group, shard->epoch, gs->controller->fenced->at,
-                        gs->controller->fenced->n, change))
+        if (meta_choose_failover_leader(&s->meta, shard->group, shard->epoch,
+                                        gs->controller->fenced->at, gs->controller->fenced->n,
+                                        change))
             return true;
     }
     return false;
@@ -220,13 +227,13 @@ static void forced(struct server *s, const struct force *w, struct reply *r)
     const struct meta_shard *shard;
     char text[200];
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, w->keyspace, i)) != NULL; i++) {
-        if ((shard->heard & META_HEARD_ENOUGH) != 0) continue;
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, w->keyspace, i)) != NULL; i++) {
+        if ((shard->failover_reports & META_FAILOVER_LOSSLESS) != 0) continue;
         snprintf(text, sizeof text,
                  "OK but acknowledged writes may be lost: only %u replicas of shard %u "
                  "replied, too few to be sure; a replica that returns later saves such "
                  "writes in its rollback/ directory",
-                 shard->heard, shard->group.v);
+                 shard->failover_reports, shard->group.v);
         reply_simple(r, text);
         return;
     }
@@ -237,8 +244,8 @@ static bool has_ended(const struct server *s, const struct force *w)
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, w->keyspace, i)) != NULL; i++) {
-        if (shard->decree == DECREE_FENCED) return false;
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, w->keyspace, i)) != NULL; i++) {
+        if (shard->forced_failover == FORCED_FAILOVER_FENCED) return false;
         if (w->moves && !shard->settled) return false;
     }
     return true;
@@ -293,8 +300,8 @@ static const struct meta_shard *shard_without(const struct server *s, const stru
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++)
-        if (id.v != 0 && !meta_server_has(shard, id)) return shard;
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++)
+        if (id.v != 0 && !meta_shard_has_member(shard, id)) return shard;
     return NULL;
 }
 
@@ -318,7 +325,7 @@ static bool is_member(struct server *s, struct client_ctx *c, const struct meta_
  * started. */
 static bool has_begun(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace)
 {
-    if (!meta_has_unborn(&s->meta, keyspace->id)) return true;
+    if (!meta_has_unstarted_shard(&s->meta, keyspace->id)) return true;
 
     client_ctx_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
     return false;

@@ -53,7 +53,7 @@ void functions_change(struct server *s, struct client_ctx *c, const struct bytes
     /* Refuse the command until all servers support functions. A meta leader that runs an
      * older version would misread the forwarded FUNCTION command as a KEYSPACE
      * command. */
-    if (s->meta.founded && s->meta.cluster.feature < META_FEATURE_FUNCTION) {
+    if (s->meta.has_cluster && s->meta.cluster.feature_level < META_FEATURE_FUNCTION) {
         client_ctx_error_code(s, c, ERROR_NO_FUNCTIONS);
         return;
     }
@@ -67,7 +67,7 @@ void functions_follow(struct server *s)
     if (LIKELY(!s->scripts->functions_stale)) return;
 
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
-    if (meta == NULL || meta->shard == NULL || !shard_regained(meta->shard)) return;
+    if (meta == NULL || meta->shard == NULL || !shard_has_reapplied_log(meta->shard)) return;
     s->scripts->functions_stale = false;
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);

@@ -14,10 +14,10 @@ static void put_holdings(const struct group_state *gs, struct server_id to, stru
     if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
         shard_is_acceptor(gs->shard))
         return;
-    if (shard_is_site(gs->shard))
-        (void)shard_put_site_holdings(gs->shard, to, out);
+    if (shard_is_leaderless(gs->shard))
+        (void)shard_encode_site_holdings(gs->shard, to, out);
     else
-        shard_put_term_history(gs->shard, out);
+        shard_encode_term_history(gs->shard, out);
 }
 
 /* Returns false if `holdings` is malformed. */
@@ -27,8 +27,8 @@ static bool note_holdings(struct server *s, struct group_state *gs, struct serve
     struct controller_group *c = gs->controller;
 
     if (c->retiring != RETIRE_ASK || holdings.len == 0) return true;
-    const bool is_valid = shard_is_site(gs->shard)
-                              ? shard_note_site_holdings(gs->shard, from, holdings)
+    const bool is_valid = shard_is_leaderless(gs->shard)
+                              ? shard_record_site_holdings(gs->shard, from, holdings)
                               : shard_compare_term_history(gs->shard, holdings, c->epoch,
                                                            &c->comparison);
     retire_on_holdings(s, gs);
@@ -92,7 +92,7 @@ void holdings_put_for_removed(struct server *s, struct server_id to, struct buf 
 {
     const uint32_t n = s->meta.n_shards;
 
-    if (s->meta.cluster.feature < META_FEATURE_HOLDINGS || n == 0) return;
+    if (s->meta.cluster.feature_level < META_FEATURE_HOLDINGS || n == 0) return;
     const uint64_t first = prng_next(&s->prng) % n;
     struct buf holdings = buf_new(s->mem);
     for (uint32_t i = 0; i < n && out->len < REFUSAL_BYTES_MAX; i++) {

@@ -51,11 +51,11 @@ enum integrity_state integrity_local(const struct server *s, const struct group_
                                                        : INTEGRITY_ABSENT;
 
     if (integrity_needs_repair(state)) return state;
-    if (record != NULL && meta_is_withdrawn(record, self)) return INTEGRITY_REBUILDING;
-    if (record != NULL && meta_server_has(record, self) && in != NULL && in->is_rebuilding)
+    if (record != NULL && meta_is_replica_withdrawn(record, self)) return INTEGRITY_REBUILDING;
+    if (record != NULL && meta_shard_has_member(record, self) && in != NULL && in->is_rebuilding)
         return INTEGRITY_REBUILDING;
-    if (state == INTEGRITY_ABSENT || shard_applied(gs->shard).v == 0 ||
-        !shard_sites_ready(gs->shard, &self, 1))
+    if (state == INTEGRITY_ABSENT || shard_applied_index(gs->shard).v == 0 ||
+        !shard_are_sites_ready(gs->shard, &self, 1))
         return INTEGRITY_ABSENT;
     return state;
 }
@@ -181,7 +181,7 @@ static void ask_each(struct server *s, const struct group_state *gs, const struc
         struct integrity_message m = {.kind = INTEGRITY_QUERY, .query.state = in->logged};
         if (ids[i].v == in->source.v) m.query.scrubs = in->probe.scrubs;
         if (ids[i].v == shard_leader(gs->shard).v)
-            m.query.snapshot_index = shard_awaited_index(gs->shard).v;
+            m.query.snapshot_index = shard_awaited_snapshot_index(gs->shard).v;
         integrity_send(s, ids[i], gs->group, &m);
     }
 }
@@ -191,9 +191,9 @@ static void ask_each(struct server *s, const struct group_state *gs, const struc
 static void ask_replicas(struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    const struct raft_members members = shard_status(gs->shard).config;
+    const struct raft_members members = shard_raft_status(gs->shard).config;
 
-    if (!shard_is_site(gs->shard)) {
+    if (!shard_is_leaderless(gs->shard)) {
         ask_each(s, gs, members.voters, members.n_voters);
         ask_each(s, gs, members.old, members.n_old);
         ask_each(s, gs, members.learners, members.n_learners);
@@ -204,8 +204,8 @@ static void ask_replicas(struct server *s, const struct group_state *gs)
 
 static bool may_compare(const struct server *s, const struct group_state *gs)
 {
-    return group_state_leads(gs) && !shard_is_site(gs->shard) &&
-           s->meta.cluster.feature >= META_FEATURE_REPAIR;
+    return group_state_leads(gs) && !shard_is_leaderless(gs->shard) &&
+           s->meta.cluster.feature_level >= META_FEATURE_REPAIR;
 }
 
 struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
@@ -228,7 +228,7 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
                                   ? store_corruption_status(shard_store(gs->shard)).count
                                   : 0;
     /* The leader repairs a corrupt Raft log without this module. */
-    if (status->state == INTEGRITY_HEALTHY && raft_is_damaged(shard_raft(gs->shard))) {
+    if (status->state == INTEGRITY_HEALTHY && raft_is_corrupt(shard_raft(gs->shard))) {
         status->state = INTEGRITY_CORRUPT;
         status->is_blocked = shard_leader(gs->shard).v == 0;
     }
@@ -304,7 +304,7 @@ void integrity_compare_all(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (!may_compare(s, gs)) continue;
-        const struct raft_members members = shard_status(gs->shard).config;
+        const struct raft_members members = shard_raft_status(gs->shard).config;
         if (members.n_voters + members.n_learners == 1) continue;
         integrity_of(s, gs)->wants_comparison = true;
         group_state_touch(s, gs);

@@ -41,7 +41,7 @@ struct integrity_probe {
 /* The transfers that the local replica has refused during one membership change. */
 struct refused_transfers {
     uint64_t version; /* The version of the shard's record. */
-    uint64_t count;   /* The last value of shard_refused_transfers(). */
+    uint64_t count;   /* The last value of shard_count_refused_transfers(). */
     struct instant first, last;
 };
 

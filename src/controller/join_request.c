@@ -25,9 +25,11 @@ static void admitted(struct server *s, struct request *r, const struct forward_r
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join_request *j)
 {
-    const bool replaces = j->replace_lost && s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
+    const bool replaces = j->replace_lost &&
+                          s->meta.cluster.feature_level >= META_FEATURE_BOOTSTRAP;
     /* At a lower feature level, the new member reports its region after the upgrade. */
-    const bool has_region = j->region.len > 0 && s->meta.cluster.feature >= META_FEATURE_REGIONS;
+    const bool has_region = j->region.len > 0 &&
+                            s->meta.cluster.feature_level >= META_FEATURE_REGIONS;
     const struct meta_command order = {.kind = has_region ? META_COMMAND_JOIN_REGION
                                                : replaces ? META_COMMAND_REJOIN
                                                           : META_COMMAND_JOIN,

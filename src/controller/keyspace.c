@@ -63,10 +63,10 @@ void keyspaces_note(struct server *s, const struct effect *e)
     if (e->kind != EFFECT_PUT || e->key.len <= prefix.len) return;
     if (memcmp(e->key.at, prefix.at, prefix.len) != 0) return;
     const struct bytes name = {e->key.at + prefix.len, e->key.len - prefix.len};
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
     if (k == NULL || k->state != KEYSPACE_REFUSED) return;
     s->controller->refused[s->controller->n_refused++ % KEYSPACES_REFUSED_KEPT] =
-        (struct keyspace_refused){k->id, k->hidden};
+        (struct keyspace_refused){k->id, k->n_conflicting_keys};
 }
 
 static const struct keyspace_refused *refusal_of(const struct server *s, uint32_t id)
@@ -96,7 +96,7 @@ static bool all_settled(const struct server *s, uint32_t keyspace)
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++)
         if (!shard->settled) return false;
     return true;
 }
@@ -117,11 +117,11 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
         /* The keyspace has been created. Wait until the Raft groups of its shards have
          * started, but only until the command's timeout, because a shard may lack a
          * majority. */
-        return !meta_has_unborn(&s->meta, w->keyspace) || s->now.ns >= w->task.deadline.ns;
+        return !meta_has_unstarted_shard(&s->meta, w->keyspace) || s->now.ns >= w->task.deadline.ns;
     case ALTER:
         if (k == NULL) return true;
         /* Leaving a region can take several membership changes. */
-        if (w->has_regions && meta_region_misplaced(&s->meta, k) > 0) return false;
+        if (w->has_regions && meta_count_misplaced_shards(&s->meta, k) > 0) return false;
         return all_settled(s, w->keyspace) && all_have_heard(s, w);
     case DROP: return k == NULL;
     case CANCEL:
@@ -245,7 +245,7 @@ void keyspace_swap(struct server *s, struct client_ctx *c, const struct meta_com
 
     w->kind = SWAP;
     w->warnings.text = buf_new(s->mem);
-    warnings_of_swap(&s->meta, order->databases, &w->warnings.text);
+    warnings_for_swapdb(&s->meta, order->databases, &w->warnings.text);
     task_call(s, &w->task, request_meta_command(s, c->resp, order));
     task_start(s, &w->task);
 }

@@ -40,7 +40,7 @@ struct closing {
     enum meta_keyspace_state state;
     struct group_state *gs;
     struct term term;
-    struct shard_count count;
+    struct shard_prefix_count count;
     /* Earliest times for counting the keys with the new keyspace's prefix again, and for
      * sending the next report to the meta leader. */
     struct instant count_at, report_at;
@@ -124,16 +124,16 @@ static bool count_step(struct server *s, struct closing *c, struct bytes name)
     if (s->now.ns < c->count_at.ns) return false;
     shard_count_prefix(c->gs->shard, name, s->wall, COUNT_STEPS, &c->count);
     if (!c->count.done) return true;
-    if (c->count.keys > 0 || c->count.due == 0) return false;
-    c->count = (struct shard_count){.done = false};
+    if (c->count.keys > 0 || c->count.expired == 0) return false;
+    c->count = (struct shard_prefix_count){.done = false};
     c->count_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
     return false;
 }
 
 static void close_shard(struct server *s, struct closing *c, struct bytes name,
-                        enum shard_closing level)
+                        enum shard_close_level level)
 {
-    if (shard_close(c->gs->shard, name, c->keyspace, level) == SHARD_TAKEN)
+    if (shard_close_prefix(c->gs->shard, name, c->keyspace, level) == SHARD_ACCEPTED)
         group_state_touch(s, c->gs);
 }
 
@@ -141,12 +141,13 @@ static void close_shard(struct server *s, struct closing *c, struct bytes name,
  * finished in this shard. For a CREATE, a transaction that was prepared before the shard
  * closed the new prefix could still add a key with that prefix. For a DROP, all
  * transactions must be resolved, because other shards cannot query a dropped shard. */
-static bool are_transactions_over(const struct shard *shard, const struct shard_closed *closed,
-                                  bool creating)
+static bool are_transactions_over(const struct shard *shard,
+                                  const struct shard_closed_prefix *closed, bool creating)
 {
     uint32_t prepared;
 
-    return creating ? shard_settled(shard, closed->change) : shard_n_open(shard, &prepared) == 0;
+    return creating ? shard_txns_resolved_upto(shard, closed->change)
+                    : shard_txn_count(shard, &prepared) == 0;
 }
 
 /* Takes the next step to make one shard stop accepting the keys of keyspace `k`, which is
@@ -157,19 +158,19 @@ static bool closing_step(struct server *s, struct closing *c, const struct meta_
     const bool creating = k->state == KEYSPACE_CREATING;
     const struct bytes name = {(const uint8_t *)k->name.at, creating ? k->name.len : 0};
     struct shard *shard = c->gs->shard;
-    struct shard_closed closed;
+    struct shard_closed_prefix closed;
 
-    const bool is_closed = shard_closed(shard, name, &closed);
+    const bool is_closed = shard_find_closed_prefix(shard, name, &closed);
     /* The shard already refuses this key prefix on behalf of a keyspace with a higher id
      * than `k`. That keyspace was created later, so this server's cluster metadata is out
      * of date. */
     if (is_closed && closed.keyspace > k->id) return false;
     if (!is_closed || closed.keyspace != k->id) {
-        close_shard(s, c, name, creating ? CLOSING_WRITES : CLOSING_ALL);
+        close_shard(s, c, name, creating ? CLOSE_WRITES : CLOSE_ALL);
         return false;
     }
     if (!are_transactions_over(shard, &closed, creating)) return false;
-    if (closed.level == CLOSING_WRITES) {
+    if (closed.level == CLOSE_WRITES) {
         if (!c->count.done && count_step(s, c, name)) return true;
         if (!c->count.done) return false;
         /* The shard already refuses writes of keys with the new keyspace's prefix, and
@@ -177,11 +178,11 @@ static bool closing_step(struct server *s, struct closing *c, const struct meta_
          * belong to the new keyspace's shards, and a "key not found" reply from this
          * shard would then be wrong. */
         if (c->count.keys == 0) {
-            close_shard(s, c, name, CLOSING_ALL);
+            close_shard(s, c, name, CLOSE_ALL);
             return false;
         }
     }
-    const bool committed = closed.change.v <= shard_applied(shard).v;
+    const bool committed = closed.change.v <= shard_applied_index(shard).v;
     if (committed && c->report == NULL && s->now.ns >= c->report_at.ns) report(s, c);
     return false;
 }
@@ -193,7 +194,7 @@ static bool closing_step(struct server *s, struct closing *c, const struct meta_
 static bool leads(const struct group_state *gs)
 {
     return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
-           shard_leads(gs->shard);
+           shard_is_ready_leader(gs->shard);
 }
 
 static bool still_leads(const struct closing *c)
@@ -226,7 +227,7 @@ static bool closings_step(struct server *s)
  * has not yet assigned does not count as deleted. */
 static bool is_gone(const struct server *s, uint32_t keyspace)
 {
-    return keyspace < s->meta.cluster.next_keyspace && meta_keyspace(&s->meta, keyspace) == NULL;
+    return keyspace < s->meta.cluster.next_keyspace_id && meta_keyspace(&s->meta, keyspace) == NULL;
 }
 
 struct opened {
@@ -240,18 +241,19 @@ static bool open_step(struct server *s, struct group_state *gs)
 {
     struct opened found[OPENED_AT_ONCE];
     struct key_position place = {0};
-    struct shard_closed closed;
+    struct shard_closed_prefix closed;
     struct bytes name;
     uint32_t n = 0, skip = 0;
 
-    while (n < OPENED_AT_ONCE && shard_closed_next(gs->shard, &place, &skip, &name, &closed)) {
+    while (n < OPENED_AT_ONCE &&
+           shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed)) {
         if (!is_gone(s, closed.keyspace) || name.len == 0) continue;
         found[n].len = (uint8_t)name.len;
         memcpy(found[n++].name, name.at, name.len);
     }
     for (uint32_t i = 0; i < n; i++) {
         name = (struct bytes){found[i].name, found[i].len};
-        if (shard_close(gs->shard, name, 0, CLOSING_NOT) != SHARD_TAKEN) return true;
+        if (shard_close_prefix(gs->shard, name, 0, CLOSE_NONE) != SHARD_ACCEPTED) return true;
         group_state_touch(s, gs);
     }
     return n == OPENED_AT_ONCE;
@@ -277,7 +279,7 @@ static struct group_state *led_here(struct server *s, uint32_t of, uint32_t *i)
 {
     const struct meta_shard *shard;
 
-    while ((shard = meta_shard_of(&s->meta, of, (*i)++)) != NULL) {
+    while ((shard = meta_keyspace_shard_at(&s->meta, of, (*i)++)) != NULL) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (leads(gs)) return gs;
     }
@@ -290,12 +292,12 @@ static void look(struct server *s)
 
     for (uint32_t k = 0; k < s->meta.n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = s->meta.keyspaces[k];
-        const uint32_t of = meta_closes(keyspace);
+        const uint32_t of = meta_keyspace_to_close(keyspace);
         uint32_t i = 0;
         while (of != 0 && (gs = led_here(s, of, &i)) != NULL)
             closing_begin(s, keyspace, gs);
     }
-    const struct meta_keyspace *whole = meta_keyspace_named(&s->meta, BYTES_OF("default"));
+    const struct meta_keyspace *whole = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
     uint32_t i = 0;
     while (whole != NULL && (gs = led_here(s, whole->id, &i)) != NULL) {
         const struct term term = shard_term(gs->shard);
@@ -365,9 +367,9 @@ void closings_report(struct server *s, struct server_id from, const struct meta_
     const struct meta_keyspace *k = meta_keyspace(&s->meta, o->keyspace);
     const struct meta_shard *shard = meta_shard(&s->meta, o->group);
 
-    if (k == NULL || shard == NULL || meta_closes(k) == 0) return;
-    if (shard->keyspace != meta_closes(k)) return;
-    const struct server_id site = {meta_has_sites(&s->meta, shard) ? from.v : 0};
+    if (k == NULL || shard == NULL || meta_keyspace_to_close(k) == 0) return;
+    if (shard->keyspace != meta_keyspace_to_close(k)) return;
+    const struct server_id site = {meta_shard_is_leaderless(&s->meta, shard) ? from.v : 0};
     struct settling *t = settling_of(s, k);
     if (report_of(t, o->group, site) != NULL) return;
     if (t->n_reports == t->cap) {
@@ -410,7 +412,7 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        if (!meta_server_may_have(shard, id)) continue;
+        if (!meta_shard_may_have_replica(shard, id)) continue;
         if (report_of(t, shard->group, id) != NULL) continue;
         if (patient || reconcile_alive(s, id)) return false;
     }
@@ -418,7 +420,7 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
 }
 
 /* Returns whether `shard` has stopped accepting the keys of keyspace `k` (see
- * meta_closed_fn). A shard that cannot commit writes would never report that, so a DROP
+ * meta_shard_closed_fn). A shard that cannot commit writes would never report that, so a DROP
  * skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from clients
  * on its side of a partition. */
 static bool is_closed(void *ctx, const struct meta_keyspace *k, const struct meta_shard *shard,
@@ -428,7 +430,7 @@ static bool is_closed(void *ctx, const struct meta_keyspace *k, const struct met
     struct settling *t = settling_of(s, k);
     const bool patient = s->now.ns <= t->since.ns + server_timeout_ns(s, PASS_OVER_MS, 32);
 
-    if (meta_has_sites(&s->meta, shard)) return all_sites_closed(s, t, shard, patient);
+    if (meta_shard_is_leaderless(&s->meta, shard)) return all_sites_closed(s, t, shard, patient);
     const struct closing_report *r = report_of(t, shard->group, (struct server_id){0});
     if (r != NULL) *keys = r->keys;
     if (r != NULL) return true;
@@ -437,9 +439,9 @@ static bool is_closed(void *ctx, const struct meta_keyspace *k, const struct met
 
 bool closings_settle(struct server *s, struct meta_change *change)
 {
-    const struct meta_judge judge = reconcile_judge(s);
+    const struct meta_observer judge = reconcile_judge(s);
 
-    return meta_settle(&s->meta, &judge, is_closed, s, change);
+    return meta_complete_create_or_drop(&s->meta, &judge, is_closed, s, change);
 }
 
 /* ---- entry points ---- */

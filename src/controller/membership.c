@@ -33,12 +33,12 @@ enum {
 static bool learners_are_filled(const struct server *s, const struct group_state *gs,
                                 const struct raft_info *info)
 {
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     for (uint32_t i = 0; i < info->config.n_learners && gs->group.v != META_GROUP; i++) {
         const struct server_id id = info->config.learners[i];
-        const bool known = raft_peer_of(shard_raft(gs->shard), id, &peer);
-        if (known && peer.filling) return false;
+        const bool known = raft_find_peer_status(shard_raft(gs->shard), id, &peer);
+        if (known && peer.is_catching_up) return false;
         if (!reconcile_alive(s, id)) continue;
         if (!known || peer.snapshotting || peer.match.v < info->config_index.v) return false;
     }
@@ -51,8 +51,8 @@ static bool learners_are_filled(const struct server *s, const struct group_state
 static void target_of(const struct server *s, const struct meta_shard *record,
                       const struct raft_info *info, struct meta_target *out)
 {
-    meta_target_of(&s->meta, record, out);
-    if (!meta_has_sites(&s->meta, record)) return;
+    meta_get_target_members(&s->meta, record, out);
+    if (!meta_shard_is_leaderless(&s->meta, record)) return;
     out->version = info->config.version;
     out->n_voters = 1;
     out->voters[0] = s->identity.server;
@@ -66,11 +66,11 @@ static bool has_arrived(struct server *s, struct group_state *gs, const struct m
 {
     struct meta_target target;
     if (!group_state_leads(gs)) return false;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     target_of(s, record, &info, &target);
     return !info.joint && info.config_committed &&
-           meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
-           (meta_has_sites(&s->meta, record)
+           meta_config_matches_target(&target, reconcile_policy(s, record), &info.config) &&
+           (meta_shard_is_leaderless(&s->meta, record)
                 ? sites_have_settled(s, gs, record) && survivors_are_verified(s, gs, record)
                 : learners_are_filled(s, gs, &info));
 }
@@ -111,9 +111,9 @@ static bool caught_up(void *ctx, struct server_id id)
 {
     const struct catching *c = ctx;
     if (id.v == c->server->identity.server.v) return true;
-    struct raft_peer peer;
-    const struct raft_info info = shard_status(c->gs->shard);
-    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
+    struct raft_peer_status peer;
+    const struct raft_info info = shard_raft_status(c->gs->shard);
+    return raft_find_peer_status(shard_raft(c->gs->shard), id, &peer) && peer.active &&
            !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) && !peer.needs_repair &&
            !peer.snapshotting && peer.match.v > 0 && has_entered_epoch(c, peer.match) &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
@@ -130,9 +130,9 @@ bool membership_is_caught_up(const struct server *s, const struct group_state *g
 static bool filling(void *ctx, struct server_id id)
 {
     const struct catching *c = ctx;
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
-    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
+    return raft_find_peer_status(shard_raft(c->gs->shard), id, &peer) && peer.is_catching_up;
 }
 
 /* If the `target` membership does not have this leader as a voter, transfers leadership
@@ -148,7 +148,7 @@ static bool leave_lead(struct server *s, struct group_state *gs, const struct me
         const struct server_id to = target->voters[i];
         if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
         if (disk_failover_avoids(s, gs, to)) continue;
-        shard_transfer(gs->shard, to, s->now);
+        shard_transfer_leadership(gs->shard, to, s->now);
         group_state_touch(s, gs);
         return true;
     }
@@ -166,7 +166,7 @@ static bool removes_replica(const struct meta_shard *record, const struct raft_m
             stays |= next->voters[k].v == id.v;
         for (uint32_t k = 0; k < next->n_learners; k++)
             stays |= next->learners[k].v == id.v;
-        if (!stays && raft_members_has(now, id)) return true;
+        if (!stays && raft_members_contains(now, id)) return true;
     }
     return false;
 }
@@ -179,23 +179,23 @@ void membership_step(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     survivors_step(s, gs, record);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
-    if (meta_has_sites(&s->meta, record)) {
+    if (meta_shard_is_leaderless(&s->meta, record)) {
         sites_look(s, gs, record);
         blocked_change_step(s, gs, record);
     }
     if (!group_state_leads(gs)) return;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     if (info.joint || !info.config_committed || info.transferring) return;
     struct catching c = {s, gs};
     struct meta_target target;
     struct raft_config next;
     target_of(s, record, &info, &target);
     const struct policy *policy = reconcile_policy(s, record);
-    const struct meta_seen seen = {caught_up, filling, &c};
-    if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
+    const struct meta_member_progress seen = {caught_up, filling, &c};
+    if (!meta_next_raft_config(&target, policy, &info.config, &seen, &next)) return;
     if (leave_lead(s, gs, &target, &info)) return;
     if (removes_replica(record, &info.config, &next) && !survivors_are_verified(s, gs, record)) {
-        if (!meta_next_rules(policy, &info.config, &next)) return;
+        if (!meta_next_quorum_rules(policy, &info.config, &next)) return;
     }
     shard_change_config(gs->shard, &next, s->now);
     group_state_touch(s, gs);
@@ -225,10 +225,10 @@ static struct server_id lead_in_earlier_region(const struct server *s, const str
     struct server_id found = {0};
 
     if (policy == NULL || s->config.mutant == MUTANT_region_leads_anywhere) return found;
-    uint32_t best = regions_row(policy, meta_region_of(&s->meta, s->identity.server));
+    uint32_t best = regions_find_row(policy, meta_server_region(&s->meta, s->identity.server));
     for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
         const struct server_id id = info->config.voters[i];
-        const uint32_t row = regions_row(policy, meta_region_of(&s->meta, id));
+        const uint32_t row = regions_find_row(policy, meta_server_region(&s->meta, id));
         if (row >= best || !can_lead(s, gs, info, id)) continue;
         best = row;
         found = id;
@@ -244,13 +244,14 @@ static struct server_id better_lead(const struct server *s, const struct group_s
     const struct server_id none = {0}, self = s->identity.server;
     if (!group_state_leads(gs)) return none;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-    if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
-    const struct raft_info info = shard_status(gs->shard);
+    if (target == NULL || (target->preferred_leader.v == self.v && !clocks_off(s, self)))
+        return none;
+    const struct raft_info info = shard_raft_status(gs->shard);
     if (info.joint || info.transferring) return none;
     /* A new leader of a source would restart the resharding. */
     if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE && !clocks_off(s, self))
         return none;
-    if (can_lead(s, gs, &info, target->lead)) return target->lead;
+    if (can_lead(s, gs, &info, target->preferred_leader)) return target->preferred_leader;
     for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
         if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
     return lead_in_earlier_region(s, gs, &info, reconcile_policy(s, target));
@@ -265,7 +266,7 @@ void membership_balance_leaders(struct server *s)
         const struct server_id to = better_lead(s, gs);
         if (to.v == 0) continue;
         s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * NS_PER_MS;
-        shard_transfer(gs->shard, to, s->now);
+        shard_transfer_leadership(gs->shard, to, s->now);
         group_state_touch(s, gs);
         left--;
     }

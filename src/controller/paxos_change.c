@@ -63,8 +63,8 @@ static bool have_members_paused(struct server *s, struct group_state *gs,
 static void take_members(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     gs->controller->paxos_change = (struct paxos_change){0};
-    shard_members(gs->shard, epoch_of(record), record->voters, record->n_voters, record->old,
-                  count_old(record));
+    shard_set_paxos_members(gs->shard, epoch_of(record), record->voters, record->n_voters,
+                            record->old, count_old(record));
     peers_tell(s, gs->shard);
     group_state_retry(s, gs);
 }
@@ -73,7 +73,7 @@ void paxos_change_follow(struct server *s, struct group_state *gs, const struct 
 {
     struct paxos_change *change = &gs->controller->paxos_change;
 
-    if (s->meta.cluster.feature < META_FEATURE_DEPARTURE ||
+    if (s->meta.cluster.feature_level < META_FEATURE_DEPARTURE ||
         s->config.mutant == MUTANT_paxos_change_unpaused ||
         !shard_pause_writes(gs->shard, epoch_of(record), count_old(record) > 0)) {
         take_members(s, gs, record);

@@ -9,7 +9,7 @@
 bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,
                            const struct bytes *args, uint32_t n_args)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, args[2]);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, args[2]);
     bool promotes = false;
 
     for (uint32_t i = 3; i + 1 < n_args; i += 2)
@@ -60,7 +60,7 @@ bool promotion_check_step(struct server *s, struct promotion_check *c, struct ta
         if (bytes_equal(state, bytes_of_str(mirror_state_name(MIRROR_SNAPSHOT))))
             return task_fail(t, ERROR_MIRROR_PARTIAL);
     }
-    const struct meta_shard *shard = meta_shard_of(&s->meta, c->keyspace, c->n_asked++);
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, c->keyspace, c->n_asked++);
     struct request *r = shard != NULL ? status_request(s, shard->group) : c->command;
     if (shard == NULL) {
         c->command = NULL;

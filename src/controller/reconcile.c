@@ -42,7 +42,7 @@ void reconcile_refuse_newer(struct server *s)
 static void note_changed_shard(struct server *s, const struct effect *e)
 {
     struct buf *changed = &s->controller->changed_shards;
-    struct record_key key;
+    struct meta_record_key key;
 
     if (changed->len < CHANGED_SHARDS_MAX * sizeof key.id && record_key_decode(e->key, &key) &&
         key.kind == RECORD_SHARD)
@@ -52,7 +52,8 @@ static void note_changed_shard(struct server *s, const struct effect *e)
 static void apply_effect(struct server *s, const struct effect *e)
 {
     if (users_apply_effect(s, e)) return;
-    if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e)) reconcile_refuse_newer(s);
+    if (!meta_apply(&s->meta, e) || !meta_apply_library_effect(s->scripts, e))
+        reconcile_refuse_newer(s);
     keyspaces_note(s, e);
     note_changed_shard(s, e);
 }
@@ -111,7 +112,7 @@ void reconcile_rebuild(struct server *s)
     }
     if (shard_is_corrupt(gs->shard)) discard_partial_view(s, gs);
     s->meta.version += version + 1;
-    s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
+    s->meta.version_non_shard = s->meta.version_keyspaces = s->meta.version;
     /* Any metadata record may have changed in the rebuild, so force a new comparison of
      * the local replicas with the metadata. */
     s->controller->meta_seen = 0;
@@ -122,7 +123,7 @@ struct log_index reconcile_known(const struct server *s)
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (gs == NULL || gs->shard == NULL) return (struct log_index){0};
-    return shard_applied(gs->shard);
+    return shard_applied_index(gs->shard);
 }
 
 /* ---- local replicas ---- */
@@ -133,15 +134,15 @@ static struct causal_config causal_config_of(const struct server *s)
     return (struct causal_config){
         /* A replica that is created again has lost its predecessor's data. Its id must
          * differ, or it would give new writes the dots of old ones. */
-        .start = s->incarnation.v + s->controller->n_retired,
-        .beat_ns = NS_PER_SEC,
-        .ask_ns = 100 * NS_PER_MS,
-        .seen_ns = 5 * NS_PER_MS,
-        .resend_ns = NS_PER_SEC,
-        .ahead_us_max = (int64_t)s->config.limits.max_clock_skew_ms * 2000 + 1000000,
-        .flight_bytes_max = 8 << 20,
+        .incarnation = s->incarnation.v + s->controller->n_retired,
+        .status_interval_ns = NS_PER_SEC,
+        .missing_timeout_ns = 100 * NS_PER_MS,
+        .ack_interval_ns = 5 * NS_PER_MS,
+        .resend_interval_ns = NS_PER_SEC,
+        .clock_ahead_max_us = (int64_t)s->config.limits.max_clock_skew_ms * 2000 + 1000000,
+        .in_flight_bytes_max = 8 << 20,
         .message_bytes_max = 256 << 10,
-        .mark_entries = 1024,
+        .span_entries_max = 1024,
     };
 }
 
@@ -152,7 +153,7 @@ static struct paxos_config paxos_config_of(struct server *s)
         .self = s->identity.server,
         .seed = prng_next(&s->prng),
         .resend_ns = 100 * NS_PER_MS,
-        .pause_ns = NS_PER_MS,
+        .backoff_ns = NS_PER_MS,
     };
 }
 
@@ -181,10 +182,10 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .mem = s->mem,
         /* The meta shard needs no read cache, because s->meta already keeps the cluster
          * metadata in memory. */
-        .kept = meta ? NULL : &s->kept,
+        .read_cache = meta ? NULL : &s->kept,
         .shared = s->config.recover == RECOVER_NOT ? &s->stores : NULL,
         .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
-        .table_bytes_max = l->table_bytes_max,
+        .memtable_bytes_max = l->table_bytes_max,
         .log_keep_bytes = l->wal_keep_bytes,
         .snapshot_piece_bytes = 128 * 1024,
         .snapshot_pieces_max = 8,
@@ -208,8 +209,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .is_unfit = disk_failover_is_unfit,
                 .unfit_ctx = s,
                 .idle_after_ns = l->idle_after_ns,
-                .spread = group.v,
-                .drift_ns = l->drift_ns,
+                .campaign_order_seed = group.v,
+                .clock_drift_ns = l->drift_ns,
                 .append_entries_max = l->append_entries_max,
                 .append_bytes_max = l->append_bytes_max,
                 .inflight_max = 64,
@@ -218,7 +219,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .log_bytes_max = l->log_cache_bytes,
                 .seed = prng_next(&s->prng),
                 .mem = s->mem,
-                .boot = s->config.boot,
+                .boot_id = s->config.boot,
             },
     };
     mutant_settings_apply(&c, s->config.mutant);
@@ -234,7 +235,7 @@ static bool is_in(const struct server_id *ids, uint32_t n, struct server_id id)
 
 static bool placed_here(const struct server *s, const struct meta_shard *target)
 {
-    return meta_server_has(target, s->identity.server);
+    return meta_shard_has_member(target, s->identity.server);
 }
 
 const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *target)
@@ -247,10 +248,10 @@ const struct policy *reconcile_policy(const struct server *s, const struct meta_
  * server is the only member. */
 static struct raft_config first_config(const struct server *s, const struct meta_shard *target)
 {
-    const bool alone = meta_has_sites(&s->meta, target);
+    const bool alone = meta_shard_is_leaderless(&s->meta, target);
     struct raft_config c = {.n_voters = alone ? 1 : target->n_voters};
 
-    c.rules = meta_rules(reconcile_policy(s, target), c.n_voters);
+    c.rules = meta_raft_rules(reconcile_policy(s, target), c.n_voters);
     for (uint32_t i = 0; i < c.n_voters; i++)
         c.voters[i] = alone ? s->identity.server : target->voters[i];
     return c;
@@ -261,7 +262,7 @@ static struct raft_config first_config(const struct server *s, const struct meta
  * identical state. */
 static bool begins(const struct server *s, const struct meta_shard *target)
 {
-    return target != NULL && meta_unborn(target) &&
+    return target != NULL && meta_shard_is_unstarted(target) &&
            is_in(target->voters, target->n_voters, s->identity.server);
 }
 
@@ -272,17 +273,17 @@ static void make_replica(struct server *s, struct group_id group, const struct m
     const struct shard_config config = reconcile_shard_config(s, group);
     gs->shard = shard_new(&config, s->now);
     const bool first = !retire_return(s, gs) && begins(s, target);
-    const bool is_site = target != NULL && meta_has_sites(&s->meta, target);
+    const bool is_site = target != NULL && meta_shard_is_leaderless(&s->meta, target);
     /* A lost store may have had a tombstone with this replica's last vote. */
     if (!first && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
-        shard_doubt(gs->shard);
-    if (is_site) shard_policy(gs->shard, reconcile_policy(s, target));
+        shard_mark_needs_repair(gs->shard);
+    if (is_site) shard_set_policy(gs->shard, reconcile_policy(s, target));
     if (first || is_site) {
         const struct raft_config members = first_config(s, target);
-        shard_found(gs->shard, &members, target->epoch,
-                    first && (is_site || target->founder.v == s->identity.server.v));
+        shard_bootstrap(gs->shard, &members, target->epoch,
+                        first && (is_site || target->founder.v == s->identity.server.v));
     }
-    shard_begin(gs->shard, s->now);
+    shard_start(gs->shard, s->now);
     peers_tell(s, gs->shard);
     group_state_touch(s, gs);
 }
@@ -291,7 +292,7 @@ static void learn_servers(struct server *s, const struct meta *view)
 {
     for (uint32_t i = 0; i < view->n_servers; i++) {
         const struct meta_server *other = view->servers[i];
-        if (other->id.v != s->identity.server.v) peer_learn(s, other->id, other->peer.at);
+        if (other->id.v != s->identity.server.v) peer_learn(s, other->id, other->peer_address.at);
     }
 }
 
@@ -300,8 +301,8 @@ static void learn_servers(struct server *s, const struct meta *view)
 static bool view_is_whole(const struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
-    if (gs == NULL || gs->shard == NULL || !s->meta.founded) return false;
-    const struct raft_info info = shard_status(gs->shard);
+    if (gs == NULL || gs->shard == NULL || !s->meta.has_cluster) return false;
+    const struct raft_info info = shard_raft_status(gs->shard);
     return info.applied.v == info.last.v;
 }
 
@@ -310,8 +311,8 @@ static bool view_is_whole(const struct server *s)
 static void keep_view(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
-    if (gs == NULL || gs->shard == NULL || !s->meta.founded) return;
-    shard_want_checkpoint(gs->shard);
+    if (gs == NULL || gs->shard == NULL || !s->meta.has_cluster) return;
+    shard_request_checkpoint(gs->shard);
     group_state_touch(s, gs);
 }
 
@@ -320,7 +321,7 @@ static void keep_view(struct server *s)
  * messages. */
 static void follow_level(struct server *s)
 {
-    const uint32_t level = s->meta.cluster.feature;
+    const uint32_t level = s->meta.cluster.feature_level;
 
     if (level == s->controller->feature_seen) return;
     if (s->controller->feature_seen != 0)
@@ -331,9 +332,9 @@ static void follow_level(struct server *s)
 
 static void follow_servers(struct server *s, uint64_t seen)
 {
-    if (s->meta.version_others > seen) learn_servers(s, &s->meta);
-    if (s->controller->peers_seen == s->meta.version_others || !view_is_whole(s)) return;
-    s->controller->peers_seen = s->meta.version_others;
+    if (s->meta.version_non_shard > seen) learn_servers(s, &s->meta);
+    if (s->controller->peers_seen == s->meta.version_non_shard || !view_is_whole(s)) return;
+    s->controller->peers_seen = s->meta.version_non_shard;
     peers_forget_strangers(s);
 }
 
@@ -348,8 +349,8 @@ static void follow_shard(struct server *s, const struct meta_shard *target)
     struct group_state *gs = needs_state ? server_group_state(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
-    if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
-    if (gs->shard != NULL) shard_read_limit(gs->shard);
+    if (meta_shard_is_leaderless(&s->meta, target)) sites_follow(s, gs, target);
+    if (gs->shard != NULL) shard_load_evict_options(gs->shard);
     group_state_retry(s, gs);
 }
 
@@ -358,7 +359,7 @@ static void follow_shard(struct server *s, const struct meta_shard *target)
 static void follow_shards(struct server *s, uint64_t seen)
 {
     struct buf *changed = &s->controller->changed_shards;
-    const bool others = s->meta.version_others > seen;
+    const bool others = s->meta.version_non_shard > seen;
 
     if (!others && changed->len / sizeof(uint32_t) == s->meta.version - seen) {
         follow_shard(s, meta_shard(&s->meta, (struct group_id){META_GROUP}));
@@ -369,11 +370,12 @@ static void follow_shards(struct server *s, uint64_t seen)
     } else {
         for (uint32_t i = 0; i < s->meta.n_shards; i++) {
             const struct meta_shard *target = s->meta.shards[i];
-            if (others || target->changed > seen || target->group.v == META_GROUP)
+            if (others || target->changed_at_version > seen || target->group.v == META_GROUP)
                 follow_shard(s, target);
         }
         const struct meta_shard *former;
-        for (uint32_t i = 0; (former = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
+        for (uint32_t i = 0;
+             (former = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
             follow_shard(s, former);
     }
     buf_free(changed);
@@ -384,7 +386,7 @@ static void follow_changes(struct server *s)
     const uint64_t seen = s->controller->meta_seen;
 
     s->controller->meta_seen = s->meta.version;
-    if (meta_was_removed(&s->meta, s->identity.server)) {
+    if (meta_server_was_removed(&s->meta, s->identity.server)) {
         s->removed = true;
         return;
     }
@@ -418,7 +420,7 @@ void reconcile_follow(struct server *s)
 static void learn_from_log(struct server *s, const struct group_state *gs)
 {
     struct meta hint;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     meta_init(&hint, s->mem, s->config.feature);
     for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
         struct raft_entry entry;
@@ -458,7 +460,7 @@ static enum meta_health health_of(const struct server *s, struct server_id id)
     if (id.v == s->identity.server.v) return HEALTH_ALIVE;
     if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * NS_PER_MS)
         return HEALTH_ALIVE;
-    return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_SILENT;
+    return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_UNREACHABLE;
 }
 
 bool reconcile_alive(const struct server *s, struct server_id id)
@@ -488,7 +490,7 @@ static bool judge_delays_removal(void *ctx, struct server_id id)
 {
     struct server *s = ctx;
     struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
 
     /* A repair makes a learner the voter without a change of the shard's record (repair.c). */
     if (info.joint || !info.config_committed || raft_members_has_voter(&info.config, id))
@@ -497,17 +499,17 @@ static bool judge_delays_removal(void *ctx, struct server_id id)
            departure_delays_removal(s, id);
 }
 
-struct meta_judge reconcile_judge(struct server *s)
+struct meta_observer reconcile_judge(struct server *s)
 {
     const struct meta_region_bugs bugs = {
-        .spills = s->config.mutant == MUTANT_region_spills,
+        .uses_unlisted_regions = s->config.mutant == MUTANT_region_spills,
         .all_vote = s->config.mutant == MUTANT_region_all_vote,
-        .unspread = s->config.mutant == MUTANT_region_unspread,
-        .home_kept = s->config.mutant == MUTANT_region_home_kept,
+        .ignores_region_spread = s->config.mutant == MUTANT_region_unspread,
+        .keeps_old_home = s->config.mutant == MUTANT_region_home_kept,
     };
 
-    return (struct meta_judge){judge_health, judge_leader, s,
-                               judge_unfit,  bugs,         judge_delays_removal};
+    return (struct meta_observer){judge_health, judge_leader, s,
+                                  judge_unfit,  bugs,         judge_delays_removal};
 }
 
 /* ---- reports to the meta leader ---- */
@@ -539,10 +541,11 @@ static void tell_moved(struct server *s)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
-    const bool moved = meta_update_self(&s->meta, s->identity.server, s->config.advertise_client,
-                                        s->config.advertise_peer, s->config.zone, &change);
-    const bool region_differs = meta_update_region(&s->meta, s->identity.server, s->config.region,
-                                                   &change);
+    const bool moved = meta_update_server_addresses(
+        &s->meta, s->identity.server, s->config.advertise_client, s->config.advertise_peer,
+        s->config.zone, &change);
+    const bool region_differs = meta_update_server_region(&s->meta, s->identity.server,
+                                                          s->config.region, &change);
     buf_free(&effects);
     if (!moved && !region_differs) return;
 

@@ -60,13 +60,14 @@ static struct server_id find_successor(const struct server *s, const struct grou
 {
     const struct raft *raft = shard_raft(gs->shard);
     struct server_id best = {0};
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     for (uint32_t i = 0; i < n; i++) {
         const enum integrity_state other = state_of(s, gs, ids[i]);
-        if (rank_of(other) >= rank_of(state) || !raft_peer_of(raft, ids[i], &peer)) continue;
+        if (rank_of(other) >= rank_of(state) || !raft_find_peer_status(raft, ids[i], &peer))
+            continue;
         if (!peer.active || peer.needs_repair || peer.snapshotting || peer.match.v == 0 ||
-            peer.match.v + CAUGHT_UP_ENTRIES < raft_last(raft).v)
+            peer.match.v + CAUGHT_UP_ENTRIES < raft_last_index(raft).v)
             continue;
         if (disk_failover_avoids(s, gs, ids[i])) continue;
         best = ids[i];
@@ -82,7 +83,7 @@ static void swap_with_learner(struct server *s, struct group_state *gs,
 {
     struct raft_config next;
 
-    raft_members_config(members, &next);
+    raft_members_to_config(members, &next);
     for (uint32_t i = 0; i < next.n_voters; i++)
         if (next.voters[i].v == s->identity.server.v) next.voters[i] = learner;
     for (uint32_t i = 0; i < next.n_learners; i++)
@@ -104,7 +105,7 @@ static bool leave_leadership(struct server *s, struct group_state *gs, enum inte
     /* Act at the pace of the announcements, so that the successor knows this state. */
     if (info->transferring || s->now.ns < in->ask_at.ns) return true;
     if (voter.v != 0)
-        shard_transfer(gs->shard, voter, s->now);
+        shard_transfer_leadership(gs->shard, voter, s->now);
     else if (!info->joint && info->config_committed &&
              raft_members_has_voter(m, s->identity.server))
         swap_with_learner(s, gs, m, learner);
@@ -115,14 +116,14 @@ static bool leave_leadership(struct server *s, struct group_state *gs, enum inte
 /* Returns whether a healthier replica serves the shard, or is about to. */
 static bool repair_member(struct server *s, struct group_state *gs, enum integrity_state state)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const bool has_source = info.role != RAFT_LEADER && info.leader.v != 0 &&
                             state_of(s, gs, info.leader) == INTEGRITY_HEALTHY;
 
     shard_await_snapshot(gs->shard, has_source ? info.leader : (struct server_id){0});
     /* No other data is left, for example after `sennit recover`. */
     if (state == INTEGRITY_DIVERGED && info.config.n_voters + info.config.n_learners == 1)
-        shard_set_verdict(gs->shard, RAFT_VERDICT_NONE);
+        shard_set_comparison_result(gs->shard, RAFT_DIGEST_NONE);
     return has_source || (info.role == RAFT_LEADER && leave_leadership(s, gs, state, &info));
 }
 
@@ -131,15 +132,15 @@ static bool repair_member(struct server *s, struct group_state *gs, enum integri
 /* Returns whether the replica on server `id` is healthy and can serve our clients. */
 static bool can_take_over(struct server *s, struct group_state *gs, struct server_id id)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
     if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_ask(s, id);
     if (state_of(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_is_acceptor(gs->shard)) return true;
     /* A withdrawal could never end, and would hide the writes that only this replica has. */
     if (shard_is_stranded(gs->shard)) return false;
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
-        if (site.id.v == id.v) return site.behind_ns < BEHIND_MAX_MS * NS_PER_MS;
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
+        if (site.id.v == id.v) return site.lag_ns < BEHIND_MAX_MS * NS_PER_MS;
     return false;
 }
 
@@ -186,7 +187,7 @@ static bool may_change_metadata(const struct server *s)
 {
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    return s->meta.cluster.feature >= META_FEATURE_REPAIR && s->phase == PHASE_RUNNING &&
+    return s->meta.cluster.feature_level >= META_FEATURE_REPAIR && s->phase == PHASE_RUNNING &&
            meta->shard != NULL && shard_leader(meta->shard).v != 0;
 }
 
@@ -204,7 +205,7 @@ static void send_command(struct server *s, const struct meta_shard *record,
 /* Returns whether the local replica is a new MODE multi replica that has not caught up. */
 static bool is_joining(const struct server *s, const struct group_state *gs)
 {
-    return !shard_sites_ready(gs->shard, &s->identity.server, 1);
+    return !shard_are_sites_ready(gs->shard, &s->identity.server, 1);
 }
 
 /* Deletes a joining replica, which this server then creates again. A withdrawal is not
@@ -230,7 +231,7 @@ static bool repair_site(struct server *s, struct group_state *gs)
     if (has_quorum || in->had_quorum.ns == 0) in->had_quorum = s->now;
     if (s->now.ns < in->ask_at.ns) return has_quorum;
     if (in->source.v != 0) gs->route->hint = in->source;
-    if (!meta_is_withdrawn(record, s->identity.server)) {
+    if (!meta_is_replica_withdrawn(record, s->identity.server)) {
         if (!has_quorum || !in->probe.has_ended) return has_quorum;
         if (s->config.mutant == MUTANT_acceptor_wiped)
             retire_begin(s, gs);
@@ -238,7 +239,7 @@ static bool repair_site(struct server *s, struct group_state *gs)
             restart_join(s, gs);
         else
             send_command(s, record, META_COMMAND_WITHDRAW);
-    } else if (!record->settled && meta_server_may_have(record, s->identity.server) &&
+    } else if (!record->settled && meta_shard_may_have_replica(record, s->identity.server) &&
                s->now.ns > in->had_quorum.ns + integrity_patience_ns(s)) {
         send_command(s, record, META_COMMAND_READMIT);
     }
@@ -251,13 +252,13 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
 
-    if (record == NULL || meta_is_withdrawn(record, s->identity.server)) return;
+    if (record == NULL || meta_is_replica_withdrawn(record, s->identity.server)) return;
     for (uint8_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
         if (id.v == s->identity.server.v) continue;
         if (!outage_may_ask(s, id)) return;
         /* A healthy Raft replica becomes a source as soon as it is the leader. */
-        if (!shard_is_site(gs->shard) && state_of(s, gs, id) == INTEGRITY_HEALTHY) return;
+        if (!shard_is_leaderless(gs->shard) && state_of(s, gs, id) == INTEGRITY_HEALTHY) return;
     }
     store_accept_orphan_pages(shard_store(gs->shard));
 }
@@ -268,7 +269,7 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     struct integrity *in = gs->controller->integrity;
 
-    if (meta_is_withdrawn(record, s->identity.server)) {
+    if (meta_is_replica_withdrawn(record, s->identity.server)) {
         in->is_rebuilding = true;
         in->had_quorum = s->now;
         if (gs->shard == NULL && record->settled && s->now.ns >= in->ask_at.ns) {
@@ -304,7 +305,7 @@ static void set_service(struct server *s, struct group_state *gs, enum shard_ser
     if (service == shard_service(gs->shard)) return;
     shard_set_service(gs->shard, service);
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    if (record != NULL && shard_is_site(gs->shard)) sites_look(s, gs, record);
+    if (record != NULL && shard_is_leaderless(gs->shard)) sites_look(s, gs, record);
     group_state_retry(s, gs);
 }
 
@@ -326,7 +327,7 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
         set_service(s, gs, SERVICE_NORMAL);
         return;
     }
-    const bool is_site = shard_is_site(gs->shard);
+    const bool is_site = shard_is_leaderless(gs->shard);
     const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
     const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
     const bool has_spare = is_site && survivors_have_spare(s, gs);

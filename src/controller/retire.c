@@ -62,7 +62,7 @@ bool retire_return(const struct server *s, struct group_state *gs)
     struct bytes promises;
 
     if (!tombstone_find(s, gs->group, &promises)) return false;
-    shard_return(gs->shard, promises);
+    shard_restore_hard_state(gs->shard, promises);
     return true;
 }
 
@@ -86,7 +86,7 @@ static void write_tombstone(struct server *s, struct group_state *gs)
     j->job = (struct kv_job){.run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
     tombstone_key(gs->group, j->key);
     j->promises = buf_new(s->mem);
-    shard_promises(gs->shard, &j->promises);
+    shard_save_hard_state(gs->shard, &j->promises);
     gs->controller->retiring = RETIRE_BURY;
     give_job(s, gs, &j->job);
 }
@@ -144,8 +144,8 @@ void retire_loaded(struct server *s, struct group_state *gs, const struct wal_re
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < done->n_records; i++)
-        if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND &&
-            !shard_is_replicated(gs->shard, &e))
+        if (shard_decode_wal_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND &&
+            !shard_entry_is_replicated(gs->shard, &e))
             entries[n++] = e;
     if (n > 0) rollback_keep(s, gs, entries, n, gs->controller->comparison.lost_from);
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
@@ -172,7 +172,7 @@ void retire_step(struct server *s, struct group_state *gs)
     /* The removal waits until the replica has no storage job, log read or rollback file
      * in progress. */
     case RETIRE_WAIT:
-        if (!shard_busy(gs->shard) && !gs->loading) keep_more(s, gs);
+        if (!shard_has_storage_job(gs->shard) && !gs->loading) keep_more(s, gs);
         return;
     /* A log read is in progress, and retire_loaded() continues the removal. */
     case RETIRE_KEEP: return;
@@ -215,11 +215,11 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
     /* The write-ahead log has at least the entries after the checkpoint. */
     struct log_index oldest = wal_first_index(s->wal, gs->group);
 
-    if (oldest.v == 0) oldest.v = shard_applied(gs->shard).v + 1;
+    if (oldest.v == 0) oldest.v = shard_applied_index(gs->shard).v + 1;
     if (!is_complete || first.v < oldest.v)
         tell_unknown(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
     if (first.v < oldest.v) first = oldest;
-    if (first.v <= shard_status(gs->shard).last.v)
+    if (first.v <= shard_raft_status(gs->shard).last.v)
         rollback_keep_behind(s, gs, (struct log_index){first.v - 1}, (struct log_comparison){0});
     if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans, (struct log_index){0});
 }
@@ -228,27 +228,27 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
  * the replica, and the Raft core has not found out which. */
 static bool is_left_behind(const struct group_state *gs, const struct raft_info *info)
 {
-    return info->apart ? info->apart_is_uncompared
-                       : term_epoch(info->last_term) < gs->controller->epoch;
+    return info->is_diverged ? info->divergence_point_unknown
+                             : term_epoch(info->last_term) < gs->controller->epoch;
 }
 
 /* Returns whether the replica has entries that were acknowledged before their commit (MODE
  * primary), and that are not known to be committed. */
 static bool has_unconfirmed(const struct group_state *gs, const struct raft_info *info)
 {
-    return !info->apart && info->last.v > info->commit.v &&
-           raft_answers_early(shard_raft(gs->shard));
+    return !info->is_diverged && info->last.v > info->commit.v &&
+           raft_replies_before_commit(shard_raft(gs->shard));
 }
 
 /* Saves in rollback/ the entries of a Raft log that the members are not known to have. */
 static void keep_unconfirmed(struct server *s, struct group_state *gs)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const struct log_comparison c = gs->controller->comparison;
 
     if (is_left_behind(gs, &info)) {
         /* The entry at index 1 is the same on all replicas of a group. */
-        if (info.base.v > 1 && c.held_upto.v < info.base.v) tell_unknown(s, gs, info.base.v);
+        if (info.base.v > 1 && c.retained_upto.v < info.base.v) tell_unknown(s, gs, info.base.v);
         rollback_keep_behind(s, gs, info.base, c);
     } else if (has_unconfirmed(gs, &info)) {
         rollback_keep_behind(s, gs, info.commit, c);
@@ -258,7 +258,7 @@ static void keep_unconfirmed(struct server *s, struct group_state *gs)
 /* Saves the replica's writes that may be lost, and goes on to the next removal step. */
 static void keep_lost(struct server *s, struct group_state *gs)
 {
-    if (shard_is_site(gs->shard))
+    if (shard_is_leaderless(gs->shard))
         keep_unreplicated(s, gs);
     else
         keep_unconfirmed(s, gs);
@@ -270,11 +270,11 @@ static bool awaits_holdings(const struct server *s, struct group_state *gs)
 {
     /* The members have acknowledged the writes of a site that has left its shard. But the
      * site that acknowledged a removed server's write may have been removed too. */
-    if (shard_is_site(gs->shard))
+    if (shard_is_leaderless(gs->shard))
         return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
                shard_awaits_site_holdings(gs->shard) &&
                s->config.mutant != MUTANT_site_rollback_unasked;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     return info.last.v > 1 && !gs->controller->comparison.is_final &&
            (is_left_behind(gs, &info) || has_unconfirmed(gs, &info));
 }
@@ -304,13 +304,13 @@ static void stop(struct server *s, struct group_state *gs)
  * is set, first waits for the members' holdings. */
 static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch, bool may_ask)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     struct controller_group *c = gs->controller;
 
     if (epoch > c->epoch) c->epoch = epoch;
     if (term_epoch(info.term) > c->epoch) c->epoch = term_epoch(info.term);
     /* The Raft core has found the first lost entry, and keep_from follows that entry. */
-    if (info.apart && !info.apart_is_uncompared) c->comparison.lost_from.v = 1;
+    if (info.is_diverged && !info.divergence_point_unknown) c->comparison.lost_from.v = 1;
     stop(s, gs);
     if (!may_ask || !awaits_holdings(s, gs)) {
         keep_lost(s, gs);
@@ -326,14 +326,14 @@ static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epo
 static bool is_dropped(const struct server *s, const struct group_state *gs)
 {
     return meta_shard(&s->meta, gs->group) == NULL &&
-           (!s->removed || gs->group.v < s->meta.cluster.next_group);
+           (!s->removed || gs->group.v < s->meta.cluster.next_group_id);
 }
 
 static void begin(struct server *s, struct group_state *gs, bool may_ask)
 {
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, gs->group);
+    const struct meta_cutover *cutover = meta_reshard_cutover_of_source(&s->meta, gs->group);
 
     if (!is_dropped(s, gs))
         stop_and_keep(s, gs, target != NULL ? target->epoch : 0, may_ask);
@@ -346,7 +346,7 @@ static void begin(struct server *s, struct group_state *gs, bool may_ask)
 
 void retire_begin(struct server *s, struct group_state *gs)
 {
-    begin(s, gs, s->meta.cluster.feature >= META_FEATURE_HOLDINGS);
+    begin(s, gs, s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS);
 }
 
 void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
@@ -472,10 +472,10 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
                        struct log_index last)
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-    if (gs->shard == NULL || !shard_leads(gs->shard) || target == NULL) return;
-    const struct raft_info info = shard_status(gs->shard);
-    if (info.joint || !info.config_committed || raft_members_has(&info.config, from) ||
-        meta_server_has(target, from))
+    if (gs->shard == NULL || !shard_is_ready_leader(gs->shard) || target == NULL) return;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    if (info.joint || !info.config_committed || raft_members_contains(&info.config, from) ||
+        meta_shard_has_member(target, from))
         return;
     /* The replica on server `from` asks whether it may be removed, but its last log entry
      * is not committed yet. Send no reply now; the replica will ask again. */
@@ -510,13 +510,13 @@ bool retire_message(struct server *s, const struct heard *heard)
     if (m.kind != STATUS_OUT) return false;
     const struct meta_shard *target = meta_shard(&s->meta, group);
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || target == NULL ||
-        meta_server_has(target, s->identity.server))
+        meta_shard_has_member(target, s->identity.server))
         return true;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     /* If the replica missed a forced failover (a new epoch), its log indexes cannot be
      * compared with the leader's. */
     const bool left_behind = term_epoch(info.last_term) < target->epoch;
-    const bool is_older = m.index.v < raft_placed_at(shard_raft(gs->shard)).v;
+    const bool is_older = m.index.v < raft_committed_membership_index(shard_raft(gs->shard)).v;
     if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
     const bool committed = m.last.v > 0 && m.last.v == info.last.v &&
                            m.last_term.v == info.last_term.v;
@@ -529,7 +529,7 @@ bool retire_message(struct server *s, const struct heard *heard)
 
 static void ask(struct server *s, struct group_state *gs, const struct meta_shard *target)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const struct status ask = {.kind = STATUS_ASK, .index = info.last};
 
     for (uint32_t v = 0; v < target->n_voters; v++)
@@ -540,7 +540,7 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
  * stays until a member has replied, however long that takes. */
 static void retire_site(struct server *s, struct group_state *gs, const struct meta_shard *target)
 {
-    if (s->meta.cluster.feature >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
+    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
         holdings_ask(s, target);
     else
         retire_begin(s, gs);
@@ -553,15 +553,15 @@ static bool view_is_regained(const struct server *s)
 {
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
+    return meta != NULL && meta->shard != NULL && shard_has_reapplied_log(meta->shard);
 }
 
 bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
 
-    return target != NULL && meta_has_sites(&s->meta, target) &&
-           !meta_server_may_have(target, s->identity.server) && view_is_regained(s);
+    return target != NULL && meta_shard_is_leaderless(&s->meta, target) &&
+           !meta_shard_may_have_replica(target, s->identity.server) && view_is_regained(s);
 }
 
 void retire_on_iteration(struct server *s)
@@ -569,7 +569,7 @@ void retire_on_iteration(struct server *s)
     bool all_placed = true;
 
     await_holdings(s);
-    if (!s->meta.founded || s->now.ns < s->controller->retire_at.ns) return;
+    if (!s->meta.has_cluster || s->now.ns < s->controller->retire_at.ns) return;
     s->controller->retire_at.ns = s->now.ns + ASK_MS * NS_PER_MS;
     if (s->controller->retire_seen == s->meta.version) return;
     for (uint32_t i = 0; i < s->n_slots; i++) {
@@ -577,11 +577,11 @@ void retire_on_iteration(struct server *s)
         if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) continue;
         if (gs->group.v == META_GROUP) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (target != NULL && meta_server_has(target, s->identity.server)) continue;
+        if (target != NULL && meta_shard_has_member(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
-            if (gs->group.v < s->meta.cluster.next_group) retire_begin(s, gs);
-        } else if (!meta_has_sites(&s->meta, target)) {
+            if (gs->group.v < s->meta.cluster.next_group_id) retire_begin(s, gs);
+        } else if (!meta_shard_is_leaderless(&s->meta, target)) {
             ask(s, gs, target);
         } else if (retire_is_unlisted_site(s, gs)) {
             retire_site(s, gs, target);

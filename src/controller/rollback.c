@@ -190,7 +190,7 @@ static void add_event(struct server *s, struct group_id group, uint64_t changes,
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
     /* A shard that a resharding has replaced no longer names its keyspace. */
-    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, group);
+    const struct meta_cutover *cutover = meta_reshard_cutover_of_source(&s->meta, group);
     const struct meta_keyspace *k = NULL;
 
     if (cutover != NULL)
@@ -254,8 +254,8 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
     const struct raft *raft = shard_raft(gs->shard);
     uint32_t n = 0;
 
-    const struct raft_info info = shard_status(gs->shard);
-    if (c.held_upto.v > from.v) from = c.held_upto;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    if (c.retained_upto.v > from.v) from = c.retained_upto;
     if (info.last.v == from.v) return;
     const size_t bytes = (info.last.v - from.v) * sizeof(struct raft_entry);
     struct raft_entry *entries = mem_alloc(s->mem, bytes);
@@ -264,7 +264,7 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
             gs->controller->keep_from.v = from.v + 1;
             gs->controller->keep_upto.v = i;
         } else if (entries[n].kind == RAFT_COMMAND &&
-                   !shard_is_replicated(gs->shard, &entries[n])) {
+                   !shard_entry_is_replicated(gs->shard, &entries[n])) {
             n++;
         }
     }
@@ -276,7 +276,7 @@ void rollback_keep_replaced(struct server *s, struct group_state *gs, struct log
 {
     if (s->config.mutant == MUTANT_rollback_uncompared)
         c = (struct log_comparison){.lost_from = {1}};
-    rollback_keep_behind(s, gs, shard_status(gs->shard).commit, c);
+    rollback_keep_behind(s, gs, shard_raft_status(gs->shard).commit, c);
 }
 
 void server_rollback_done(struct server *s, struct group_id group)
@@ -289,6 +289,6 @@ void server_rollback_done(struct server *s, struct group_id group)
     /* Until the next checkpoint, a restart would save the entries again. By then the operator
      * may have repeated the writes and deleted the file. A recovery ends with a checkpoint. */
     if (gs->controller->retiring == RETIRE_NOT && !shard_is_recovering(gs->shard))
-        shard_want_checkpoint(gs->shard);
+        shard_request_checkpoint(gs->shard);
     group_state_touch(s, gs);
 }

@@ -18,8 +18,8 @@ static void put_collected(struct server *s, struct meta_change *change)
     void *version;
 
     while (hmap_next(&c->settled, &at, &group, &version))
-        (void)meta_arrived(&s->meta, (struct group_id){(uint32_t)group},
-                           (uint64_t)(uintptr_t)version - 1, change);
+        (void)meta_mark_shard_settled(&s->meta, (struct group_id){(uint32_t)group},
+                                      (uint64_t)(uintptr_t)version - 1, change);
     hmap_free(&c->settled);
     c->settled_at.ns = s->now.ns + (uint64_t)s->meta.n_servers * PAUSE_US_PER_SERVER * 1000;
 }
@@ -50,7 +50,7 @@ void settled_on_iteration(struct server *s)
     struct shard_reply_condition condition;
     put_collected(s, &(struct meta_change){&effects});
     if (effects.len > 0 &&
-        shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) == SHARD_TAKEN)
+        shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) == SHARD_ACCEPTED)
         group_state_touch(s, gs);
     buf_free(&effects);
 }

@@ -27,7 +27,7 @@ static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
  * server's clients now go to another replica, and must not see older data there. */
 static void note_site_left(struct server *s, struct group_state *gs)
 {
-    gs->route->site_left = shard_session(gs->shard);
+    gs->route->site_left = shard_session_position(gs->shard);
     s->route->any_site_left = true;
     group_state_touch(s, gs);
 }
@@ -55,15 +55,16 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     const struct server_id self = s->identity.server;
 
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
-    gs->is_site_learner = meta_server_has(record, self) && !is_voter(record, self);
-    const bool ready = shard_sites_ready(gs->shard, &self, 1);
-    const bool withheld = !meta_server_has(record, self) || !ready || gs->is_site_learner ||
+    gs->is_site_learner = meta_shard_has_member(record, self) && !is_voter(record, self);
+    const bool ready = shard_are_sites_ready(gs->shard, &self, 1);
+    const bool withheld = !meta_shard_has_member(record, self) || !ready || gs->is_site_learner ||
                           gs->route->disks.is_withheld ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->route->disks.is_withheld) note_last_durable_write(s, gs);
     if (gs->withheld == withheld) return;
-    if (withheld && ready && !gs->route->disks.is_withheld && meta_server_may_have(record, self))
+    if (withheld && ready && !gs->route->disks.is_withheld &&
+        meta_shard_may_have_replica(record, self))
         note_site_left(s, gs);
     /* A replica that is still receiving its data, or is leaving the shard, must not serve
      * requests. While `withheld` is set, requests go to a replica on another server. */
@@ -79,7 +80,7 @@ void sites_follow(struct server *s, struct group_state *gs, const struct meta_sh
     /* A withdrawn server must act even if it has no replica (repair.c). */
     if (record->n_withdrawn > 0) group_state_watch(s, gs);
     if (gs->shard == NULL) return;
-    shard_policy(gs->shard, reconcile_policy(s, record));
+    shard_set_policy(gs->shard, reconcile_policy(s, record));
     for (uint8_t i = 0; i < record->n_voters; i++)
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
@@ -88,8 +89,8 @@ void sites_follow(struct server *s, struct group_state *gs, const struct meta_sh
     /* Pass the list of the shard's replicas to the local MODE multi replica (site) only
      * if the list includes this server. Given a list without this server, the local
      * replica would forget which of its writes the other replicas have. */
-    else if (meta_server_may_have(record, s->identity.server))
-        shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
+    else if (meta_shard_may_have_replica(record, s->identity.server))
+        shard_set_sites(gs->shard, record->version * 2 + record->settled, ids, n);
     /* The shard's list of replicas may have new servers. Report to the local replica
      * which servers are connected. */
     peers_tell(s, gs->shard);
@@ -100,17 +101,17 @@ void sites_refused(struct server *s, const struct group_state *gs, const struct 
 {
     char name[META_LABEL_MAX];
 
-    if (out->early.v != 0)
-        notice_event(s, NOTICE_EARLY, out->early.v, LOG_WARNING,
+    if (out->clock_ahead_peer.v != 0)
+        notice_event(s, NOTICE_EARLY, out->clock_ahead_peer.v, LOG_WARNING,
                      "writes from server %s have timestamps far in the future: its MODE "
                      "multi writes are applied here only when that time is reached; "
                      "correct the wrong clock (see docs/operations/troubleshooting.md)",
-                     meta_server_label(&s->meta, out->early, name));
-    if (out->malformed.v != 0)
-        notice_event(s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
+                     meta_server_label(&s->meta, out->clock_ahead_peer, name));
+    if (out->malformed_peer.v != 0)
+        notice_event(s, NOTICE_SENSELESS, out->malformed_peer.v, LOG_ERROR,
                      "malformed write from server %s in shard %u: this replica applies neither "
                      "that write nor any later write from that server; please report this bug",
-                     meta_server_label(&s->meta, out->malformed, name), gs->group.v);
+                     meta_server_label(&s->meta, out->malformed_peer, name), gs->group.v);
 }
 
 static bool is_given_up(const struct server *s, struct server_id id)
@@ -138,11 +139,12 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     }
     if (sweeper.v != s->identity.server.v) return false;
     if (gs->controller->swept_version == record->version &&
-        shard_swept(gs->shard, gs->controller->sweep))
+        shard_is_slot_sweep_done(gs->shard, gs->controller->sweep))
         return true;
-    if (shard_sweeps(gs->shard)) return false;
+    if (shard_is_sweeping_slots(gs->shard)) return false;
     gs->controller->swept_version = record->version;
-    gs->controller->sweep = shard_sweep(gs->shard, record->slot_first, record->slot_last);
+    gs->controller->sweep = shard_start_slot_sweep(gs->shard, record->slot_first,
+                                                   record->slot_last);
     group_state_touch(s, gs);
     return false;
 }
@@ -155,9 +157,9 @@ bool sites_have_settled(struct server *s, struct group_state *gs, const struct m
     if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0) return true;
     if (shard_is_acceptor(gs->shard)) return acceptors_have_settled(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
-        if (!shard_has_all_of(gs->shard, record->old[i]) && !is_given_up(s, record->old[i]))
+        if (!shard_has_all_writes_of(gs->shard, record->old[i]) && !is_given_up(s, record->old[i]))
             return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (outage_hears(s, record->voters[i])) there[n++] = record->voters[i];
-    return shard_sites_ready(gs->shard, there, n);
+    return shard_are_sites_ready(gs->shard, there, n);
 }

@@ -52,9 +52,9 @@ static bool is_spare(const struct server *s, const struct group_state *gs,
 {
     const struct meta_server *server = meta_server(&s->meta, id);
 
-    if (meta_keeps_data(&s->meta, record, id) || server == NULL) return false;
+    if (meta_server_will_have_data(&s->meta, record, id) || server == NULL) return false;
     if (server->state == SERVER_LEAVING && !outage_hears(s, id)) return false;
-    return !shard_is_site(gs->shard) || !integrity_needs_repair(integrity_of_peer(s, gs, id));
+    return !shard_is_leaderless(gs->shard) || !integrity_needs_repair(integrity_of_peer(s, gs, id));
 }
 
 /* Returns whether at most SURVIVORS_MAX servers stay in the cluster, and a reachable server that
@@ -68,7 +68,8 @@ static bool has_spare_metadata(const struct server *s)
         if (m->servers[i]->state == SERVER_ACTIVE && ++staying > SURVIVORS_MAX) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;
-        if (m->servers[i]->state != SERVER_ACTIVE && outage_hears(s, id) && meta_held(m, id) == 0)
+        if (m->servers[i]->state != SERVER_ACTIVE && outage_hears(s, id) &&
+            meta_count_server_replicas(m, id) == 0)
             return true;
     }
     return false;
@@ -78,8 +79,9 @@ static bool must_verify(const struct server *s, const struct group_state *gs,
                         const struct meta_shard *record)
 {
     if (record->group.v == META_GROUP)
-        return s->meta.cluster.feature >= META_FEATURE_REPAIR && has_spare_metadata(s);
-    if (!meta_leaves_few(&s->meta, record) || s->meta.cluster.feature < META_FEATURE_REPAIR)
+        return s->meta.cluster.feature_level >= META_FEATURE_REPAIR && has_spare_metadata(s);
+    if (!meta_is_shrinking_below_three(&s->meta, record) ||
+        s->meta.cluster.feature_level < META_FEATURE_REPAIR)
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (is_spare(s, gs, record, record->old[i])) return true;
@@ -91,7 +93,8 @@ bool survivors_have_spare(const struct server *s, const struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
 
     if (record == NULL || !must_verify(s, gs, record) ||
-        !meta_keeps_data(&s->meta, record, s->identity.server) || shard_is_stranded(gs->shard))
+        !meta_server_will_have_data(&s->meta, record, s->identity.server) ||
+        shard_is_stranded(gs->shard))
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (is_spare(s, gs, record, record->old[i]) && outage_may_ask(s, record->old[i]))
@@ -128,7 +131,7 @@ static struct verification *verification_of(struct server *s, struct group_state
         in->verification->began = s->now;
         /* A scrub does not read the write-ahead log, so write that data again. In a Raft
          * group, the comparison does so. */
-        if (shard_is_site(gs->shard)) shard_want_checkpoint(gs->shard);
+        if (shard_is_leaderless(gs->shard)) shard_request_checkpoint(gs->shard);
     }
     if (!in->verification->has_ended) group_state_watch(s, gs);
     return in->verification;
@@ -274,7 +277,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
     if (!must_verify(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified) return true;
     struct verification *v = verification_of(s, gs, record);
     if (v->has_ended) return true;
-    enum integrity_state state = shard_is_site(gs->shard)
+    enum integrity_state state = shard_is_leaderless(gs->shard)
                                      ? scrubbed_state(s, gs, v, s->identity.server)
                                      : verify_members(s, gs, v, record);
 
@@ -282,7 +285,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
     if (state == INTEGRITY_REBUILDING && shard_integrity(gs->shard) == INTEGRITY_HEALTHY)
         state = INTEGRITY_HEALTHY;
     /* An older server would take the report for a refusal of writes. */
-    if (s->meta.cluster.feature >= META_FEATURE_SURVIVORS &&
+    if (s->meta.cluster.feature_level >= META_FEATURE_SURVIVORS &&
         s->now.ns >= v->began.ns + REPORT_AFTER_MS * NS_PER_MS)
         shard_set_survivor_state(gs->shard, state);
     /* A drained server may stay for long, so do not keep polling. */
@@ -299,7 +302,7 @@ void survivors_step(struct server *s, struct group_state *gs, const struct meta_
     if (LIKELY(in == NULL)) return;
     const bool is_needed = gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
                            record != NULL && must_verify(s, gs, record);
-    if (is_needed && shard_is_site(gs->shard) &&
+    if (is_needed && shard_is_leaderless(gs->shard) &&
         integrity_needs_repair(shard_integrity(gs->shard)) && survivors_have_spare(s, gs)) {
         cancel_change(s, gs, record);
     } else if (in->verification != NULL) {

@@ -2,7 +2,7 @@
 /* Verifies the replicas that remain after a membership change (the "survivors"), before the
  * other replicas are deleted. A survivor may have a corrupt record that nobody has read yet,
  * and the leaving replicas may have the only good copies. This applies to every change that
- * leaves at most two replicas (meta_leaves_few()), whatever its cause.
+ * leaves at most two replicas (meta_is_shrinking_below_three()), whatever its cause.
  *
  *    MODE raft and primary   The leader has each survivor scrubbed, and then compares the
  *                            digests. It removes no member until the survivors are healthy.

@@ -66,8 +66,8 @@ static void save_if_changed(struct server *s, struct group_state *meta)
                                  meta_users_revision(buf_bytes(&u->enforced)))
         return;
     buf_put(&u->saving, u->committed.at, u->committed.len);
-    u->saving_index = shard_applied(meta->shard);
-    shard_want_checkpoint(meta->shard);
+    u->saving_index = shard_applied_index(meta->shard);
+    shard_request_checkpoint(meta->shard);
     group_state_touch(s, meta);
     enforce_if_saved(s, meta);
 }
@@ -104,9 +104,9 @@ static bool has_caught_up(struct server *s)
 
 static bool knows_users(struct server *s, const struct shard *meta)
 {
-    if (s->config.mutant == MUTANT_users_unknown) return s->meta.founded;
+    if (s->config.mutant == MUTANT_users_unknown) return s->meta.has_cluster;
     return meta_server(&s->meta, s->identity.server) != NULL && has_caught_up(s) &&
-           s->users->enforced_index.v >= shard_status(meta).commit.v;
+           s->users->enforced_index.v >= shard_raft_status(meta).commit.v;
 }
 
 void users_follow(struct server *s)
@@ -117,10 +117,10 @@ void users_follow(struct server *s)
     if (meta == NULL || meta->shard == NULL || s->controller->meta_rebuild) return;
     /* After a restart, the log may have newer users than the checkpoint. */
     if (u->enforced_index.v == 0 &&
-        shard_applied(meta->shard).v < shard_status(meta->shard).commit.v)
+        shard_applied_index(meta->shard).v < shard_raft_status(meta->shard).commit.v)
         return;
     enforce_if_saved(s, meta);
     save_if_changed(s, meta);
-    if (u->saving.len == 0) u->enforced_index = shard_applied(meta->shard);
+    if (u->saving.len == 0) u->enforced_index = shard_applied_index(meta->shard);
     if (UNLIKELY(!u->are_known)) u->are_known = knows_users(s, meta->shard);
 }

@@ -25,11 +25,12 @@ static struct status_activity measure(struct server *s, uint32_t keyspace, struc
     };
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
-        if (replica == NULL || !shard_leads(replica) || shard_is_site(replica)) continue;
-        a.uses_locks |= lock_was_granted(replica);
-        a.locks += prefix.len > 0 ? lock_count_prefix(replica, prefix) : shard_locks(replica);
+        if (replica == NULL || !shard_is_ready_leader(replica) || shard_is_leaderless(replica))
+            continue;
+        a.uses_locks |= lock_was_ever_granted(replica);
+        a.locks += prefix.len > 0 ? lock_count_prefix(replica, prefix) : shard_count_locks(replica);
     }
     return a;
 }
@@ -63,7 +64,7 @@ void warning_check_begin(struct server *s, struct warning_check *c, const struct
     struct buf records = buf_new(s->mem);
 
     *c = (struct warning_check){.text = buf_new(s->mem)};
-    if (!warnings_of_command(&s->meta, args, n_args, &c->transition, &c->text)) return;
+    if (!warnings_for_command(&s->meta, args, n_args, &c->transition, &c->text)) return;
     const bool is_new = t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT;
     request.as.activity = (struct status_activity){.prefix = is_new ? args[2] : BYTES_OF("")};
     status_record_put(&records, &request);
@@ -85,7 +86,7 @@ static void add_sizes(const struct server *s, const struct gather *g, struct key
     const struct meta_shard *shard;
 
     sum->is_size_known = true;
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, g->keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, g->keyspace, i)) != NULL; i++) {
         struct report_row largest = {.keys = 0};
         for (uint32_t p = 0; p < g->n_parts; p++) {
             const struct report_row *row = gather_row(&g->parts[p], shard->group);
@@ -109,7 +110,7 @@ static void finish(struct server *s, struct warning_check *c)
             add_activity(&c->activity, &record.as.activity);
     }
     add_sizes(s, c->gather, &c->activity);
-    warnings_of_activity(&c->transition, &c->activity, &c->text);
+    warnings_for_activity(&c->transition, &c->activity, &c->text);
 }
 
 /* Removes the first warning from `rest` and sets `line` to it. Returns false at the end. */
@@ -185,9 +186,9 @@ static void validate(struct server *s, const struct bytes *args, uint32_t n_args
     struct reply reply = {out, 2};
 
     if (bytes_equal_nocase(args[0], "server"))
-        meta_server_command(&s->meta, NULL, args, n_args, &change, &reply);
+        meta_eval_server_command(&s->meta, NULL, args, n_args, &change, &reply);
     else
-        meta_command(&s->meta, NULL, args, n_args, &change, &reply);
+        meta_eval_keyspace_command(&s->meta, NULL, args, n_args, &change, &reply);
     if (out->at[0] != '-') out->len = 0;
     buf_free(&effects);
 }

@@ -11,7 +11,7 @@ enum { ID_BYTES_MAX = 256 << 10 }; /* An id of MODE multi contains a version vec
 static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
     char text[ERROR_FORMAT_MAX];
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, keyspace);
 
     client_ctx_error(
         s, c,
@@ -20,10 +20,10 @@ static void reply_mode_error(struct server *s, struct client_ctx *c, struct byte
 
 void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, keyspace);
     char text[FEED_NAME_MAX];
 
-    if (s->meta.cluster.feature < META_FEATURE_FEED || k == NULL) {
+    if (s->meta.cluster.feature_level < META_FEATURE_FEED || k == NULL) {
         client_ctx_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
         return;
     }
@@ -33,15 +33,15 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
     }
     /* A keyspace that is being created has no shards yet. After an empty list, the client
      * would read nothing forever. */
-    if (meta_shard_of(&s->meta, k->id, 0) == NULL) {
+    if (meta_keyspace_shard_at(&s->meta, k->id, 0) == NULL) {
         client_ctx_error_code(s, c, ERROR_CLOSED);
         return;
     }
     struct buf names = buf_new(s->mem);
     const struct meta_shard *shard;
     uint32_t n = 0;
-    for (; (shard = meta_shard_of(&s->meta, k->id, n)) != NULL; n++) {
-        const struct feed_name name = feed_name_of(&s->meta, keyspace, shard->group);
+    for (; (shard = meta_keyspace_shard_at(&s->meta, k->id, n)) != NULL; n++) {
+        const struct feed_name name = feed_name_for_shard(&s->meta, keyspace, shard->group);
         reply_bulk(&(struct reply){&names, c->resp}, feed_name_format(&name, text));
     }
     struct reply r = pending_reply_now(c);
@@ -54,7 +54,7 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
 static bool may_read_keyspace(const struct client_ctx *c, const struct command *command,
                               const struct meta_keyspace *k)
 {
-    const bool has_prefix = k->id != KEYSPACE_DEFAULT && !k->policy.numbered;
+    const bool has_prefix = k->id != KEYSPACE_DEFAULT && !k->policy.is_numbered_db;
 
     return !c->restricted ||
            acl_feed_is_unfiltered(c->user, command,
@@ -65,13 +65,13 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
                                  const struct command *command, struct bytes text,
                                  struct feed_name *name, const struct meta_shard **shard)
 {
-    if (!feed_name_read(text, name)) return ERROR_FEED_MIXED;
-    if (s->meta.cluster.feature < META_FEATURE_FEED) return ERROR_FEED_VERSION;
+    if (!feed_name_parse_text(text, name)) return ERROR_FEED_MIXED;
+    if (s->meta.cluster.feature_level < META_FEATURE_FEED) return ERROR_FEED_VERSION;
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
-    *shard = feed_name_shard(&s->meta, name);
+    *shard = feed_name_find_shard(&s->meta, name);
     if (*shard == NULL)
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
     if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
     if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
     return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;

@@ -148,7 +148,8 @@ static bool enter(struct server *s, struct feed_job *job)
     if (shard_reshard_is_importing(job->shard)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
-        if (!shard_leads(job->shard) || shard_term(job->shard).v != job->term.v) return false;
+        if (!shard_is_ready_leader(job->shard) || shard_term(job->shard).v != job->term.v)
+            return false;
     }
     if (job->query.caller.len > 0)
         job->filter = (struct feed_filter){
@@ -158,7 +159,7 @@ static bool enter(struct server *s, struct feed_job *job)
 
 static enum feed_step step_content(struct server *s, struct feed_job *job)
 {
-    if (shard_is_site(job->shard)) return feed_multi_step(s, job);
+    if (shard_is_leaderless(job->shard)) return feed_multi_step(s, job);
     if (job->query.flags & FEED_QUERY_INFO) return feed_info_step(s, job);
     return feed_log_step(s, job);
 }
@@ -178,7 +179,7 @@ static enum feed_step step(struct server *s, struct feed_job *job)
         return feed_job_fail(job, ERROR_NOLEADER);
     const enum feed_step result = step_content(s, job);
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
-    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_site(job->shard))
+    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_leaderless(job->shard))
         return FEED_STEP_DONE;
     return feed_job_is_confirmed(s, job) ? FEED_STEP_DONE : FEED_STEP_WAITS;
 }

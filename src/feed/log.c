@@ -55,14 +55,14 @@ void feed_log_end(struct server *s, struct feed_job *job)
 
 void feed_log_on_load(struct feed_job *job, const struct wal_read_result *done)
 {
-    if (job->tail != NULL) log_reader_loaded(&job->tail->reader, done);
+    if (job->tail != NULL) log_reader_on_loaded(&job->tail->reader, done);
 }
 
 /* Returns the last log entry that readers may receive. */
 static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
 {
-    if (s->config.mutant == MUTANT_feed_before_commit) return shard_status(job->shard).last;
-    return shard_applied(job->shard);
+    if (s->config.mutant == MUTANT_feed_before_commit) return shard_raft_status(job->shard).last;
+    return shard_applied_index(job->shard);
 }
 
 /* ---- one entry ---- */
@@ -90,7 +90,7 @@ static void begin_entry(struct server *s, struct feed_job *job)
     t->is_encoding = true;
     t->read_bytes += t->payload.len + ENTRY_COST_BYTES;
     t->changes.len = 0;
-    t->time = entry_time_of(t->payload);
+    t->time = entry_time_decode(t->payload);
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
@@ -217,7 +217,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job, stru
     t->cursor = cursor;
     t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});
     t->upto = last_deliverable(s, job);
-    t->final = shard_reshard_final(job->shard);
+    t->final = shard_reshard_final_index(job->shard);
     t->transaction = feed_transaction_new(s->mem);
     t->changes = buf_new(s->mem);
     return read_entries(s, job);

@@ -34,7 +34,7 @@ void feed_multi_end(struct server *s, struct feed_job *job)
 
 bool feed_multi_awaits_sync(const struct feed_job *job)
 {
-    return job->multi != NULL && job->multi->entry.hold.end.v != 0;
+    return job->multi != NULL && job->multi->entry.sync_point.end.v != 0;
 }
 
 static enum feed_step wait_for_replica(struct server *s, struct feed_job *job)
@@ -51,8 +51,8 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     struct site_feed_entry *entry = &job->multi->entry;
     struct feed_entry_fields fields = {0};
 
-    if (!site_feed_is_durable(job->shard, &entry->hold, wal_durable_lsn(s->wal))) {
-        wal_request_sync(s->wal, entry->hold.end);
+    if (!site_feed_is_durable(job->shard, &entry->sync_point, wal_durable_lsn(s->wal))) {
+        wal_request_sync(s->wal, entry->sync_point.end);
         return wait_for_replica(s, job);
     }
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
@@ -89,12 +89,12 @@ static enum feed_step read_step(struct server *s, struct feed_job *job)
     switch (site_feed_read(job->shard, &request, &job->multi->entry)) {
     case SITE_FEED_ENTRY: return take_entry(s, job);
     case SITE_FEED_IDLE: feed_multi_end(s, job); return FEED_STEP_IDLE;
-    case SITE_FEED_LOADS: group_state_touch(s, job->gs); break;
+    case SITE_FEED_NEEDS_WAL_READ: group_state_touch(s, job->gs); break;
     case SITE_FEED_BUSY:
     case SITE_FEED_BEHIND: break;
     case SITE_FEED_MALFORMED: return feed_job_fail(job, ERROR_FEED_ID);
     case SITE_FEED_FUTURE: return feed_job_fail(job, ERROR_FEED_FUTURE);
-    case SITE_FEED_GONE: return feed_job_pass_on(job, FEED_LOG_SHORT);
+    case SITE_FEED_TRIMMED: return feed_job_pass_on(job, FEED_LOG_SHORT);
     case SITE_FEED_LOST: return feed_job_fail(job, ERROR_FEED_WRITES_LOST);
     case SITE_FEED_CORRUPT: return feed_job_end_corrupt(s, job);
     }
@@ -105,7 +105,7 @@ static enum feed_step info_step(struct server *s, struct feed_job *job)
 {
     struct buf first = buf_new(s->mem), last = buf_new(s->mem);
 
-    site_feed_put_range(job->shard, &first, &last);
+    site_feed_put_id_range(job->shard, &first, &last);
     feed_info_put_common(s, job, buf_bytes(&first), buf_bytes(&last));
     buf_free(&first);
     buf_free(&last);

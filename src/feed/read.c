@@ -243,7 +243,7 @@ static void take_entries(struct feed_read *r, const struct feed_outcome *outcome
         return;
     }
     if (is_info(r)) {
-        check(feed_name_read(text, &name));
+        check(feed_name_parse_text(text, &name));
         reply_map(&reply, outcome->n + UINT64_C(3));
         reply_bulk_str(&reply, "keyspace");
         reply_bulk(&reply, name.keyspace);

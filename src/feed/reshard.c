@@ -12,22 +12,22 @@
 
 bool feed_reshard_has_ended(const struct feed_job *job)
 {
-    return shard_reshard_final(job->shard).v != 0;
+    return shard_reshard_final_index(job->shard).v != 0;
 }
 
 struct log_index feed_reshard_first(const struct feed_job *job, struct log_index from)
 {
     struct log_index start = {0};
 
-    if (from.v < shard_reshard_last_record(job->shard).v)
-        (void)shard_reshard_start(job->shard, &start);
+    if (from.v < shard_reshard_last_record_index(job->shard).v)
+        (void)shard_reshard_get_import_end(job->shard, &start);
     return start.v > from.v ? start : from;
 }
 
 struct log_index feed_reshard_last(const struct feed_job *job)
 {
-    const struct log_index final = shard_reshard_final(job->shard);
-    const struct log_index applied = shard_applied(job->shard);
+    const struct log_index final = shard_reshard_final_index(job->shard);
+    const struct log_index applied = shard_applied_index(job->shard);
 
     return final.v != 0 && final.v < applied.v ? final : applied;
 }
@@ -40,18 +40,19 @@ static bool find_start(const struct server *s, struct feed_job *job, struct feed
     struct log_index start;
     char text[FEED_ID_MAX];
 
-    if (!shard_reshard_start(job->shard, &start)) {
+    if (!shard_reshard_get_import_end(job->shard, &start)) {
         *step = feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
-    if (s->config.mutant == MUTANT_feed_destination_late && start.v < shard_applied(job->shard).v)
+    if (s->config.mutant == MUTANT_feed_destination_late &&
+        start.v < shard_applied_index(job->shard).v)
         start.v++;
     *cursor = feed_id_at(job->shard, start);
     if (cursor->term.v == 0) {
         *step = feed_job_pass_on(job, FEED_LOG_SHORT);
         return false;
     }
-    if (start.v != shard_applied(job->shard).v) return true;
+    if (start.v != shard_applied_index(job->shard).v) return true;
     feed_job_put_empty(job, feed_id_format(*cursor, text), NULL);
     *step = FEED_STEP_DONE;
     return false;
@@ -60,17 +61,18 @@ static bool find_start(const struct server *s, struct feed_job *job, struct feed
 bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct feed_id *cursor,
                                enum feed_step *step)
 {
-    const struct log_index final = shard_reshard_final(job->shard);
+    const struct log_index final = shard_reshard_final_index(job->shard);
     struct reshard_origin origin;
 
     if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
-        meta_reshard_origin(&s->meta, job->group, &origin) && !find_start(s, job, cursor, step))
+        meta_reshard_find_origin(&s->meta, job->group, &origin) &&
+        !find_start(s, job, cursor, step))
         return false;
     if (feed_reshard_first(job, cursor->index).v > cursor->index.v) {
         *step = feed_job_fail(job, ERROR_FEED_GONE);
         return false;
     }
-    if (final.v == 0 || final.v > shard_applied(job->shard).v || cursor->index.v < final.v)
+    if (final.v == 0 || final.v > shard_applied_index(job->shard).v || cursor->index.v < final.v)
         return true;
     /* The term is 0 if the log no longer has the final entry. */
     const struct term term = feed_id_at(job->shard, final).term;
@@ -98,7 +100,7 @@ static void put_destination(struct buf *out, const struct meta *m, const struct 
     const uint32_t i = name->group.v - c->destinations.first.v, n = c->destinations.n;
     struct reshard_origin origin;
 
-    check(meta_reshard_origin(m, name->group, &origin));
+    check(meta_reshard_find_origin(m, name->group, &origin));
     buf_putf(out, "{\"stream\":");
     put_name(out, *name, name->group);
     buf_putf(out, ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
@@ -112,14 +114,14 @@ static void put_destination(struct buf *out, const struct meta *m, const struct 
 
 enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job, struct feed_id id)
 {
-    const struct meta_cutover *c = meta_reshard_cutover_from(&s->meta, job->group);
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(&s->meta, job->group);
     const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace) : NULL;
 
     /* This server's metadata may be older than the final entry. */
     if (k == NULL) return feed_job_pass_on(job, FEED_REFUSED);
 
-    const struct group_range heirs = meta_reshard_heirs(&s->meta, job->group);
-    struct feed_name name = feed_name_of(&s->meta, bytes_of_str(k->name.at), heirs.first);
+    const struct group_range heirs = meta_reshard_successor_shards(&s->meta, job->group);
+    struct feed_name name = feed_name_for_shard(&s->meta, bytes_of_str(k->name.at), heirs.first);
     struct feed_entry_fields fields = {.n = 0};
     struct buf next = buf_new(s->mem);
     char text[FEED_ID_MAX];

@@ -70,7 +70,7 @@ static void retain(struct server *s, struct group_id group)
             (floor.v == 0 || p->floor.v < floor.v))
             floor = p->floor;
     if (gs->shard == NULL) return;
-    shard_feed_retain(gs->shard, floor);
+    shard_feed_retain_log(gs->shard, floor);
     group_state_touch(s, gs);
 }
 
@@ -182,11 +182,11 @@ static bool has_checkpoint(struct server *s, struct feed_job *job)
     if (store_checkpoint_base(store).index.v >= job->barrier.index.v &&
         store_partial_checkpoint_index(store, &term).v == 0)
         return true;
-    if (shard_busy(job->shard) ||
+    if (shard_has_storage_job(job->shard) ||
         s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * NS_PER_MS)
         return false;
     job->checkpoint_at = s->now;
-    shard_want_checkpoint(job->shard);
+    shard_request_checkpoint(job->shard);
     group_state_touch(s, job->gs);
     return false;
 }
@@ -206,7 +206,7 @@ static enum feed_step start(struct server *s, struct feed_job *job)
     if (!has_checkpoint(s, job))
         return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAITS
                                                        : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
-    struct store_export *source = shard_export(job->shard);
+    struct store_export *source = shard_open_export(job->shard);
     if (source == NULL) return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
     snapshot_new(s, job, source);
     return FEED_STEP_MORE;
@@ -299,7 +299,8 @@ static void put_end(struct server *s, struct feed_job *job, const struct feed_sn
     feed_encoder_put_snapshot_end(&encoder, &changes);
     feed_encoder_end(&encoder, &changes);
     feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (s->config.mutant == MUTANT_feed_tail_late && position.index.v < shard_applied(job->shard).v)
+    if (s->config.mutant == MUTANT_feed_tail_late &&
+        position.index.v < shard_applied_index(job->shard).v)
         position = feed_id_at(job->shard, (struct log_index){position.index.v + 1});
     feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL, &fields);
     buf_free(&changes);
@@ -344,7 +345,7 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
     if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES) {
         put_end(s, job, p);
         p->has_ended = true;
-        p->has_caught_up |= p->position.index.v == shard_applied(job->shard).v;
+        p->has_caught_up |= p->position.index.v == shard_applied_index(job->shard).v;
         retain(s, p->group);
     }
     return FEED_STEP_DONE;
@@ -367,7 +368,7 @@ void feed_snapshots_follow(struct server *s, const struct feed_job *job, struct 
     if (found == NULL) return;
     found->used = s->now;
     if (delivered.v > found->delivered.v) found->delivered = delivered;
-    found->has_caught_up = delivered.v == shard_applied(job->shard).v;
+    found->has_caught_up = delivered.v == shard_applied_index(job->shard).v;
     if (cursor.v == found->floor.v && !found->has_caught_up) return;
     /* The reader is past the snapshot, and will not request a chunk again. */
     block_unref(found->last);

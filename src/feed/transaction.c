@@ -33,7 +33,7 @@ static void take_part(struct feed_transaction *t, struct bytes value, uint32_t p
     memmove(t->record.at + value.len, t->record.at, t->record.len - value.len);
     memcpy(t->record.at, value.at, value.len);
     if (part > 0) return;
-    t->is_found = txn_read_done(buf_bytes(&t->record), &groups);
+    t->is_found = txn_parse_done_record(buf_bytes(&t->record), &groups);
     if (!t->is_found) t->record.len = 0;
 }
 
@@ -45,7 +45,7 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
     while (*budget > 0 && !t->is_found && effect_decode(&t->effects, &e) == EFFECT_OK) {
         *budget -= *budget < EFFECT_COST_BYTES ? *budget : EFFECT_COST_BYTES;
         if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT && e.value.len > 0 &&
-            txn_read_key(e.key, &t->id, &part))
+            txn_parse_item_key(e.key, &t->id, &part))
             take_part(t, e.value, part);
     }
     return *budget > 0;
@@ -72,7 +72,7 @@ void feed_transaction_add_fields(struct feed_transaction *t, struct group_id sel
 {
     struct bytes groups;
 
-    if (!t->is_found || !txn_read_done(buf_bytes(&t->record), &groups)) return;
+    if (!t->is_found || !txn_parse_done_record(buf_bytes(&t->record), &groups)) return;
     t->texts.len = 0;
     buf_putf(&t->texts, "%u-%016llx-%llu", t->id.server.v, (unsigned long long)t->id.incarnation.v,
              (unsigned long long)t->id.number);

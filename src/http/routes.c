@@ -19,7 +19,7 @@ static void serve_live(struct server *s, struct http_exchange *x)
 /* Sets an error response unless this server can write to the keyspace `name`. */
 static void check_keyspace(struct server *s, struct bytes name, struct http_response *response)
 {
-    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
+    const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL) {
         http_response_text(response, HTTP_STATUS_NOT_FOUND,

@@ -13,18 +13,19 @@
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 
-enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
+enum { KEYSPACES_MAX = 1024, CLUSTER_SHARDS_MAX = 16384 };
 
-void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature, uint32_t forming,
-                const struct meta_server *founder, enum evict_policy evict)
+void meta_create_cluster(struct meta_change *out, struct cluster_id id, uint32_t feature_level,
+                         uint32_t forming_size, const struct meta_server *founder,
+                         enum evict_policy evict)
 {
     const struct meta_cluster cluster = {
         .id = id,
-        .feature = feature,
-        .next_server = SERVER_FOUNDER + 1,
-        .next_keyspace = KEYSPACE_DEFAULT + 1,
-        .next_group = GROUP_DEFAULT + 1,
-        .forming = forming,
+        .feature_level = feature_level,
+        .next_server_id = SERVER_FOUNDER + 1,
+        .next_keyspace_id = KEYSPACE_DEFAULT + 1,
+        .next_group_id = GROUP_DEFAULT + 1,
+        .forming_size = forming_size,
     };
     struct meta_server server = *founder;
     struct meta_keyspace keyspace = {
@@ -43,7 +44,7 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
     server.id = (struct server_id){SERVER_FOUNDER};
     server.state = SERVER_ACTIVE;
     meta_text_set(&keyspace.name, BYTES_OF("default"));
-    if (feature >= META_FEATURE_EVICT) keyspace.policy.evict = evict;
+    if (feature_level >= META_FEATURE_EVICT) keyspace.policy.evict = evict;
 
     record_put_cluster(out->effects, &cluster, true);
     record_put_server(out->effects, &server, true);
@@ -52,44 +53,44 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
     record_put_keyspace(out->effects, &keyspace, true);
     shard.group = (struct group_id){GROUP_DEFAULT};
     shard.keyspace = KEYSPACE_DEFAULT;
-    shard.lead.v = SERVER_FOUNDER;
+    shard.preferred_leader.v = SERVER_FOUNDER;
     record_put_shard(out->effects, &shard, true);
 }
 
 /* ---- KEYSPACE ---- */
 
-static int shown(struct bytes b)
+static int printable_len(struct bytes b)
 {
     return (int)(b.len < META_NAME_MAX ? b.len : META_NAME_MAX);
 }
 
-static void reply_why(struct reply *reply, struct buf *why)
+static void reply_error_text(struct reply *reply, struct buf *error_text)
 {
-    buf_put_u8(why, 0);
-    reply_error(reply, (const char *)why->at);
+    buf_put_u8(error_text, 0);
+    reply_error(reply, (const char *)error_text->at);
 }
 
 /* Returns an error text if the keyspace options `p` need a feature that not all servers
  * support yet (the cluster's feature level). Otherwise returns NULL. */
-static const char *not_yet(const struct meta *m, const struct policy *p)
+static const char *missing_feature_error(const struct meta *m, const struct policy *p)
 {
-    if (p->mode == MODE_MULTI && m->cluster.feature < META_FEATURE_MULTI)
+    if (p->mode == MODE_MULTI && m->cluster.feature_level < META_FEATURE_MULTI)
         return "BADPOLICY MODE multi is not available until all servers run a version "
                "that supports it; upgrade them, or use MODE raft";
-    if (p->mode == MODE_PAXOS && m->cluster.feature < META_FEATURE_PAXOS)
+    if (p->mode == MODE_PAXOS && m->cluster.feature_level < META_FEATURE_PAXOS)
         return "BADPOLICY MODE paxos is not available until all servers run a version "
                "that supports it; upgrade them, or use MODE raft";
-    if (p->numbered && m->cluster.feature < META_FEATURE_DBS)
+    if (p->is_numbered_db && m->cluster.feature_level < META_FEATURE_DATABASES)
         return "BADPOLICY DATABASE is not available until all servers run a version that "
                "supports it";
-    if (p->n_regions > 0 && m->cluster.feature < META_FEATURE_REGIONS)
+    if (p->n_regions > 0 && m->cluster.feature_level < META_FEATURE_REGIONS)
         return "BADPOLICY REGIONS is not available until all servers run a version that "
                "supports it";
     if ((p->maxmemory_bytes > 0 || p->evict != EVICT_NONE) &&
-        m->cluster.feature < META_FEATURE_EVICT)
+        m->cluster.feature_level < META_FEATURE_EVICT)
         return "BADPOLICY MAXMEMORY and EVICT are not available until all servers run a "
                "version that supports them";
-    if (p->mirror && m->cluster.feature < META_FEATURE_MIRROR)
+    if (p->mirror && m->cluster.feature_level < META_FEATURE_MIRROR)
         return "BADPOLICY MIRROR is not available until all servers run a version that "
                "supports it";
     return NULL;
@@ -98,14 +99,14 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
 /* Returns whether each region that `p` lists has an active server, and writes an error
  * reply if not. A region that `old` lists too may have lost its servers, unless it becomes
  * the home region. `old` is NULL for a new keyspace. */
-static bool regions_exist(const struct meta *m, const struct policy *old, const struct policy *p,
-                          struct reply *reply)
+static bool check_regions_have_servers(const struct meta *m, const struct policy *old,
+                                       const struct policy *p, struct reply *reply)
 {
     for (uint32_t i = 0; i < p->n_regions; i++) {
         const struct bytes name = bytes_of_str(p->regions[i].name);
-        const uint32_t row = old == NULL ? 0 : regions_row(old, name);
+        const uint32_t row = old == NULL ? 0 : regions_find_row(old, name);
         if (old != NULL && row < old->n_regions && (i > 0 || row == 0)) continue;
-        if (place_region_servers(m, name) > 0) continue;
+        if (placement_count_region_servers(m, name) > 0) continue;
         reply_errorf(reply,
                      "BADPOLICY REGIONS lists the unknown region '%s': no active server "
                      "has this --region; see SERVER LIST",
@@ -117,38 +118,38 @@ static bool regions_exist(const struct meta *m, const struct policy *old, const 
 
 /* Applies the options in `args` to `p`. On failure, writes an error reply and returns
  * false. */
-static bool take_options(const struct meta *m, struct policy *p, bool create,
-                         const struct bytes *args, uint32_t n_args, struct reply *reply)
+static bool apply_keyspace_options(const struct meta *m, struct policy *p, bool create,
+                                   const struct bytes *args, uint32_t n_args, struct reply *reply)
 {
     struct policy next = *p;
-    struct buf why = buf_new(m->mem);
-    bool ok = policy_parse(&next, create, args, n_args, &why);
+    struct buf error_text = buf_new(m->mem);
+    bool ok = policy_parse(&next, create, args, n_args, &error_text);
 
-    const char *missing = ok ? not_yet(m, &next) : NULL;
-    if (!ok) reply_why(reply, &why);
+    const char *missing = ok ? missing_feature_error(m, &next) : NULL;
+    if (!ok) reply_error_text(reply, &error_text);
     if (missing != NULL) reply_error(reply, missing);
-    ok = ok && missing == NULL && regions_exist(m, create ? NULL : p, &next, reply);
-    buf_free(&why);
+    ok = ok && missing == NULL && check_regions_have_servers(m, create ? NULL : p, &next, reply);
+    buf_free(&error_text);
     if (ok) *p = next;
     return ok;
 }
 
-static bool may_create(const struct meta *m, struct bytes name, struct reply *reply)
+static bool check_new_keyspace_name(const struct meta *m, struct bytes name, struct reply *reply)
 {
-    if (!m->founded) {
+    if (!m->has_cluster) {
         reply_error(reply, "NOLEADER this server does not belong to a cluster yet");
         return false;
     }
-    if (!meta_name_good(name)) {
+    if (!meta_name_is_valid(name)) {
         reply_error(reply,
                     "ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -");
         return false;
     }
-    if (meta_reshard_adopting(m, name) != NULL)
-        return !meta_reshard_forbids(m, m->planned.id, reply);
-    const struct meta_keyspace *old = meta_keyspace_named(m, name);
+    if (meta_reshard_adopting_keyspace(m, name) != NULL)
+        return !meta_reject_if_resharding(m, m->planned.id, reply);
+    const struct meta_keyspace *old = meta_keyspace_by_name(m, name);
     if (old != NULL) {
-        reply_errorf(reply, "ERR keyspace '%.*s' %s", shown(name), (const char *)name.at,
+        reply_errorf(reply, "ERR keyspace '%.*s' %s", printable_len(name), (const char *)name.at,
                      old->state == KEYSPACE_DROPPING ? "is still being dropped; try again"
                                                      : "already exists");
         return false;
@@ -158,7 +159,7 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
 
 /* Copies the `n` name-value arguments `options` to `rest`, without the first ADOPT that is
  * in the place of a name. Returns the number of arguments in `rest`. */
-static uint32_t without_adopt(const struct bytes *options, uint32_t n, struct bytes *rest)
+static uint32_t strip_adopt_option(const struct bytes *options, uint32_t n, struct bytes *rest)
 {
     uint32_t n_rest = 0;
 
@@ -168,7 +169,7 @@ static uint32_t without_adopt(const struct bytes *options, uint32_t n, struct by
     return n_rest;
 }
 
-bool keyspace_command_has(const struct bytes *args, uint32_t n_args, const char *name)
+bool keyspace_command_has_option(const struct bytes *args, uint32_t n_args, const char *name)
 {
     /* Each option except ADOPT is followed by a value. */
     for (uint32_t i = 3; i < n_args; i += bytes_equal_nocase(args[i], "adopt") ? 1 : 2)
@@ -179,54 +180,55 @@ bool keyspace_command_has(const struct bytes *args, uint32_t n_args, const char 
 /* Gives `p` the REGIONS and SURVIVE of keyspace `default`, so that ADOPT copies no key to
  * another region. If those do not suit the other options, writes an error reply and returns
  * false. */
-static bool inherit_regions(const struct meta *m, struct policy *p, struct reply *reply)
+static bool inherit_default_regions(const struct meta *m, struct policy *p, struct reply *reply)
 {
     const struct meta_keyspace *source = meta_keyspace(m, KEYSPACE_DEFAULT);
-    struct buf why = buf_new(m->mem);
+    struct buf error_text = buf_new(m->mem);
 
     if (source == NULL || source->policy.n_regions == 0) return true;
     p->n_regions = source->policy.n_regions;
     memcpy(p->regions, source->policy.regions, sizeof p->regions);
     p->survive = source->policy.survive;
-    regions_count_replicas(p);
-    const bool is_consistent = policy_is_consistent(p, &why);
+    regions_derive_replica_counts(p);
+    const bool is_consistent = policy_is_consistent(p, &error_text);
     if (!is_consistent) {
-        buf_putf(&why, "; without REGIONS, ADOPT uses those of keyspace 'default'");
-        reply_why(reply, &why);
+        buf_putf(&error_text, "; without REGIONS, ADOPT uses those of keyspace 'default'");
+        reply_error_text(reply, &error_text);
     }
-    buf_free(&why);
+    buf_free(&error_text);
     return is_consistent;
 }
 
 /* Sets `p` to the options of a KEYSPACE CREATE. On failure, writes an error reply and
  * returns false. */
-static bool take_create_options(const struct meta *m, const struct bytes *args, uint32_t n_args,
-                                struct policy *p, struct reply *reply)
+static bool parse_create_options(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                                 struct policy *p, struct reply *reply)
 {
     struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
-    const uint32_t n_options = without_adopt(args + 3, n_args - 3, options);
+    const uint32_t n_options = strip_adopt_option(args + 3, n_args - 3, options);
 
     *p = policy_default(MODE_RAFT);
-    const bool is_valid = take_options(m, p, true, options, n_options, reply);
+    const bool is_valid = apply_keyspace_options(m, p, true, options, n_options, reply);
     mem_free(m->mem, options, n_args * sizeof *options);
     if (!is_valid) return false;
-    return !keyspace_command_has(args, n_args, "adopt") ||
-           keyspace_command_has(args, n_args, "regions") || inherit_regions(m, p, reply);
+    return !keyspace_command_has_option(args, n_args, "adopt") ||
+           keyspace_command_has_option(args, n_args, "regions") ||
+           inherit_default_regions(m, p, reply);
 }
 
-bool keyspace_command_policy(const struct meta *m, const struct bytes *args, uint32_t n_args,
-                             struct policy *out)
+bool keyspace_command_parse_policy(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                                   struct policy *out)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(m, args[2]);
+    const struct meta_keyspace *k = meta_keyspace_by_name(m, args[2]);
     struct buf error = buf_new(m->mem);
     struct reply reply = {&error, 2};
     bool is_valid = false;
 
     if (bytes_equal_nocase(args[1], "create")) {
-        is_valid = take_create_options(m, args, n_args, out, &reply);
+        is_valid = parse_create_options(m, args, n_args, out, &reply);
     } else if (k != NULL) {
         *out = k->policy;
-        is_valid = take_options(m, out, false, args + 3, n_args - 3, &reply);
+        is_valid = apply_keyspace_options(m, out, false, args + 3, n_args - 3, &reply);
     }
     buf_free(&error);
     return is_valid;
@@ -234,7 +236,7 @@ bool keyspace_command_policy(const struct meta *m, const struct bytes *args, uin
 
 /* Returns the number of shards, including those of keyspaces that are still being
  * created. */
-static uint32_t shards_to_be(const struct meta *m)
+static uint32_t count_shards_with_pending(const struct meta *m)
 {
     uint32_t n = m->n_shards;
 
@@ -245,33 +247,34 @@ static uint32_t shards_to_be(const struct meta *m)
 
 /* Returns whether the cluster's limits allow `keyspaces` more keyspaces and `shards` more
  * shards, and writes an error reply if not. */
-static bool is_within_limits(const struct meta *m, uint32_t keyspaces, uint32_t shards,
-                             struct reply *reply)
+static bool check_cluster_limits(const struct meta *m, uint32_t keyspaces, uint32_t shards,
+                                 struct reply *reply)
 {
-    const bool adopts = meta_reshard_adopting(m, meta_reshard_prefix(m)) != NULL;
+    const bool adopts = meta_reshard_adopting_keyspace(m, meta_reshard_adopted_prefix(m)) != NULL;
 
     if (m->n_keyspaces + adopts + keyspaces <= KEYSPACES_MAX &&
-        shards_to_be(m) + shards <= GROUPS_MAX)
+        count_shards_with_pending(m) + shards <= CLUSTER_SHARDS_MAX)
         return true;
     reply_errorf(reply, "FULL a cluster can have at most %d keyspaces and %d shards%s",
-                 KEYSPACES_MAX, GROUPS_MAX,
+                 KEYSPACES_MAX, CLUSTER_SHARDS_MAX,
                  keyspaces == 0 ? "; during a resharding, the old and the new shards count" : "");
     return false;
 }
 
 /* Starts the creation of keyspace `k`, whose name and policy are already set. Replies
  * with the new id, or with an error. */
-static void create(const struct meta *m, const struct meta_judge *judge, struct meta_keyspace *k,
-                   struct meta_change *out, struct reply *reply)
+static void begin_keyspace_creation(const struct meta *m, const struct meta_observer *observer,
+                                    struct meta_keyspace *k, struct meta_change *out,
+                                    struct reply *reply)
 {
     struct meta_cluster cluster = m->cluster;
 
-    if (!is_within_limits(m, 1, k->policy.shards, reply)) return;
-    check(cluster.next_keyspace < UINT32_MAX);
-    k->id = cluster.next_keyspace++;
+    if (!check_cluster_limits(m, 1, k->policy.shards, reply)) return;
+    check(cluster.next_keyspace_id < UINT32_MAX);
+    k->id = cluster.next_keyspace_id++;
     k->state = KEYSPACE_CREATING;
-    if (k->policy.numbered) {
-        meta_activate(m, judge, k, out);
+    if (k->policy.is_numbered_db) {
+        meta_activate_keyspace(m, observer, k, out);
     } else {
         record_put_cluster(out->effects, &cluster, false);
         record_put_keyspace(out->effects, k, true);
@@ -279,16 +282,17 @@ static void create(const struct meta *m, const struct meta_judge *judge, struct 
     reply_int(reply, k->id);
 }
 
-static void on_create(const struct meta *m, const struct meta_judge *judge,
-                      const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                      struct reply *reply)
+static void handle_keyspace_create(const struct meta *m, const struct meta_observer *observer,
+                                   const struct bytes *args, uint32_t n_args,
+                                   struct meta_change *out, struct reply *reply)
 {
     struct meta_keyspace k = {.id = 0};
 
-    if (!may_create(m, args[2], reply) || !take_create_options(m, args, n_args, &k.policy, reply))
+    if (!check_new_keyspace_name(m, args[2], reply) ||
+        !parse_create_options(m, args, n_args, &k.policy, reply))
         return;
     const struct meta_keyspace *other = m->databases[k.policy.database];
-    if (k.policy.numbered && other != NULL) {
+    if (k.policy.is_numbered_db && other != NULL) {
         reply_errorf(reply,
                      "ERR database %u already belongs to keyspace '%s'; use KEYSPACE "
                      "ALTER to change its options",
@@ -296,83 +300,86 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     meta_text_set(&k.name, args[2]);
-    if (!keyspace_command_has(args, n_args, "adopt"))
-        create(m, judge, &k, out, reply);
-    else if (is_within_limits(m, 1, k.policy.shards, reply))
-        meta_reshard_begin(m, judge, RESHARD_ADOPT, &k, out, reply);
+    if (!keyspace_command_has_option(args, n_args, "adopt"))
+        begin_keyspace_creation(m, observer, &k, out, reply);
+    else if (check_cluster_limits(m, 1, k.policy.shards, reply))
+        meta_reshard_begin(m, observer, RESHARD_ADOPT, &k, out, reply);
 }
 
 /* Returns the keyspace with this name. If there is none, writes an error reply and
  * returns NULL. */
-static const struct meta_keyspace *named(const struct meta *m, struct bytes name,
-                                         struct reply *reply)
+static const struct meta_keyspace *require_keyspace(const struct meta *m, struct bytes name,
+                                                    struct reply *reply)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(m, name);
+    const struct meta_keyspace *k = meta_keyspace_by_name(m, name);
 
-    if (k == NULL) k = meta_reshard_adopting(m, name);
+    if (k == NULL) k = meta_reshard_adopting_keyspace(m, name);
     if (k == NULL)
         reply_errorf(reply, "NOKEYSPACE there is no keyspace '%.*s'; see KEYSPACE LIST",
-                     shown(name), (const char *)name.at);
+                     printable_len(name), (const char *)name.at);
     return k;
 }
 
-void meta_alter(const struct meta *m, const struct meta_judge *judge,
-                const struct meta_keyspace *old, const struct meta_keyspace *now,
-                struct meta_change *out)
+void meta_alter_keyspace(const struct meta *m, const struct meta_observer *observer,
+                         const struct meta_keyspace *old, const struct meta_keyspace *updated,
+                         struct meta_change *out)
 {
-    record_put_keyspace(out->effects, now, false);
-    keyspace_shards_transfer(m, judge, old, now, out);
+    record_put_keyspace(out->effects, updated, false);
+    keyspace_shards_reassign(m, observer, old, updated, out);
 }
 
-static void on_alter(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                     uint32_t n_args, struct meta_change *out, struct reply *reply)
+static void handle_keyspace_alter(const struct meta *m, const struct meta_observer *observer,
+                                  const struct bytes *args, uint32_t n_args,
+                                  struct meta_change *out, struct reply *reply)
 {
-    const struct meta_keyspace *old = named(m, args[2], reply);
-    if (old == NULL || meta_reshard_forbids(m, old->id, reply)) return;
+    const struct meta_keyspace *old = require_keyspace(m, args[2], reply);
+    if (old == NULL || meta_reject_if_resharding(m, old->id, reply)) return;
 
     if (old->state == KEYSPACE_DROPPING) {
-        reply_errorf(reply, "ERR keyspace '%.*s' is being dropped", shown(args[2]),
+        reply_errorf(reply, "ERR keyspace '%.*s' is being dropped", printable_len(args[2]),
                      (const char *)args[2].at);
         return;
     }
     struct meta_keyspace k = *old;
-    if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
+    if (!apply_keyspace_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
     if (k.policy.shards != old->policy.shards) {
-        if (is_within_limits(m, 0, k.policy.shards, reply))
-            meta_reshard_begin(m, judge, RESHARD_SHARDS, &k, out, reply);
+        if (check_cluster_limits(m, 0, k.policy.shards, reply))
+            meta_reshard_begin(m, observer, RESHARD_SHARDS, &k, out, reply);
         return;
     }
-    if (keyspace_shards_must_change(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
+    if (keyspace_shards_need_reconfig(&old->policy, &k.policy) &&
+        meta_has_unstarted_shard(m, k.id)) {
         /* Each initial voter of a new shard creates its replica independently from the
          * metadata, and all must use the same members and quorum rules. These options
          * therefore cannot change until the shard has started. */
         reply_errorf(reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
-                     shown(args[2]), (const char *)args[2].at);
+                     printable_len(args[2]), (const char *)args[2].at);
         return;
     }
-    meta_alter(m, judge, old, &k, out);
+    meta_alter_keyspace(m, observer, old, &k, out);
     reply_int(reply, k.id);
 }
 
-static void on_drop(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                    uint32_t n_args, struct meta_change *out, struct reply *reply)
+static void handle_keyspace_drop(const struct meta *m, const struct meta_observer *observer,
+                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                 struct reply *reply)
 {
-    (void)judge;
+    (void)observer;
     (void)n_args;
-    const struct meta_keyspace *k = named(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
     if (k == NULL) return;
     if (k->id == KEYSPACE_DEFAULT) {
         reply_error(reply, "ERR keyspace 'default' can't be dropped");
         return;
     }
-    if (meta_reshard_forbids(m, k->id, reply)) return;
+    if (meta_reject_if_resharding(m, k->id, reply)) return;
 
     /* Until the creation completes, keys with the new keyspace's prefix belong to
      * keyspace `default`. A DROP would appear to delete those keys but would leave
      * them. */
     if (k->state == KEYSPACE_CREATING) {
-        reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again", shown(args[2]),
-                     (const char *)args[2].at);
+        reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again",
+                     printable_len(args[2]), (const char *)args[2].at);
         return;
     }
 
@@ -382,13 +389,13 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge, const 
     reply_int(reply, k->id);
 }
 
-static void on_cancel(const struct meta *m, const struct meta_judge *judge,
-                      const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                      struct reply *reply)
+static void handle_keyspace_cancel(const struct meta *m, const struct meta_observer *observer,
+                                   const struct bytes *args, uint32_t n_args,
+                                   struct meta_change *out, struct reply *reply)
 {
-    (void)judge;
+    (void)observer;
     (void)n_args;
-    const struct meta_keyspace *k = named(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
     if (k == NULL) return;
 
     if (m->reshard.phase == RESHARD_IDLE || m->reshard.keyspace != k->id) {
@@ -404,10 +411,11 @@ static void on_cancel(const struct meta *m, const struct meta_judge *judge,
     }
 }
 
-static void on_list(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                    uint32_t n_args, struct meta_change *out, struct reply *reply)
+static void handle_keyspace_list(const struct meta *m, const struct meta_observer *observer,
+                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                 struct reply *reply)
 {
-    (void)judge;
+    (void)observer;
     (void)args;
     (void)n_args;
     (void)out;
@@ -416,7 +424,7 @@ static void on_list(const struct meta *m, const struct meta_judge *judge, const 
         reply_bulk(reply, meta_text_bytes(&m->keyspaces[i]->name));
 }
 
-static const char *state_name(enum meta_keyspace_state state)
+static const char *keyspace_state_name(enum meta_keyspace_state state)
 {
     switch (state) {
     case KEYSPACE_CREATING: return "creating";
@@ -432,17 +440,17 @@ static const char *state_name(enum meta_keyspace_state state)
 
 /* Returns the number of shards of `k` whose Raft members or quorum rules do not yet match
  * what the cluster metadata prescribes. */
-static uint32_t unsettled(const struct meta *m, const struct meta_keyspace *k)
+static uint32_t count_unsettled_shards(const struct meta *m, const struct meta_keyspace *k)
 {
     const struct meta_shard *shard;
     uint32_t n = 0;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(m, k->id, i)) != NULL; i++)
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++)
         n += !shard->settled;
     return n;
 }
 
-static void put_primary(struct reply *reply, const struct policy *p)
+static void reply_primary_options(struct reply *reply, const struct policy *p)
 {
     char ack[8];
 
@@ -455,7 +463,7 @@ static void put_primary(struct reply *reply, const struct policy *p)
     reply_map_field_str(reply, "failover", policy_failover_name(p->failover));
 }
 
-static void put_multi(struct reply *reply, const struct policy *p)
+static void reply_multi_options(struct reply *reply, const struct policy *p)
 {
     reply_map_field_str(reply, "durability", policy_durability_name(p->durability));
     reply_map_field_str(reply, "conflict", policy_conflict_name(p->conflict));
@@ -465,7 +473,7 @@ static void put_multi(struct reply *reply, const struct policy *p)
     reply_bulk(reply, p->script);
 }
 
-static void put_regions(const struct meta *m, struct reply *reply, const struct policy *p)
+static void reply_region_options(const struct meta *m, struct reply *reply, const struct policy *p)
 {
     struct buf text = buf_new(m->mem);
 
@@ -476,105 +484,108 @@ static void put_regions(const struct meta *m, struct reply *reply, const struct 
     buf_free(&text);
 }
 
-static uint64_t info_pairs(const struct policy *p)
+static uint64_t count_info_pairs(const struct policy *p)
 {
     if (p->mode == MODE_MULTI) return p->script.len > 0 ? 11 : 10;
     return p->mode == MODE_PRIMARY ? 13 : p->mode == MODE_PAXOS ? 7 : 10;
 }
 
-static void on_info(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                    uint32_t n_args, struct meta_change *out, struct reply *reply)
+static void handle_keyspace_info(const struct meta *m, const struct meta_observer *observer,
+                                 const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                 struct reply *reply)
 {
-    (void)judge;
+    (void)observer;
     (void)n_args;
     (void)out;
-    const struct meta_keyspace *k = named(m, args[2], reply);
+    const struct meta_keyspace *k = require_keyspace(m, args[2], reply);
     if (k == NULL) return;
 
     const struct policy *p = &k->policy;
     const bool multi = p->mode == MODE_MULTI;
-    const bool ordered = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
-    const uint8_t database = meta_database_of(m, k);
-    const bool tells_database = p->numbered || (k->id == KEYSPACE_DEFAULT && database != 0);
-    reply_map(reply, info_pairs(p) + tells_database + (p->n_regions > 0 ? 2 : 0) +
+    const bool has_leader = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
+    const uint8_t database = meta_keyspace_database(m, k);
+    const bool shows_database = p->is_numbered_db || (k->id == KEYSPACE_DEFAULT && database != 0);
+    reply_map(reply, count_info_pairs(p) + shows_database + (p->n_regions > 0 ? 2 : 0) +
                          (p->evict != EVICT_NONE) + p->mirror);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
     reply_map_field_str(reply, "mode", policy_mode_name(p->mode));
-    reply_map_field_str(reply, "state", state_name(k->state));
-    if (tells_database) reply_map_field_uint(reply, "database", database);
+    reply_map_field_str(reply, "state", keyspace_state_name(k->state));
+    if (shows_database) reply_map_field_uint(reply, "database", database);
     reply_map_field_uint(reply, "replicas", p->replicas);
-    if (ordered) reply_map_field_uint(reply, "learners", p->learners);
-    if (p->n_regions > 0) put_regions(m, reply, p);
+    if (has_leader) reply_map_field_uint(reply, "learners", p->learners);
+    if (p->n_regions > 0) reply_region_options(m, reply, p);
     reply_map_field_uint(reply, "shards", p->shards);
-    reply_map_field_uint(reply, "unsettled", unsettled(m, k));
-    if (p->mode == MODE_PRIMARY) put_primary(reply, p);
-    if (multi) put_multi(reply, p);
-    if (ordered) reply_map_field_str(reply, "read", policy_read_name(p->read));
-    if (ordered) reply_map_field_uint(reply, "maxlag", p->maxlag_ms);
+    reply_map_field_uint(reply, "unsettled", count_unsettled_shards(m, k));
+    if (p->mode == MODE_PRIMARY) reply_primary_options(reply, p);
+    if (multi) reply_multi_options(reply, p);
+    if (has_leader) reply_map_field_str(reply, "read", policy_read_name(p->read));
+    if (has_leader) reply_map_field_uint(reply, "maxlag", p->maxlag_ms);
     reply_map_field_uint(reply, "maxmemory", p->maxmemory_bytes);
     if (p->evict != EVICT_NONE) reply_map_field_str(reply, "evict", policy_evict_name(p->evict));
     if (p->mirror) reply_map_field_str(reply, "mirror", "yes");
 }
 
-static const struct subcommand {
+static const struct keyspace_subcommand {
     const char *name;
     uint32_t args_min, args_max;
-    void (*run)(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                uint32_t n_args, struct meta_change *out, struct reply *reply);
-} subcommands[] = {
-    {"create", 3, UINT32_MAX, on_create},
-    {"alter", 3, UINT32_MAX, on_alter},
-    {"drop", 3, 3, on_drop},
-    {"cancel", 3, 3, on_cancel},
-    {"list", 2, 2, on_list},
-    {"info", 3, 3, on_info},
+    void (*run)(const struct meta *m, const struct meta_observer *observer,
+                const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                struct reply *reply);
+} keyspace_subcommands[] = {
+    {"create", 3, UINT32_MAX, handle_keyspace_create},
+    {"alter", 3, UINT32_MAX, handle_keyspace_alter},
+    {"drop", 3, 3, handle_keyspace_drop},
+    {"cancel", 3, 3, handle_keyspace_cancel},
+    {"list", 2, 2, handle_keyspace_list},
+    {"info", 3, 3, handle_keyspace_info},
 };
 
-void meta_command(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                  uint32_t n_args, struct meta_change *out, struct reply *reply)
+void meta_eval_keyspace_command(const struct meta *m, const struct meta_observer *observer,
+                                const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                struct reply *reply)
 {
     if (n_args < 2) {
         reply_error(reply, "ERR wrong number of arguments for 'keyspace' command");
         return;
     }
-    for (size_t i = 0; i < sizeof subcommands / sizeof *subcommands; i++) {
-        const struct subcommand *sub = &subcommands[i];
+    for (size_t i = 0; i < sizeof keyspace_subcommands / sizeof *keyspace_subcommands; i++) {
+        const struct keyspace_subcommand *sub = &keyspace_subcommands[i];
         if (!bytes_equal_nocase(args[1], sub->name)) continue;
         if (n_args < sub->args_min || n_args > sub->args_max)
             reply_errorf(reply, "ERR wrong number of arguments for 'keyspace|%s' command",
                          sub->name);
         else
-            sub->run(m, judge, args, n_args, out, reply);
+            sub->run(m, observer, args, n_args, out, reply);
         return;
     }
     reply_errorf(reply,
                  "ERR unknown subcommand '%.*s' of KEYSPACE; use CREATE, ALTER, DROP, "
                  "CANCEL, LIST or INFO",
-                 shown(args[1]), (const char *)args[1].at);
+                 printable_len(args[1]), (const char *)args[1].at);
 }
 
 /* ---- databases ---- */
 
-static bool is_database(const struct meta *m, uint32_t database, struct reply *reply)
+static bool check_database_number(const struct meta *m, uint32_t database, struct reply *reply)
 {
-    if (m->cluster.feature >= META_FEATURE_DBS && database < N_DATABASES) return true;
+    if (m->cluster.feature_level >= META_FEATURE_DATABASES && database < N_DATABASES) return true;
     reply_error(reply, error_by_code(ERROR_DB_INDEX)->text);
     return false;
 }
 
-void meta_database_make(const struct meta *m, const struct meta_judge *judge, uint32_t database,
-                        struct meta_change *out, struct reply *reply)
+void meta_create_database(const struct meta *m, const struct meta_observer *observer,
+                          uint32_t database, struct meta_change *out, struct reply *reply)
 {
     char name[META_NAME_MAX];
 
-    if (!is_database(m, database, reply)) return;
+    if (!check_database_number(m, database, reply)) return;
     if (m->databases[database] != NULL) {
         reply_int(reply, m->databases[database]->id);
         return;
     }
     struct meta_keyspace k = {.policy = meta_keyspace(m, KEYSPACE_DEFAULT)->policy};
-    if (!place_has_home(m, &k.policy)) {
+    if (!placement_has_home_server(m, &k.policy)) {
         reply_errorf(reply,
                      "ERR database %u can't be created: it gets the REGIONS of keyspace "
                      "'default', whose home region '%s' has no active server",
@@ -583,47 +594,50 @@ void meta_database_make(const struct meta *m, const struct meta_judge *judge, ui
     }
     /* With more shards, scripts and BLMOVE would need hash tags in this database too. */
     k.policy.shards = 1;
-    k.policy.numbered = true;
+    k.policy.is_numbered_db = true;
     k.policy.database = (uint8_t)database;
     snprintf(name, sizeof name, "db%u", database);
-    for (uint32_t n = 2; meta_keyspace_named(m, bytes_of_str(name)) != NULL; n++)
+    for (uint32_t n = 2; meta_keyspace_by_name(m, bytes_of_str(name)) != NULL; n++)
         snprintf(name, sizeof name, "db%u.%u", database, n);
     meta_text_set(&k.name, bytes_of_str(name));
-    create(m, judge, &k, out, reply);
+    begin_keyspace_creation(m, observer, &k, out, reply);
 }
 
 /* Returns whether SWAPDB may swap `database`, and writes an error reply if not. A
  * database with a MODE multi keyspace cannot be swapped, because a partitioned replica
  * would not learn of the swap and would keep accepting writes under the old database
  * number. */
-static bool may_swap(const struct meta *m, uint32_t database, struct reply *reply)
+static bool check_database_swappable(const struct meta *m, uint32_t database, struct reply *reply)
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        if (k->policy.mode != MODE_MULTI || meta_database_of(m, k) != database) continue;
+        if (k->policy.mode != MODE_MULTI || meta_keyspace_database(m, k) != database) continue;
         reply_errorf(reply,
                      "MODE database %u can't be swapped: it contains keyspace '%s', "
                      "which is MODE multi",
                      database, k->name.at);
         return false;
     }
-    return is_database(m, database, reply);
+    return check_database_number(m, database, reply);
 }
 
-void meta_database_swap(const struct meta *m, const uint32_t databases[2], struct bytes first,
-                        struct meta_change *out, struct reply *reply)
+void meta_swap_databases(const struct meta *m, const uint32_t databases[2], struct bytes first,
+                         struct meta_change *out, struct reply *reply)
 {
-    const bool imports = first.len > 0;
+    const bool is_mirror_swap = first.len > 0;
 
-    if (!may_swap(m, databases[0], reply) || !may_swap(m, databases[1], reply)) return;
+    if (!check_database_swappable(m, databases[0], reply) ||
+        !check_database_swappable(m, databases[1], reply))
+        return;
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        const uint8_t database = meta_database_of(m, m->keyspaces[i]);
+        const uint8_t database = meta_keyspace_database(m, m->keyspaces[i]);
         if (database != databases[0] && database != databases[1]) continue;
-        if (m->keyspaces[i]->policy.mirror == imports) continue;
-        reply_error(reply, error_by_code(imports ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
+        if (m->keyspaces[i]->policy.mirror == is_mirror_swap) continue;
+        reply_error(reply, error_by_code(is_mirror_swap ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
         return;
     }
-    const bool is_done = imports && meta_keyspace_named(m, first) != m->databases[databases[0]];
+    const bool is_done = is_mirror_swap &&
+                         meta_keyspace_by_name(m, first) != m->databases[databases[0]];
     for (uint32_t i = 0; i < 2 && !is_done; i++) {
         if (m->databases[databases[i]] == NULL) continue;
         struct meta_keyspace k = *m->databases[databases[i]];

@@ -7,12 +7,12 @@
 #include "meta/record.h"
 #include "meta/reshard_change.h"
 
-static bool has_leader(const struct policy *p)
+static bool policy_has_leader(const struct policy *p)
 {
     return p->mode == MODE_RAFT || p->mode == MODE_PRIMARY;
 }
 
-static bool has_implicit_name(const struct meta_text *name)
+static bool is_implicit_database_name(const struct meta_text *name)
 {
     size_t at = 2;
 
@@ -21,39 +21,40 @@ static bool has_implicit_name(const struct meta_text *name)
     return at > 2 && at == name->len && memcmp(name->at, "db", 2) == 0;
 }
 
-static bool must_change(const struct meta_keyspace *k, enum evict_policy evict)
+static bool needs_eviction_update(const struct meta_keyspace *k, enum evict_policy evict)
 {
     if (k->policy.evict == evict) return false;
-    return k->id == KEYSPACE_DEFAULT || (k->policy.numbered && k->state == KEYSPACE_ACTIVE &&
-                                         has_leader(&k->policy) && has_implicit_name(&k->name));
+    return k->id == KEYSPACE_DEFAULT ||
+           (k->policy.is_numbered_db && k->state == KEYSPACE_ACTIVE &&
+            policy_has_leader(&k->policy) && is_implicit_database_name(&k->name));
 }
 
 bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict)
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (must_change(m->keyspaces[i], evict)) return true;
+        if (needs_eviction_update(m->keyspaces[i], evict)) return true;
     return false;
 }
 
-void meta_default_eviction_set(const struct meta *m, uint32_t evict, struct meta_change *out,
+void meta_set_default_eviction(const struct meta *m, uint32_t evict, struct meta_change *out,
                                struct reply *reply)
 {
-    if (m->cluster.feature < META_FEATURE_EVICT || evict >= EVICT_END) {
+    if (m->cluster.feature_level < META_FEATURE_EVICT || evict >= EVICT_END) {
         reply_error(reply, "BADPOLICY this maxmemory-policy is not available until all "
                            "servers run a version that supports it");
         return;
     }
-    if (evict != EVICT_NONE && !has_leader(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy)) {
+    if (evict != EVICT_NONE && !policy_has_leader(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy)) {
         reply_error(reply, "BADPOLICY maxmemory-policy requires MODE primary or raft for "
                            "keyspace 'default'");
         return;
     }
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (must_change(m->keyspaces[i], (enum evict_policy)evict) &&
-            meta_reshard_forbids(m, m->keyspaces[i]->id, reply))
+        if (needs_eviction_update(m->keyspaces[i], (enum evict_policy)evict) &&
+            meta_reject_if_resharding(m, m->keyspaces[i]->id, reply))
             return;
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        if (!must_change(m->keyspaces[i], (enum evict_policy)evict)) continue;
+        if (!needs_eviction_update(m->keyspaces[i], (enum evict_policy)evict)) continue;
         struct meta_keyspace k = *m->keyspaces[i];
         k.policy.evict = (enum evict_policy)evict;
         record_put_keyspace(out->effects, &k, false);

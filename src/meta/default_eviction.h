@@ -10,5 +10,5 @@
 bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict);
 /* Evaluates META_COMMAND_EVICT. Appends the metadata updates to `out` and replies OK, or
  * writes only an error reply. */
-void meta_default_eviction_set(const struct meta *m, uint32_t evict, struct meta_change *out,
+void meta_set_default_eviction(const struct meta *m, uint32_t evict, struct meta_change *out,
                                struct reply *reply);

@@ -28,7 +28,7 @@ static struct bytes read_until(struct cursor *in, uint8_t end)
     return (struct bytes){start, (size_t)(in->at - start)};
 }
 
-static bool parse_cluster(struct bytes text, uint32_t *out)
+static bool parse_cluster_prefix(struct bytes text, uint32_t *out)
 {
     *out = 0;
     for (size_t i = 0; i < text.len; i++) {
@@ -39,31 +39,32 @@ static bool parse_cluster(struct bytes text, uint32_t *out)
     return text.len == CLUSTER_DIGITS;
 }
 
-bool feed_name_read(struct bytes text, struct feed_name *out)
+bool feed_name_parse_text(struct bytes text, struct feed_name *out)
 {
     int64_t group;
 
-    if (!feed_name_is_likely(text)) return false;
+    if (!feed_name_has_prefix(text)) return false;
     struct cursor in = cursor_of(text);
     if (!skip_text(&in, "__feed__:{")) return false;
     out->keyspace = read_until(&in, '}');
     if (out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX || !skip_text(&in, "}:") ||
         !parse_i64(read_until(&in, ':'), &group) || group < 0 || group > UINT32_MAX ||
-        !skip_text(&in, ":") || !parse_cluster(read_until(&in, ':'), &out->cluster))
+        !skip_text(&in, ":") || !parse_cluster_prefix(read_until(&in, ':'), &out->cluster))
         return false;
     out->group.v = (uint32_t)group;
     out->is_raw = skip_text(&in, ":raw");
     return cursor_remaining(&in) == 0;
 }
 
-static uint32_t cluster_of(const struct meta *m)
+static uint32_t cluster_id_prefix(const struct meta *m)
 {
     return (uint32_t)(m->cluster.id.v >> 32);
 }
 
-struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace, struct group_id group)
+struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace,
+                                     struct group_id group)
 {
-    return (struct feed_name){keyspace, group, cluster_of(m), false};
+    return (struct feed_name){keyspace, group, cluster_id_prefix(m), false};
 }
 
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX])
@@ -76,29 +77,29 @@ struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_M
 
 bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name)
 {
-    return name->cluster != cluster_of(m);
+    return name->cluster != cluster_id_prefix(m);
 }
 
-const struct meta_shard *feed_name_shard(const struct meta *m, const struct feed_name *name)
+const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct feed_name *name)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(m, name->keyspace);
+    const struct meta_keyspace *k = meta_keyspace_by_name(m, name->keyspace);
     const struct meta_shard *shard = meta_shard(m, name->group);
 
-    if (m->cluster.feature < META_FEATURE_FEED || feed_name_is_foreign(m, name)) return NULL;
+    if (m->cluster.feature_level < META_FEATURE_FEED || feed_name_is_foreign(m, name)) return NULL;
     if (k == NULL || shard == NULL) return NULL;
     return shard->keyspace == k->id || feed_name_is_resharded(m, name) ? shard : NULL;
 }
 
 bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(m, name->keyspace);
+    const struct meta_keyspace *k = meta_keyspace_by_name(m, name->keyspace);
 
-    return k != NULL && meta_reshard_successor(m, name->group) == k->id;
+    return k != NULL && meta_reshard_successor_keyspace(m, name->group) == k->id;
 }
 
 bool feed_name_is_live(const struct meta *m, struct bytes text)
 {
     struct feed_name name;
 
-    return feed_name_read(text, &name) && feed_name_shard(m, &name) != NULL;
+    return feed_name_parse_text(text, &name) && feed_name_find_shard(m, &name) != NULL;
 }

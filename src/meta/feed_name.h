@@ -19,22 +19,23 @@ struct feed_name {
 
 /* Returns false for almost every text that is not a well-formed name. The test is fast
  * enough for each argument of each command. */
-static inline bool feed_name_is_likely(struct bytes text)
+static inline bool feed_name_has_prefix(struct bytes text)
 {
     return text.len >= sizeof "__feed__:{k}:1:12345678" - 1 &&
            UNLIKELY(memcmp(text.at, "__feed__", 8) == 0);
 }
 
 /* Parses `text`. Returns false if it is not well-formed. */
-MUST_USE bool feed_name_read(struct bytes text, struct feed_name *out);
+MUST_USE bool feed_name_parse_text(struct bytes text, struct feed_name *out);
 /* Returns the name of the stream of `group`, a shard of the keyspace `keyspace`. */
-struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace, struct group_id group);
+struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace,
+                                     struct group_id group);
 /* Writes the name to `out` and returns the text. */
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX]);
 /* Returns whether the name belongs to another cluster. */
 bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name);
 /* Returns the shard of a live name, and NULL for any other name. */
-const struct meta_shard *feed_name_shard(const struct meta *m, const struct feed_name *name);
+const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct feed_name *name);
 /* Returns whether a resharding has replaced the named shard. The name is live for as long as
  * that shard keeps its log (former.h). */
 bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name);

@@ -7,7 +7,7 @@
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 
-static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
+static bool list_contains_server(const struct server_id *ids, uint8_t n, struct server_id id)
 {
     for (uint8_t i = 0; i < n; i++)
         if (ids[i].v == id.v) return true;
@@ -16,7 +16,7 @@ static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
 
 /* Changes the shard's desired membership (its target), so that `voter` is the only voter
  * and all other members are learners. */
-static void set_one_voter(struct meta_shard *s, struct server_id voter)
+static void set_single_voter(struct meta_shard *s, struct server_id voter)
 {
     const struct meta_shard old = *s;
 
@@ -26,7 +26,8 @@ static void set_one_voter(struct meta_shard *s, struct server_id voter)
     for (uint8_t i = 0; i < old.n_voters; i++)
         if (old.voters[i].v != voter.v) s->learners[s->n_learners++] = old.voters[i];
     for (uint8_t i = 0; i < old.n_learners; i++)
-        if (old.learners[i].v != voter.v && !holds(old.voters, old.n_voters, old.learners[i]))
+        if (old.learners[i].v != voter.v &&
+            !list_contains_server(old.voters, old.n_voters, old.learners[i]))
             s->learners[s->n_learners++] = old.learners[i];
     s->n_old = 0;
     for (uint8_t i = 0; i < old.n_old; i++)
@@ -36,40 +37,40 @@ static void set_one_voter(struct meta_shard *s, struct server_id voter)
 }
 
 /* Returns whether server `id` has a replica of every shard of the keyspace. */
-static bool all_have(const struct meta *m, uint32_t keyspace, struct server_id id)
+static bool is_member_of_all_shards(const struct meta *m, uint32_t keyspace, struct server_id id)
 {
     const struct meta_shard *s;
 
-    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++)
-        if (!meta_server_has(s, id)) return false;
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++)
+        if (!meta_shard_has_member(s, id)) return false;
     return true;
 }
 
 /* ---- FORCE ---- */
 
 /* Starts the next epoch of shard `s`. Returns false if the epoch numbers are exhausted. */
-static bool fence(struct meta_shard *s)
+static bool start_fenced_epoch(struct meta_shard *s)
 {
     if (s->epoch + 1 >= 1u << (64 - TERM_EPOCH_SHIFT)) return false;
     s->epoch++;
-    s->decree = DECREE_FENCED;
-    s->heard = 0;
+    s->forced_failover = FORCED_FAILOVER_FENCED;
+    s->failover_reports = 0;
     return true;
 }
 
-bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
-                struct meta_change *out)
+bool meta_begin_forced_failover(const struct meta *m, uint32_t keyspace, struct server_id leader,
+                                struct meta_change *out)
 {
     const struct meta_shard *s;
     bool any = false;
 
-    if (lead.v != 0 && !all_have(m, keyspace, lead)) return false;
-    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+    if (leader.v != 0 && !is_member_of_all_shards(m, keyspace, leader)) return false;
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;
-        if (!fence(&next)) continue;
-        if (lead.v != 0) {
-            next.lead = lead;
-            next.pinned = true;
+        if (!start_fenced_epoch(&next)) continue;
+        if (leader.v != 0) {
+            next.preferred_leader = leader;
+            next.is_leader_pinned = true;
         }
         record_put_shard(out->effects, &next, false);
         any = true;
@@ -77,18 +78,19 @@ bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
     return any;
 }
 
-static bool is_longer(const struct meta_fenced *a, const struct meta_fenced *b)
+static bool has_longer_log(const struct meta_failover_report *a,
+                           const struct meta_failover_report *b)
 {
     if (a->last_term.v != b->last_term.v) return a->last_term.v > b->last_term.v;
-    return a->last.v > b->last.v;
+    return a->last_index.v > b->last_index.v;
 }
 
 /* Returns the minimum number of replicas of shard `s` that hold each acknowledged write.
- * meta_force_needs() derives from this how many replicas a forced failover must reach. If
- * the shard elects its leader, the result is capped at a majority, so that the failover
- * always reaches a majority. Otherwise the replicas that the failover did not reach could
- * form a majority and renew the old leader's lease. */
-static uint32_t copies_of(const struct policy *policy, const struct meta_shard *s)
+ * meta_failover_reports_needed() derives from this how many replicas a forced failover must reach.
+ * If the shard elects its leader, the result is capped at a majority, so that the failover always
+ * reaches a majority. Otherwise the replicas that the failover did not reach could form a majority
+ * and renew the old leader's lease. */
+static uint32_t min_copies_per_write(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;
     const uint32_t majority = s->n_voters / 2u + 1;
@@ -103,10 +105,10 @@ static uint32_t copies_of(const struct policy *policy, const struct meta_shard *
  * no acknowledged write is lost. If c of n replicas hold each acknowledged write, any n -
  * c + 1 replicas include one of them. During a membership change (`settled` is false) the
  * actual members are unknown here, so all possible members must report. */
-uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s)
+uint32_t meta_failover_reports_needed(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;
-    const uint32_t copies = copies_of(policy, s);
+    const uint32_t copies = min_copies_per_write(policy, s);
 
     if (!s->settled) return members + s->n_old;
     return copies < members ? members - copies + 1 : 1;
@@ -114,41 +116,49 @@ uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *
 
 /* Ranks the replicas with equal logs: the leader that an operator chose comes first, then
  * the home region, then the preferred leader. */
-static uint32_t preference(const struct meta *m, const struct meta_shard *s, struct server_id id)
+static uint32_t leader_preference_rank(const struct meta *m, const struct meta_shard *s,
+                                       struct server_id id)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
     const bool at_home = k != NULL && k->policy.n_regions > 0 &&
-                         regions_row(&k->policy, meta_region_of(m, id)) == 0;
+                         regions_find_row(&k->policy, meta_server_region(m, id)) == 0;
 
-    return (at_home ? 2u : 0u) + (id.v != s->lead.v ? 0u : s->pinned ? 4u : 1u);
+    return (at_home ? 2u : 0u) + (id.v != s->preferred_leader.v ? 0u
+                                  : s->is_leader_pinned         ? 4u
+                                                                : 1u);
 }
 
-bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
-                 const struct meta_fenced *reports, uint32_t n, struct meta_change *out)
+bool meta_choose_failover_leader(const struct meta *m, struct group_id group, uint32_t epoch,
+                                 const struct meta_failover_report *reports, uint32_t n,
+                                 struct meta_change *out)
 {
     const struct meta_shard *s = meta_shard(m, group);
-    const struct meta_fenced *best = NULL;
-    uint32_t heard = 0, sound = 0;
+    const struct meta_failover_report *best = NULL;
+    uint32_t n_reports = 0, n_intact = 0;
 
-    if (s == NULL || s->decree != DECREE_FENCED || s->epoch != epoch) return false;
+    if (s == NULL || s->forced_failover != FORCED_FAILOVER_FENCED || s->epoch != epoch)
+        return false;
     for (uint32_t i = 0; i < n; i++) {
-        if (!meta_server_may_have(s, reports[i].id)) continue;
-        heard++;
-        sound += !reports[i].needs_repair;
-        const bool longer = best == NULL || is_longer(&reports[i], best);
-        const bool equal = best != NULL && !is_longer(best, &reports[i]);
-        if (longer || (equal && preference(m, s, reports[i].id) > preference(m, s, best->id)))
+        if (!meta_shard_may_have_replica(s, reports[i].id)) continue;
+        n_reports++;
+        n_intact += !reports[i].needs_repair;
+        const bool longer = best == NULL || has_longer_log(&reports[i], best);
+        const bool equal = best != NULL && !has_longer_log(best, &reports[i]);
+        if (longer || (equal && leader_preference_rank(m, s, reports[i].id) >
+                                    leader_preference_rank(m, s, best->id)))
             best = &reports[i];
     }
     if (best == NULL) return false;
 
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
     struct meta_shard next = *s;
-    set_one_voter(&next, best->id);
-    next.decree = DECREE_NAMED;
-    next.named = best->id;
-    next.heard = (uint8_t)(heard < META_REPLICAS_MAX ? heard : META_REPLICAS_MAX);
-    if (k != NULL && sound >= meta_force_needs(&k->policy, s)) next.heard |= META_HEARD_ENOUGH;
+    set_single_voter(&next, best->id);
+    next.forced_failover = FORCED_FAILOVER_NAMED;
+    next.failover_leader = best->id;
+    next.failover_reports = (uint8_t)(n_reports < META_REPLICAS_MAX ? n_reports
+                                                                    : META_REPLICAS_MAX);
+    if (k != NULL && n_intact >= meta_failover_reports_needed(&k->policy, s))
+        next.failover_reports |= META_FAILOVER_LOSSLESS;
     record_put_shard(out->effects, &next, false);
     return true;
 }
@@ -157,37 +167,39 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
 
 /* Returns how many of the `n` servers `ids` are reachable. If `region` is not NULL, only
  * the servers in that region count. */
-static uint32_t count_alive(const struct meta *m, const struct meta_judge *judge,
-                            const struct server_id *ids, uint32_t n, const struct bytes *region)
+static uint32_t count_reachable_servers(const struct meta *m, const struct meta_observer *observer,
+                                        const struct server_id *ids, uint32_t n,
+                                        const struct bytes *region)
 {
     uint32_t alive = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        alive += (region == NULL || bytes_equal(meta_region_of(m, ids[i]), *region)) &&
-                 (judge == NULL || judge->health(judge->ctx, ids[i]) == HEALTH_ALIVE);
+        alive += (region == NULL || bytes_equal(meta_server_region(m, ids[i]), *region)) &&
+                 (observer == NULL || observer->health(observer->ctx, ids[i]) == HEALTH_ALIVE);
     return alive;
 }
 
 /* Returns whether every shard of `k` can get a leader in `region`. If not, writes the
- * error to `why`. */
-static bool shards_can_move(const struct meta *m, const struct meta_judge *judge,
-                            const struct meta_keyspace *k, struct bytes region, bool force,
-                            struct buf *why)
+ * error to `error_text`. */
+static bool check_region_can_lead(const struct meta *m, const struct meta_observer *observer,
+                                  const struct meta_keyspace *k, struct bytes region, bool force,
+                                  struct buf *error_text)
 {
     const struct meta_shard *s;
 
-    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
-        if (count_alive(m, judge, s->voters, s->n_voters, &region) +
-                count_alive(m, judge, s->learners, s->n_learners, &region) ==
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++) {
+        if (count_reachable_servers(m, observer, s->voters, s->n_voters, &region) +
+                count_reachable_servers(m, observer, s->learners, s->n_learners, &region) ==
             0)
-            buf_putf(why,
+            buf_putf(error_text,
                      "ERR region '%.*s' has no reachable replica of shard %u; SHARD LIST "
                      "shows the replicas",
                      (int)region.len, (const char *)region.at, s->group.v);
-        else if (!force && meta_unborn(s))
-            buf_putf(why, "ERR a shard of the keyspace has not started yet; try again");
-        else if (!force && count_alive(m, judge, s->voters, s->n_voters, NULL) <= s->n_voters / 2u)
-            buf_putf(why,
+        else if (!force && meta_shard_is_unstarted(s))
+            buf_putf(error_text, "ERR a shard of the keyspace has not started yet; try again");
+        else if (!force && count_reachable_servers(m, observer, s->voters, s->n_voters, NULL) <=
+                               s->n_voters / 2u)
+            buf_putf(error_text,
                      "ERR no majority of the voters of shard %u is reachable; start them, "
                      "or add FORCE, which may lose recent writes",
                      s->group.v);
@@ -199,45 +211,47 @@ static bool shards_can_move(const struct meta *m, const struct meta_judge *judge
 }
 
 /* Makes `region` the home region in the record `k`. Returns false and writes the error to
- * `why` if that is not possible. */
-static bool set_home(struct meta_keyspace *k, struct bytes region, struct buf *why)
+ * `error_text` if that is not possible. */
+static bool set_home_region(struct meta_keyspace *k, struct bytes region, struct buf *error_text)
 {
-    const uint32_t row = regions_row(&k->policy, region);
+    const uint32_t row = regions_find_row(&k->policy, region);
 
     if (k->policy.n_regions == 0) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "ERR keyspace '%s' has no REGIONS option; set it with KEYSPACE ALTER, or "
                  "use FAILOVER ... TO server",
                  k->name.at);
         return false;
     }
     if (row == k->policy.n_regions) {
-        buf_putf(why, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
+        buf_putf(error_text, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
                  k->name.at, (int)(region.len < META_NAME_MAX ? region.len : META_NAME_MAX),
                  (const char *)region.at);
-        regions_print(why, &k->policy);
+        regions_print(error_text, &k->policy);
         return false;
     }
-    regions_move_home(&k->policy, row);
-    return policy_is_consistent(&k->policy, why);
+    regions_set_home(&k->policy, row);
+    return policy_is_consistent(&k->policy, error_text);
 }
 
 /* Releases the leaders that an operator chose for the shards of a keyspace. With `force`,
  * also starts a forced failover. */
-static void release_leaders(const struct meta *m, uint32_t keyspace, bool force,
-                            struct meta_change *out)
+static void unpin_leaders(const struct meta *m, uint32_t keyspace, bool force,
+                          struct meta_change *out)
 {
     const struct meta_shard *s;
 
-    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;
-        next.pinned = false;
-        if ((force && fence(&next)) || s->pinned) record_put_shard(out->effects, &next, false);
+        next.is_leader_pinned = false;
+        if ((force && start_fenced_epoch(&next)) || s->is_leader_pinned)
+            record_put_shard(out->effects, &next, false);
     }
 }
 
-void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32_t keyspace,
-                    struct bytes region, bool force, struct meta_change *out, struct reply *reply)
+void meta_move_home_region(const struct meta *m, const struct meta_observer *observer,
+                           uint32_t keyspace, struct bytes region, bool force,
+                           struct meta_change *out, struct reply *reply)
 {
     const struct meta_keyspace *old = meta_keyspace(m, keyspace);
 
@@ -246,21 +260,22 @@ void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32
         reply_error(reply, "ERR the keyspace is being created or dropped; nothing was changed");
         return;
     }
-    if (!force && meta_reshard_forbids(m, keyspace, reply)) return;
+    if (!force && meta_reject_if_resharding(m, keyspace, reply)) return;
     struct meta_keyspace k = *old;
-    struct buf why = buf_new(m->mem);
-    if (!set_home(&k, region, &why) || !shards_can_move(m, judge, old, region, force, &why)) {
-        reply_errorf(reply, "%.*s", (int)why.len, (const char *)why.at);
-        buf_free(&why);
+    struct buf error_text = buf_new(m->mem);
+    if (!set_home_region(&k, region, &error_text) ||
+        !check_region_can_lead(m, observer, old, region, force, &error_text)) {
+        reply_errorf(reply, "%.*s", (int)error_text.len, (const char *)error_text.at);
+        buf_free(&error_text);
         return;
     }
-    if (judge != NULL && judge->bugs.home_kept) k = *old;
+    if (observer != NULL && observer->bugs.keeps_old_home) k = *old;
     if (!force && !regions_equal(&old->policy, &k.policy)) {
-        meta_alter(m, judge, old, &k, out);
+        meta_alter_keyspace(m, observer, old, &k, out);
     } else {
-        /* After a forced failover, meta_plan() moves the votes to the home region. */
+        /* After a forced failover, meta_plan_placement() moves the votes to the home region. */
         record_put_keyspace(out->effects, &k, false);
-        release_leaders(m, keyspace, force, out);
+        unpin_leaders(m, keyspace, force, out);
         /* The destinations of a resharding would have the old home region. */
         if (meta_reshard_is_copying(m) && m->reshard.source == keyspace)
             meta_reshard_cancel(m, RESHARD_FAILURE_FORCE, out);
@@ -270,21 +285,21 @@ void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32
 
 /* ---- FAILOVER manual ---- */
 
-bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
-                     struct meta_change *out)
+bool meta_move_single_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
+                            struct meta_change *out)
 {
     const struct meta_keyspace *k = meta_keyspace(m, keyspace);
     const struct meta_shard *s;
 
     if (k == NULL || k->policy.mode != MODE_PRIMARY || k->policy.failover != FAILOVER_MANUAL ||
-        meta_has_unborn(m, keyspace) || !all_have(m, keyspace, to))
+        meta_has_unstarted_shard(m, keyspace) || !is_member_of_all_shards(m, keyspace, to))
         return false;
-    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;
         if (s->n_voters == 1 && s->voters[0].v == to.v) continue;
-        set_one_voter(&next, to);
-        next.lead = to;
-        next.pinned = true;
+        set_single_voter(&next, to);
+        next.preferred_leader = to;
+        next.is_leader_pinned = true;
         record_put_shard(out->effects, &next, false);
     }
     return true;

@@ -4,8 +4,8 @@
  * of the change feed can finish its log.
  *
  * Former shards belong to the hidden keyspace KEYSPACE_FORMER. meta_shard() and
- * meta_shard_of() find them, but m->shards does not list them. They are therefore not moved,
- * not shown in the status, and never delay the removal of a server or another resharding.
+ * meta_keyspace_shard_at() find them, but m->shards does not list them. They are therefore not
+ * moved, not shown in the status, and never delay the removal of a server or another resharding.
  *
  * A former shard is dropped when one of these events occurs:
  *
@@ -24,7 +24,7 @@ enum {
     FORMER_RESHARDINGS_MAX = 16, /* The number of reshardings whose sources are kept. */
 };
 
-static inline bool meta_is_former(const struct meta_shard *shard)
+static inline bool meta_is_former_shard(const struct meta_shard *shard)
 {
     return shard->keyspace == KEYSPACE_FORMER;
 }
@@ -32,10 +32,10 @@ static inline bool meta_is_former(const struct meta_shard *shard)
 /* Returns the record of the hidden keyspace. */
 struct meta_keyspace meta_former_keyspace(void);
 /* Appends the update that makes the source `shard` a former shard. */
-void meta_former_add(const struct meta_shard *shard, struct meta_change *out);
+void meta_add_former_shard(const struct meta_shard *shard, struct meta_change *out);
 /* Appends the update that drops the shard `group`, if it is a former shard. */
-void meta_former_drop(const struct meta *m, struct group_id group, struct meta_change *out);
+void meta_drop_former_shard(const struct meta *m, struct group_id group, struct meta_change *out);
 /* Drops the former shards that have lost their keyspace or their servers, or that exceed a
  * limit. Returns true if updates were appended to `out`. */
-bool meta_former_prune(const struct meta *m, const struct meta_judge *judge,
-                       struct meta_change *out);
+bool meta_prune_former_shards(const struct meta *m, const struct meta_observer *observer,
+                              struct meta_change *out);

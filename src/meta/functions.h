@@ -10,9 +10,10 @@
 /* Evaluates FUNCTION LOAD, RESTORE, DELETE or FLUSH on the leader of the meta shard. On
  * success, appends the metadata changes to `out` and writes a reply. On failure, writes
  * only an error reply. */
-void meta_function_command(const struct meta *m, struct script_cache *s, const struct bytes *args,
-                           uint32_t n_args, struct meta_change *out, struct reply *reply);
+void meta_eval_function_command(const struct meta *m, struct script_cache *s,
+                                const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                struct reply *reply);
 /* Updates the libraries in `s` for the committed metadata change `e`, which meta_apply()
  * has already accepted. Returns false if this release cannot read the library's
  * record. */
-MUST_USE bool meta_function_apply(struct script_cache *s, const struct effect *e);
+MUST_USE bool meta_apply_library_effect(struct script_cache *s, const struct effect *e);

@@ -3,10 +3,10 @@
  * member whose disk was lost. For example, after s2 (id 2) has lost its disk:
  *
  *    SERVER REPLACE s2    Marks the record of server 2 as "open": the next server named
- *                         s2 may replace server 2 (meta_await()).
+ *                         s2 may replace server 2 (meta_allow_replacement()).
  *    s2 asks to join      s2 gets id 4. Server 2 loses its name and addresses, enters
  *                         state SERVER_LEAVING, and has server 4 as its successor.
- *    meta_plan() runs     The replicas of server 2 move to server 4, shard by shard.
+ *    meta_plan_placement() runs     The replicas of server 2 move to server 4, shard by shard.
  *                         Then the record of server 2 is deleted.
  *
  * The replacement never gets the old id, because other servers rely on the votes and
@@ -32,111 +32,113 @@
  * replace a member that is only restarting. */
 enum { REPLACE_ABSENT_MS = 3000 };
 
-static bool is_alive(const struct meta_judge *judge, struct server_id id)
+static bool is_reachable(const struct meta_observer *observer, struct server_id id)
 {
-    return judge == NULL || judge->health(judge->ctx, id) == HEALTH_ALIVE;
+    return observer == NULL || observer->health(observer->ctx, id) == HEALTH_ALIVE;
 }
 
-static bool is_open(const struct meta_server *s)
+static bool is_open_for_replacement(const struct meta_server *s)
 {
     return s->successor.v == s->id.v;
 }
 
 /* ---- checking a join request ---- */
 
-static bool is_region_good(struct bytes region)
+static bool is_valid_region(struct bytes region)
 {
-    return region.len == 0 || meta_name_good(region);
+    return region.len == 0 || meta_name_is_valid(region);
 }
 
-static const char *malformed(const struct meta *m, const struct meta_joiner *j)
+static const char *validate_join_request(const struct meta *m, const struct meta_join_request *j)
 {
-    if (!m->founded) return "this server does not belong to a cluster yet";
-    if (!meta_name_good(j->name))
+    if (!m->has_cluster) return "this server does not belong to a cluster yet";
+    if (!meta_name_is_valid(j->name))
         return "a server name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -";
-    if (j->client.len == 0 || j->client.len > META_ADDRESS_MAX)
+    if (j->client_address.len == 0 || j->client_address.len > META_ADDRESS_MAX)
         return "the client address is empty or longer than 255 bytes";
-    if (j->peer.len == 0 || j->peer.len > META_ADDRESS_MAX)
+    if (j->peer_address.len == 0 || j->peer_address.len > META_ADDRESS_MAX)
         return "the peer address is empty or longer than 255 bytes";
     if (j->zone.len > META_ADDRESS_MAX) return "the zone is longer than 255 bytes";
-    if (!is_region_good(j->region))
+    if (!is_valid_region(j->region))
         return "a region must be 1 to 64 of the characters A-Z a-z 0-9 _ . -";
     return NULL;
 }
 
-static const char *address_in_use(const struct meta *m, const struct meta_joiner *j)
+static const char *address_conflict_error(const struct meta *m, const struct meta_join_request *j)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *s = m->servers[i];
         if (bytes_equal(meta_text_bytes(&s->name), j->name)) continue;
-        if (bytes_equal(meta_text_bytes(&s->peer), j->peer))
+        if (bytes_equal(meta_text_bytes(&s->peer_address), j->peer_address))
             return "another member already uses this peer address";
-        if (bytes_equal(meta_text_bytes(&s->client), j->client))
+        if (bytes_equal(meta_text_bytes(&s->client_address), j->client_address))
             return "another member already uses this client address";
     }
     return NULL;
 }
 
-/* Returns the reason to refuse the join request permanently, or NULL. `one_more` says
+/* Returns the reason to refuse the join request permanently, or NULL. `adds_server` says
  * whether the join would increase the number of servers. */
-static const char *refusal_of(const struct meta *m, const struct meta_joiner *j, bool one_more)
+static const char *permanent_join_error(const struct meta *m, const struct meta_join_request *j,
+                                        bool adds_server)
 {
-    const char *why = malformed(m, j);
+    const char *error_text = validate_join_request(m, j);
 
-    if (why == NULL) why = address_in_use(m, j);
-    if (why == NULL && one_more && m->n_servers >= META_SERVERS_MAX)
-        why = "a cluster can have at most 512 servers";
-    return why;
+    if (error_text == NULL) error_text = address_conflict_error(m, j);
+    if (error_text == NULL && adds_server && m->n_servers >= META_SERVERS_MAX)
+        error_text = "a cluster can have at most 512 servers";
+    return error_text;
 }
 
-static bool counts_on(const struct meta_shard *shard, struct server_id id)
+static bool shard_relies_on(const struct meta_shard *shard, struct server_id id)
 {
     for (uint8_t i = 0; i < shard->n_voters; i++)
         if (shard->voters[i].v == id.v) return true;
-    return shard->group.v != META_GROUP && meta_server_has(shard, id);
+    return shard->group.v != META_GROUP && meta_shard_has_member(shard, id);
 }
 
 /* Returns whether any shard relies on the data or votes of server `id`. */
-static bool is_counted_on(const struct meta *m, struct server_id id)
+static bool any_shard_relies_on(const struct meta *m, struct server_id id)
 {
     for (uint32_t i = 0; i < m->n_shards; i++)
-        if (counts_on(m->shards[i], id)) return true;
+        if (shard_relies_on(m->shards[i], id)) return true;
     return false;
 }
 
-/* Returns a reachable member other than `but`, or NULL. The error text for a refused join
+/* Returns a reachable member other than `except`, or NULL. The error text for a refused join
  * suggests a command to the operator, and that command needs the address of such a
  * member. */
-static const struct meta_server *somebody(const struct meta *m, const struct meta_judge *judge,
-                                          const struct meta_server *but)
+static const struct meta_server *find_reachable_member(const struct meta *m,
+                                                       const struct meta_observer *observer,
+                                                       const struct meta_server *except)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *s = m->servers[i];
-        if (s != but && s->client.len > 0 && is_alive(judge, s->id)) return s;
+        if (s != except && s->client_address.len > 0 && is_reachable(observer, s->id)) return s;
     }
     return NULL;
 }
 
 /* Returns whether a server other than `id` is reachable and has a replica of `shard`. */
-static bool has_other_replica(const struct meta_judge *judge, const struct meta_shard *shard,
-                              struct server_id id)
+static bool has_other_reachable_replica(const struct meta_observer *observer,
+                                        const struct meta_shard *shard, struct server_id id)
 {
     for (uint8_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v != id.v && is_alive(judge, shard->voters[i])) return true;
+        if (shard->voters[i].v != id.v && is_reachable(observer, shard->voters[i])) return true;
     for (uint8_t i = 0; i < shard->n_learners; i++)
-        if (shard->learners[i].v != id.v && is_alive(judge, shard->learners[i])) return true;
+        if (shard->learners[i].v != id.v && is_reachable(observer, shard->learners[i])) return true;
     return false;
 }
 
 /* Returns a keyspace with a shard whose data may exist only on server `id`, or NULL. */
-static const struct meta_keyspace *stored_only_on(const struct meta *m,
-                                                  const struct meta_judge *judge,
-                                                  struct server_id id)
+static const struct meta_keyspace *find_keyspace_only_on(const struct meta *m,
+                                                         const struct meta_observer *observer,
+                                                         struct server_id id)
 {
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct meta_shard *shard = m->shards[i];
-        if (shard->group.v != META_GROUP && meta_server_has(shard, id) &&
-            !has_other_replica(judge, shard, id))
+        if (shard->group.v != META_GROUP && meta_shard_has_member(shard, id) &&
+            !has_other_reachable_replica(observer, shard, id))
             return meta_keyspace(m, shard->keyspace);
     }
     return NULL;
@@ -145,59 +147,63 @@ static const struct meta_keyspace *stored_only_on(const struct meta *m,
 /* Returns whether a majority of the meta shard's voters is reachable. A leader that has
  * just lost its majority must not propose a replacement. That entry could commit much
  * later, when the member is back and the joining server is gone. */
-static bool has_majority(const struct meta *m, const struct meta_judge *judge)
+static bool is_meta_majority_reachable(const struct meta *m, const struct meta_observer *observer)
 {
-    const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
+    const struct meta_shard *meta_group = meta_shard(m, (struct group_id){META_GROUP});
     uint32_t alive = 0;
 
-    for (uint8_t i = 0; i < root->n_voters; i++)
-        alive += is_alive(judge, root->voters[i]);
-    return alive > root->n_voters / 2u;
+    for (uint8_t i = 0; i < meta_group->n_voters; i++)
+        alive += is_reachable(observer, meta_group->voters[i]);
+    return alive > meta_group->n_voters / 2u;
 }
 
 /* Returns whether the joining server may replace the member `old`, which has the same
- * name. If not, writes the reason to `why`. */
-static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
-                        const struct meta_joiner *j, const struct meta_server *old, struct buf *why)
+ * name. If not, writes the reason to `error_text`. */
+static bool check_member_replacement(const struct meta *m, const struct meta_observer *observer,
+                                     const struct meta_join_request *j,
+                                     const struct meta_server *old, struct buf *error_text)
 {
     const char *name = old->name.at;
-    const bool same_place = bytes_equal(meta_text_bytes(&old->peer), j->peer);
-    const bool automatic = j->replace_lost && !is_open(old);
+    const bool same_address = bytes_equal(meta_text_bytes(&old->peer_address), j->peer_address);
+    const bool automatic = j->replace_lost && !is_open_for_replacement(old);
 
-    if (automatic && (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * NS_PER_MS)) {
-        buf_putf(why,
+    if (automatic &&
+        (is_reachable(observer, old->id) || j->absent_ns < REPLACE_ABSENT_MS * NS_PER_MS)) {
+        buf_putf(error_text,
                  "member '%s' is still reachable, or was a moment ago; --replace-lost "
                  "replaces only a member that is down",
                  name);
         return false;
     }
-    if (automatic && !has_majority(m, judge)) {
-        buf_putf(why, "no majority of the cluster is reachable");
+    if (automatic && !is_meta_majority_reachable(m, observer)) {
+        buf_putf(error_text, "no majority of the cluster is reachable");
         return false;
     }
-    if (is_alive(judge, old->id)) {
-        if (same_place)
-            buf_putf(why, "member '%s' is still reachable at this address", name);
+    if (is_reachable(observer, old->id)) {
+        if (same_address)
+            buf_putf(error_text, "member '%s' is still reachable at this address", name);
         else
-            buf_putf(why,
+            buf_putf(error_text,
                      "ERR a member with another peer address already has the name '%s'; "
                      "choose another name",
                      name);
         return false;
     }
     /* A forming cluster has no data that an operator would have to give up. */
-    if (is_open(old) || !is_counted_on(m, old->id) || m->cluster.forming != 0) return true;
+    if (is_open_for_replacement(old) || !any_shard_relies_on(m, old->id) ||
+        m->cluster.forming_size != 0)
+        return true;
     if (automatic) {
-        const struct meta_keyspace *k = stored_only_on(m, judge, old->id);
+        const struct meta_keyspace *k = find_keyspace_only_on(m, observer, old->id);
         if (k == NULL) return true;
-        buf_putf(why, "keyspace '%s' has no other reachable replica, so ", k->name.at);
+        buf_putf(error_text, "keyspace '%s' has no other reachable replica, so ", k->name.at);
     }
-    const struct meta_server *asked = somebody(m, judge, old);
-    buf_putf(why,
+    const struct meta_server *contact = find_reachable_member(m, observer, old);
+    buf_putf(error_text,
              "the cluster relies on the data of member '%s', and this server does not have "
              "that data. If the data is permanently lost, run this command, and this server "
              "will then join as the replacement: sennit cluster replace %s --server %s",
-             name, name, asked == NULL ? "HOST:PORT" : asked->client.at);
+             name, name, contact == NULL ? "HOST:PORT" : contact->client_address.at);
     return false;
 }
 
@@ -210,30 +216,32 @@ static bool has_predecessor(const struct meta *m, struct server_id id)
     return false;
 }
 
-void meta_await(const struct meta *m, const struct meta_judge *judge, const struct meta_server *old,
-                struct meta_change *out, struct reply *reply)
+void meta_allow_replacement(const struct meta *m, const struct meta_observer *observer,
+                            const struct meta_server *old, struct meta_change *out,
+                            struct reply *reply)
 {
     struct meta_server open = *old;
 
-    if (is_alive(judge, old->id) && !has_predecessor(m, old->id)) {
+    if (is_reachable(observer, old->id) && !has_predecessor(m, old->id)) {
         reply_errorf(reply,
                      "ERR '%s' is reachable, so its data is not lost; nothing was "
                      "changed; use SERVER REMOVE to remove a running server",
                      old->name.at);
         return;
     }
-    if (!is_alive(judge, old->id) && !is_open(old)) {
+    if (!is_reachable(observer, old->id) && !is_open_for_replacement(old)) {
         open.successor = old->id;
         record_put_server(out->effects, &open, false);
     }
     reply_ok(reply);
 }
 
-bool meta_returned(const struct meta *m, const struct meta_judge *judge, struct meta_change *out)
+bool meta_cancel_replacement(const struct meta *m, const struct meta_observer *observer,
+                             struct meta_change *out)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         struct meta_server s = *m->servers[i];
-        if (!is_open(&s) || !is_alive(judge, s.id)) continue;
+        if (!is_open_for_replacement(&s) || !is_reachable(observer, s.id)) continue;
         s.successor.v = 0;
         record_put_server(out->effects, &s, false);
         return true;
@@ -243,25 +251,26 @@ bool meta_returned(const struct meta *m, const struct meta_judge *judge, struct 
 
 /* ---- forming ---- */
 
-bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
+bool meta_finish_forming(const struct meta *m, const struct meta_observer *observer,
                          struct meta_change *out)
 {
     struct meta_cluster cluster = m->cluster;
     uint32_t joined = 0;
 
-    if (cluster.forming == 0) return false;
+    if (cluster.forming_size == 0) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         if (m->servers[i]->state != SERVER_ACTIVE) return false;
-        joined += is_alive(judge, m->servers[i]->id);
+        joined += is_reachable(observer, m->servers[i]->id);
     }
-    if (joined < cluster.forming) return false;
+    if (joined < cluster.forming_size) return false;
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct meta_shard *shard = m->shards[i];
-        if (!shard->settled || shard->n_voters < place_voters(joined, 3, false)) return false;
+        if (!shard->settled || shard->n_voters < placement_voter_count(joined, 3, false))
+            return false;
         /* With two servers, the second replica is a learner. */
         if (shard->group.v != META_GROUP && shard->n_voters + shard->n_learners < 2) return false;
     }
-    cluster.forming = 0;
+    cluster.forming_size = 0;
     record_put_cluster(out->effects, &cluster, false);
     return true;
 }
@@ -271,8 +280,8 @@ bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
 /* Updates the servers that had named server `from` as their successor, which is the
  * server that takes over their replicas. Server `to` replaces `from`, so `to` becomes
  * their successor. */
-static void pass_on(const struct meta *m, struct server_id from, struct server_id to,
-                    struct meta_change *out)
+static void redirect_successors(const struct meta *m, struct server_id from, struct server_id to,
+                                struct meta_change *out)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         struct meta_server s = *m->servers[i];
@@ -285,63 +294,66 @@ static void pass_on(const struct meta *m, struct server_id from, struct server_i
 /* Retires the record of server `old`, which server `next` replaces. If no shard lists
  * `old` any more, the record is deleted. Otherwise the record stays, but without its name
  * and addresses, because those now belong to `next`. */
-static void hand_over(const struct meta *m, const struct meta_server *old, struct server_id next,
-                      struct meta_change *out)
+static void retire_replaced_server(const struct meta *m, const struct meta_server *old,
+                                   struct server_id next, struct meta_change *out)
 {
-    struct meta_server gone = *old;
+    struct meta_server retired = *old;
     char name[META_NAME_MAX];
 
-    if (meta_held(m, old->id) == 0) {
-        record_clear_server(out->effects, old);
+    if (meta_count_server_replicas(m, old->id) == 0) {
+        record_delete_server(out->effects, old);
         return;
     }
     snprintf(name, sizeof name, "lost-%u", old->id.v);
-    meta_text_set(&gone.name, bytes_of_str(name));
-    gone.client = gone.peer = (struct meta_text){0};
-    gone.state = SERVER_LEAVING;
-    gone.successor = next;
-    record_put_server(out->effects, &gone, false);
+    meta_text_set(&retired.name, bytes_of_str(name));
+    retired.client_address = retired.peer_address = (struct meta_text){0};
+    retired.state = SERVER_LEAVING;
+    retired.successor = next;
+    record_put_server(out->effects, &retired, false);
 }
 
-bool meta_join(const struct meta *m, const struct meta_judge *judge,
-               const struct meta_joiner *joiner, struct meta_change *out, struct server_id *id,
-               struct buf *why)
+bool meta_eval_join(const struct meta *m, const struct meta_observer *observer,
+                    const struct meta_join_request *joiner, struct meta_change *out,
+                    struct server_id *id, struct buf *error_text)
 {
-    const struct meta_server *old = meta_server_named(m, joiner->name);
-    const bool again = old != NULL && old->joined.v == joiner->incarnation.v;
-    const bool one_more = old == NULL || (!again && meta_held(m, old->id) > 0);
-    const char *refusal = refusal_of(m, joiner, one_more);
+    const struct meta_server *old = meta_server_by_name(m, joiner->name);
+    const bool is_retry = old != NULL && old->join_incarnation.v == joiner->incarnation.v;
+    const bool adds_server = old == NULL ||
+                             (!is_retry && meta_count_server_replicas(m, old->id) > 0);
+    const char *error = permanent_join_error(m, joiner, adds_server);
 
-    if (refusal != NULL) {
-        buf_putf(why, "ERR %s", refusal);
+    if (error != NULL) {
+        buf_putf(error_text, "ERR %s", error);
         return false;
     }
-    if (old != NULL && !again && !may_succeed(m, judge, joiner, old, why)) return false;
+    if (old != NULL && !is_retry && !check_member_replacement(m, observer, joiner, old, error_text))
+        return false;
 
-    const bool same_id = again || (old != NULL && joiner->bug_same_id);
-    struct meta_server server = {.id.v = m->cluster.next_server, .state = SERVER_ACTIVE};
+    const bool same_id = is_retry || (old != NULL && joiner->bug_same_id);
+    struct meta_server server = {.id.v = m->cluster.next_server_id, .state = SERVER_ACTIVE};
     if (same_id) server = *old;
     if (old != NULL && old->state == SERVER_DRAINING) server.state = SERVER_DRAINING;
-    server.joined = joiner->incarnation;
+    server.join_incarnation = joiner->incarnation;
     meta_text_set(&server.name, joiner->name);
-    meta_text_set(&server.client, joiner->client);
-    meta_text_set(&server.peer, joiner->peer);
+    meta_text_set(&server.client_address, joiner->client_address);
+    meta_text_set(&server.peer_address, joiner->peer_address);
     meta_text_set(&server.zone, joiner->zone);
-    if (m->cluster.feature >= META_FEATURE_REGIONS) meta_text_set(&server.region, joiner->region);
+    if (m->cluster.feature_level >= META_FEATURE_REGIONS)
+        meta_text_set(&server.region, joiner->region);
     if (!same_id) {
         struct meta_cluster cluster = m->cluster;
-        cluster.next_server++;
+        cluster.next_server_id++;
         record_put_cluster(out->effects, &cluster, false);
-        if (old != NULL) pass_on(m, old->id, server.id, out);
-        if (old != NULL) hand_over(m, old, server.id, out);
+        if (old != NULL) redirect_successors(m, old->id, server.id, out);
+        if (old != NULL) retire_replaced_server(m, old, server.id, out);
     }
     record_put_server(out->effects, &server, !same_id);
     *id = server.id;
     return true;
 }
 
-bool meta_update_self(const struct meta *m, struct server_id self, struct bytes client,
-                      struct bytes peer, struct bytes zone, struct meta_change *out)
+bool meta_update_server_addresses(const struct meta *m, struct server_id self, struct bytes client,
+                                  struct bytes peer, struct bytes zone, struct meta_change *out)
 {
     const struct meta_server *old = meta_server(m, self);
 
@@ -349,28 +361,29 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
     /* Another server has replaced this one and taken over its addresses, so do not store
      * them again. This server can still work without addresses: it connects to the other
      * servers, which reply on that connection. */
-    if (old->peer.len == 0 && old->state == SERVER_LEAVING) return false;
+    if (old->peer_address.len == 0 && old->state == SERVER_LEAVING) return false;
     if (peer.len > META_ADDRESS_MAX || zone.len > META_ADDRESS_MAX) return false;
-    if (bytes_equal(meta_text_bytes(&old->client), client) &&
-        bytes_equal(meta_text_bytes(&old->peer), peer) &&
+    if (bytes_equal(meta_text_bytes(&old->client_address), client) &&
+        bytes_equal(meta_text_bytes(&old->peer_address), peer) &&
         bytes_equal(meta_text_bytes(&old->zone), zone))
         return false;
 
     struct meta_server server = *old;
-    meta_text_set(&server.client, client);
-    meta_text_set(&server.peer, peer);
+    meta_text_set(&server.client_address, client);
+    meta_text_set(&server.peer_address, peer);
     meta_text_set(&server.zone, zone);
     record_put_server(out->effects, &server, false);
     return true;
 }
 
-bool meta_update_region(const struct meta *m, struct server_id self, struct bytes region,
-                        struct meta_change *out)
+bool meta_update_server_region(const struct meta *m, struct server_id self, struct bytes region,
+                               struct meta_change *out)
 {
     const struct meta_server *old = meta_server(m, self);
 
-    if (old == NULL || m->cluster.feature < META_FEATURE_REGIONS) return false;
-    if (!is_region_good(region) || bytes_equal(meta_text_bytes(&old->region), region)) return false;
+    if (old == NULL || m->cluster.feature_level < META_FEATURE_REGIONS) return false;
+    if (!is_valid_region(region) || bytes_equal(meta_text_bytes(&old->region), region))
+        return false;
 
     struct meta_server server = *old;
     meta_text_set(&server.region, region);

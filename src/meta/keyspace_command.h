@@ -6,8 +6,8 @@
 #include "meta/meta.h"
 
 /* Returns whether the command has the option `name`, which may be "adopt". */
-bool keyspace_command_has(const struct bytes *args, uint32_t n_args, const char *name);
+bool keyspace_command_has_option(const struct bytes *args, uint32_t n_args, const char *name);
 /* Sets `out` to the options that the command would give its keyspace. Returns false if the
  * options are invalid, or if the keyspace of an ALTER does not exist. */
-MUST_USE bool keyspace_command_policy(const struct meta *m, const struct bytes *args,
-                                      uint32_t n_args, struct policy *out);
+MUST_USE bool keyspace_command_parse_policy(const struct meta *m, const struct bytes *args,
+                                            uint32_t n_args, struct policy *out);

@@ -7,68 +7,69 @@
 #include "meta/record.h"
 #include "meta/region_option.h"
 
-void keyspace_shards_create(const struct meta *m, const struct meta_judge *judge,
+void keyspace_shards_create(const struct meta *m, const struct meta_observer *observer,
                             const struct meta_keyspace *k, struct meta_change *out)
 {
-    const struct place_options options = place_options_of(&k->policy);
+    const struct placement_options options = placement_options_for_policy(&k->policy);
     const uint32_t n = k->policy.shards;
-    struct place place = place_new(m, judge);
+    struct placement placement = placement_new(m, observer);
 
     for (uint32_t i = 0; i < n; i++) {
         struct meta_shard s = {
-            .group = {m->cluster.next_group + i},
+            .group = {m->cluster.next_group_id + i},
             .keyspace = k->id,
             .slot_first = (uint16_t)(i * SLOTS / n),
             .slot_last = (uint16_t)((i + 1) * SLOTS / n - 1),
         };
-        check(place_shard(&place, &options, &s));
+        check(placement_choose_members(&placement, &options, &s));
         record_put_shard(out->effects, &s, true);
     }
-    place_free(&place);
+    placement_free(&placement);
 }
 
-void keyspace_shards_clear(const struct meta *m, uint32_t keyspace, struct meta_change *out)
+void keyspace_shards_delete(const struct meta *m, uint32_t keyspace, struct meta_change *out)
 {
     const struct meta_shard *s;
 
-    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++)
-        record_clear_shard(out->effects, s);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++)
+        record_delete_shard(out->effects, s);
 }
 
-bool keyspace_shards_must_change(const struct policy *a, const struct policy *b)
+bool keyspace_shards_need_reconfig(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
            a->failover != b->failover || a->replicas != b->replicas || a->learners != b->learners ||
            !regions_equal(a, b) || a->mirror != b->mirror;
 }
 
-void keyspace_shards_transfer(const struct meta *m, const struct meta_judge *judge,
-                              const struct meta_keyspace *old, const struct meta_keyspace *now,
+void keyspace_shards_reassign(const struct meta *m, const struct meta_observer *observer,
+                              const struct meta_keyspace *old, const struct meta_keyspace *updated,
                               struct meta_change *out)
 {
-    const struct place_options options = place_options_of(&now->policy);
-    const bool must_change = keyspace_shards_must_change(&old->policy, &now->policy);
-    const bool moves_home = now->policy.n_regions > 0 &&
+    const struct placement_options options = placement_options_for_policy(&updated->policy);
+    const bool must_change = keyspace_shards_need_reconfig(&old->policy, &updated->policy);
+    const bool moves_home = updated->policy.n_regions > 0 &&
                             (old->policy.n_regions == 0 ||
-                             strcmp(old->policy.regions[0].name, now->policy.regions[0].name) != 0);
+                             strcmp(old->policy.regions[0].name, updated->policy.regions[0].name) !=
+                                 0);
     const struct meta_shard *s;
 
-    if (!must_change && old->id == now->id) return;
-    struct place place = place_new(m, judge);
-    for (uint32_t i = 0; (s = meta_shard_of(m, old->id, i)) != NULL; i++) {
+    if (!must_change && old->id == updated->id) return;
+    struct placement placement = placement_new(m, observer);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, old->id, i)) != NULL; i++) {
         struct meta_shard next = *s;
-        next.keyspace = now->id;
-        if (must_change &&
-            (next.decree == DECREE_FENCED || !place_shard(&place, &options, &next))) {
+        next.keyspace = updated->id;
+        if (must_change && (next.forced_failover == FORCED_FAILOVER_FENCED ||
+                            !placement_choose_members(&placement, &options, &next))) {
             next.version++;
             next.settled = false;
         }
         /* A new home region overrides the leader that an operator chose earlier. */
-        if (moves_home && !meta_has_sites(m, s)) {
-            next.pinned = false;
-            (void)place_lead(&place, &options, &next);
+        if (moves_home && !meta_shard_is_leaderless(m, s)) {
+            next.is_leader_pinned = false;
+            (void)placement_choose_leader(&placement, &options, &next);
         }
         record_put_shard(out->effects, &next, false);
     }
-    place_free(&place);
+    placement_free(&placement);
 }

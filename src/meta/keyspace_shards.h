@@ -5,21 +5,21 @@
 
 #include "meta/meta.h"
 
-/* Creates the shards of keyspace `k` with group ids from m->cluster.next_group, and divides
- * the hash slots among them as evenly as possible. The caller must raise next_group. */
-void keyspace_shards_create(const struct meta *m, const struct meta_judge *judge,
+/* Creates the shards of keyspace `k` with group ids from m->cluster.next_group_id, and divides
+ * the hash slots among them as evenly as possible. The caller must raise next_group_id. */
+void keyspace_shards_create(const struct meta *m, const struct meta_observer *observer,
                             const struct meta_keyspace *k, struct meta_change *out);
 /* Deletes the shards of a keyspace. */
-void keyspace_shards_clear(const struct meta *m, uint32_t keyspace, struct meta_change *out);
+void keyspace_shards_delete(const struct meta *m, uint32_t keyspace, struct meta_change *out);
 /* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
  * membership or quorum rules of its shards. Such a change takes effect only after each
  * shard has changed its Raft configuration. MIRROR counts too, because the new
  * configuration makes every later leader follow the new value (shard/mirror.h). */
-bool keyspace_shards_must_change(const struct policy *a, const struct policy *b);
-/* Gives the shards of the keyspace record `old` to the record `now`, which may be the same
- * keyspace with other options. If keyspace_shards_must_change() is true, each shard gets a
+bool keyspace_shards_need_reconfig(const struct policy *a, const struct policy *b);
+/* Gives the shards of the keyspace record `old` to the record `updated`, which may be the same
+ * keyspace with other options. If keyspace_shards_need_reconfig() is true, each shard gets a
  * new version of its target. The shard's `settled` flag is set again once its leader has
  * applied that version, which shows that the change is complete. */
-void keyspace_shards_transfer(const struct meta *m, const struct meta_judge *judge,
-                              const struct meta_keyspace *old, const struct meta_keyspace *now,
+void keyspace_shards_reassign(const struct meta *m, const struct meta_observer *observer,
+                              const struct meta_keyspace *old, const struct meta_keyspace *updated,
                               struct meta_change *out);

@@ -25,43 +25,45 @@
 #include "meta/place_region.h"
 #include "meta/record.h"
 
-void meta_activate(const struct meta *m, const struct meta_judge *judge,
-                   const struct meta_keyspace *old, struct meta_change *out)
+void meta_activate_keyspace(const struct meta *m, const struct meta_observer *observer,
+                            const struct meta_keyspace *old, struct meta_change *out)
 {
     struct meta_keyspace k = *old;
     struct meta_cluster cluster = m->cluster;
-    const bool fresh = k.id == cluster.next_keyspace;
+    const bool is_new = k.id == cluster.next_keyspace_id;
 
-    check(cluster.next_group < UINT32_MAX - k.policy.shards);
-    cluster.next_group += k.policy.shards;
-    cluster.next_keyspace += fresh;
+    check(cluster.next_group_id < UINT32_MAX - k.policy.shards);
+    cluster.next_group_id += k.policy.shards;
+    cluster.next_keyspace_id += is_new;
     k.state = KEYSPACE_ACTIVE;
     record_put_cluster(out->effects, &cluster, false);
-    record_put_keyspace(out->effects, &k, fresh);
-    keyspace_shards_create(m, judge, &k, out);
+    record_put_keyspace(out->effects, &k, is_new);
+    keyspace_shards_create(m, observer, &k, out);
 }
 
 /* Refuses the creation of keyspace `old`, because `keys` existing keys already have its
  * prefix. One log entry marks the keyspace as refused and then deletes it. Servers
  * therefore see the refusal only while they apply that entry. That is enough for the
  * server whose client is waiting for the result of KEYSPACE CREATE. */
-static void refuse(const struct meta_keyspace *old, uint64_t keys, struct meta_change *out)
+static void reject_keyspace_creation(const struct meta_keyspace *old, uint64_t keys,
+                                     struct meta_change *out)
 {
     struct meta_keyspace k = *old;
 
     k.state = KEYSPACE_REFUSED;
-    k.hidden = keys;
+    k.n_conflicting_keys = keys;
     record_put_keyspace(out->effects, &k, false);
-    record_clear_keyspace(out->effects, &k);
+    record_delete_keyspace(out->effects, &k);
 }
 
-static void clear(const struct meta *m, const struct meta_keyspace *k, struct meta_change *out)
+static void delete_keyspace(const struct meta *m, const struct meta_keyspace *k,
+                            struct meta_change *out)
 {
-    record_clear_keyspace(out->effects, k);
-    keyspace_shards_clear(m, k->id, out);
+    record_delete_keyspace(out->effects, k);
+    keyspace_shards_delete(m, k->id, out);
 }
 
-uint32_t meta_closes(const struct meta_keyspace *k)
+uint32_t meta_keyspace_to_close(const struct meta_keyspace *k)
 {
     switch (k->state) {
     case KEYSPACE_CREATING: return KEYSPACE_DEFAULT;
@@ -77,22 +79,23 @@ uint32_t meta_closes(const struct meta_keyspace *k)
 /* Returns whether every affected shard has reported that it now refuses the keys of
  * keyspace `k`, which is being created or dropped. Sets `keys` to the total number of
  * such keys in those reports. */
-static bool all_closed(const struct meta *m, const struct meta_keyspace *k, meta_closed_fn *closed,
-                       void *ctx, uint64_t *keys)
+static bool have_all_shards_closed(const struct meta *m, const struct meta_keyspace *k,
+                                   meta_shard_closed_fn *closed, void *ctx, uint64_t *keys)
 {
     const struct meta_shard *s;
 
     *keys = 0;
-    for (uint32_t i = 0; (s = meta_shard_of(m, meta_closes(k), i)) != NULL; i++) {
-        uint64_t of_shard = 0;
-        if (!closed(ctx, k, s, &of_shard)) return false;
-        *keys += of_shard;
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, meta_keyspace_to_close(k), i)) != NULL;
+         i++) {
+        uint64_t shard_keys = 0;
+        if (!closed(ctx, k, s, &shard_keys)) return false;
+        *keys += shard_keys;
     }
     return true;
 }
 
-bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_closed_fn *closed,
-                 void *ctx, struct meta_change *out)
+bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observer *observer,
+                                  meta_shard_closed_fn *closed, void *ctx, struct meta_change *out)
 {
     uint64_t keys;
 
@@ -101,13 +104,14 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_clos
         /* The prefix of an adopting keyspace must not return to `default` while `default`
          * still has old copies of the keys. */
         if (m->reshard.phase != RESHARD_IDLE && m->reshard.keyspace == k->id) continue;
-        if (meta_closes(k) == 0 || !all_closed(m, k, closed, ctx, &keys)) continue;
+        if (meta_keyspace_to_close(k) == 0 || !have_all_shards_closed(m, k, closed, ctx, &keys))
+            continue;
         if (k->state == KEYSPACE_DROPPING)
-            clear(m, k, out);
+            delete_keyspace(m, k, out);
         else if (keys > 0)
-            refuse(k, keys, out);
-        else if (place_has_home(m, &k->policy))
-            meta_activate(m, judge, k, out);
+            reject_keyspace_creation(k, keys, out);
+        else if (placement_has_home_server(m, &k->policy))
+            meta_activate_keyspace(m, observer, k, out);
         else /* The home region lost its last server after KEYSPACE CREATE. */
             continue;
         return true;

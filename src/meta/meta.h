@@ -16,20 +16,20 @@
  * Each value is a record: one version byte (1), then the fields in order. Every server
  * keeps an in-memory copy (struct meta) by calling meta_apply() for each committed effect
  * of group 0. The leader of the meta shard (the meta leader) evaluates one change at a
- * time against the committed metadata. Functions such as meta_command() and meta_plan()
- * only write effects, and only effects change the metadata.
+ * time against the committed metadata. Functions such as meta_eval_keyspace_command() and
+ * meta_plan_placement() only write effects, and only effects change the metadata.
  *
- *      const struct meta_shard *shard = meta_route(&meta, database, key);
+ *      const struct meta_shard *shard = meta_shard_for_key(&meta, database, key);
  *
  *      struct meta_change change = {&effects};              on the meta leader
- *      meta_command(&meta, &judge, args, n_args, &change, &reply);
+ *      meta_eval_keyspace_command(&meta, &judge, args, n_args, &change, &reply);
  *      meta_apply(&meta, &effect);                          on every server, after commit
  *
  * A shard's record holds its target: the servers that should be voters and learners. The
  * shard's own leader moves the Raft membership toward the target, one safe step at a time
- * (meta_next_config()), and reports when the two match (meta_arrived()). The shard is
- * then settled. Until then, servers of earlier targets stay in the record's `old` list. A
- * server is removed from the cluster only when no shard lists that server.
+ * (meta_next_raft_config()), and reports when the two match (meta_mark_shard_settled()). The shard
+ * is then settled. Until then, servers of earlier targets stay in the record's `old` list. A server
+ * is removed from the cluster only when no shard lists that server.
  *
  * A site is one server's replica of a MODE multi or MODE paxos shard. */
 #pragma once
@@ -46,17 +46,17 @@ enum {
     META_NAME_MAX = 64,
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
-    META_FEATURE = 5, /* Highest feature level that this version supports. */
+    META_FEATURE_LEVEL_MAX = 5, /* Highest feature level that this version supports. */
     /* A cluster may use a feature only once all its servers support the feature. Each
      * META_FEATURE_* constant is the lowest cluster feature level that allows one
      * feature. META_FEATURE_MULTI is for MODE multi. */
     META_FEATURE_MULTI = 3,
-    META_FEATURE_PAXOS = 3,    /* MODE paxos. */
-    META_FEATURE_TXN = 3,      /* Transactions that span several shards. */
-    META_FEATURE_FUNCTION = 3, /* Function libraries (FUNCTION LOAD). */
-    META_FEATURE_LOCK = 3,     /* The LOCK commands. */
-    META_FEATURE_DBS = 3,      /* Feature level for numbered databases, as chosen by SELECT. */
-    META_FEATURE_TYPES = 3,    /* Hashes, sets, sorted sets and lists. */
+    META_FEATURE_PAXOS = 3,       /* MODE paxos. */
+    META_FEATURE_TXN = 3,         /* Transactions that span several shards. */
+    META_FEATURE_FUNCTION = 3,    /* Function libraries (FUNCTION LOAD). */
+    META_FEATURE_LOCK = 3,        /* The LOCK commands. */
+    META_FEATURE_DATABASES = 3,   /* Feature level for numbered databases, as chosen by SELECT. */
+    META_FEATURE_COLLECTIONS = 3, /* Hashes, sets, sorted sets and lists. */
     /* The ABSENCE message, which lists the servers that the meta shard's leader cannot
      * reach. */
     META_FEATURE_ABSENCE = 4,
@@ -88,15 +88,15 @@ enum {
      * compares ballots with a majority to confirm a read that spans many hash slots, such
      * as KEYS. */
     META_FEATURE_SURVEY = 4,
-    META_FEATURE_PAXOS_TURNS = 4, /* The MODE paxos messages RIVALS and QUEUED. */
-    META_FEATURE_PAXOS_TYPES = 4, /* Hashes, sets, sorted sets and lists in MODE paxos. */
+    META_FEATURE_PAXOS_CONTENTION = 4,  /* The MODE paxos messages RIVALS and QUEUED. */
+    META_FEATURE_PAXOS_COLLECTIONS = 4, /* Hashes, sets, sorted sets and lists in MODE paxos. */
     /* Feature level for the COPIES message, with which WAIT and WAITAOF ask a replica
      * whether it has a client's write. From this level on, the reply to a MODE paxos
      * write also carries the write's hash slot and ballot. */
     META_FEATURE_COPIES = 4,
     /* Feature level for reservations, hub shards and higher limits in cross-shard
      * transactions (shard/txn/txn.h), and for TXSIZE, TXFILTER and TXRESULT. */
-    META_FEATURE_RESERVE = 4,
+    META_FEATURE_TXN_RESERVATIONS = 4,
     /* Feature level for forwarded requests that limit the size of their reply, and for
      * the status FORWARD_DEFERRED (route/reply_flow.h). */
     META_FEATURE_REPLY_LIMIT = 4,
@@ -134,7 +134,7 @@ enum {
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
-    META_FEATURE_VOTE_HELD = 5, /* The vote TXN_HELD. */
+    META_FEATURE_VOTE_HELD = 5, /* The vote TXN_VOTE_BACKUP_HOLD. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -152,16 +152,16 @@ struct meta_text { /* A short, NUL-terminated string with its length. */
  *
  * The feature level determines which kinds of log entries, records and message fields may
  * be written. Every member supports the cluster's level. The meta leader raises the level
- * once all members support a higher one (meta_raise()). The level never falls, because
- * data written at that level remains. To add a new kind, increment META_FEATURE and write
- * that kind only when the cluster's level is at least the new value. */
+ * once all members support a higher one (meta_raise_feature_level()). The level never falls,
+ * because data written at that level remains. To add a new kind, increment META_FEATURE_LEVEL_MAX
+ * and write that kind only when the cluster's level is at least the new value. */
 struct meta_cluster {
     struct cluster_id id;
-    uint32_t feature;
-    uint32_t next_server, next_keyspace, next_group;
+    uint32_t feature_level;
+    uint32_t next_server_id, next_keyspace_id, next_group_id;
     /* The number of servers that a cluster created by SERVER INIT waits for before it
      * serves clients. 0 once the cluster has formed, and in any other cluster. */
-    uint32_t forming;
+    uint32_t forming_size;
 };
 
 /* The membership states of a server, and the commands that change them:
@@ -182,14 +182,14 @@ enum meta_server_state {
 struct meta_server {
     struct server_id id;
     enum meta_server_state state;
-    struct meta_text name, client, peer, zone;
+    struct meta_text name, client_address, peer_address, zone;
     struct meta_text region; /* Empty if the server has no --region. */
     /* Identifies the run of the server process (incarnation) that sent the join request,
      * so that a repeated request is recognized. */
-    struct incarnation joined;
+    struct incarnation join_incarnation;
     /* True if the operator gave SHRINK: the server is drained even if no other server can
      * take its replicas. */
-    bool shrink;
+    bool allow_shrink;
     /* The server that should take over the replicas of this draining server, or 0 for any
      * server. A server that names itself here has lost its disk, and is replaced by the
      * next server that joins under the same name (join.c). */
@@ -220,14 +220,14 @@ struct meta_keyspace {
     enum meta_keyspace_state state;
     /* In state KEYSPACE_REFUSED: the number of keys in keyspace `default` that have this
      * keyspace's prefix. */
-    uint64_t hidden;
+    uint64_t n_conflicting_keys;
     struct meta_text name;
     struct policy policy;
 };
 
-/* A flag in meta_shard.heard: a forced failover reached enough replicas to lose no
+/* A flag in meta_shard.failover_reports: a forced failover reached enough replicas to lose no
  * acknowledged write. */
-enum { META_HEARD_ENOUGH = 0x80 };
+enum { META_FAILOVER_LOSSLESS = 0x80 };
 /* The progress of a forced failover (FAILOVER ... FORCE), which starts a new epoch (the
  * high bits of a Raft term):
  *
@@ -237,11 +237,16 @@ enum { META_HEARD_ENOUGH = 0x80 };
  * cannot be elected. Each replica reports the end of its log.
  *
  * NAMED: the replica with the longest reported log is the first leader of the epoch and
- * its only voter (see Epochs in raft.h). meta_plan() then adds voters again.
+ * its only voter (see Epochs in raft.h). meta_plan_placement() then adds voters again.
  *
  * The reports exist only in the memory of the meta shard's leader, so replicas repeat
  * them until a leader is named. */
-enum meta_decree { DECREE_NONE = 0, DECREE_FENCED, DECREE_NAMED, DECREE_END };
+enum forced_failover_state {
+    FORCED_FAILOVER_NONE = 0,
+    FORCED_FAILOVER_FENCED,
+    FORCED_FAILOVER_NAMED,
+    FORCED_FAILOVER_END
+};
 
 struct meta_shard {
     struct group_id group;
@@ -249,7 +254,7 @@ struct meta_shard {
     uint16_t slot_first, slot_last;
     uint32_t epoch;
     /* The initial voter that starts the Raft group's first election. This field never
-     * changes. For the meta shard, the founder is server 1. See meta_unborn(). */
+     * changes. For the meta shard, the founder is server 1. See meta_shard_is_unstarted(). */
     struct server_id founder;
     /* The version of the desired membership (`voters` and `learners`), counted from 0.
      * Each Raft configuration of the shard records the version from which the
@@ -258,18 +263,19 @@ struct meta_shard {
     /* True once the shard's leader has reported that the Raft membership matches `voters`
      * and `learners`. */
     bool settled;
-    struct server_id lead; /* The preferred leader, or 0 for no preference. */
-    /* True if an operator chose `lead`. Leader balancing then does not change `lead`. */
-    bool pinned;
+    struct server_id preferred_leader; /* The preferred leader, or 0 for no preference. */
+    /* True if an operator chose `preferred_leader`. Leader balancing then does not change
+     * `preferred_leader`. */
+    bool is_leader_pinned;
     /* Progress of the forced failover (FAILOVER ... FORCE) that started the shard's
      * current `epoch`. */
-    enum meta_decree decree;
-    /* In state DECREE_NAMED: the leader that the forced failover appointed. */
-    struct server_id named;
-    /* In state DECREE_NAMED: the number of replicas that had reported their log position
-     * when the forced failover chose the leader. The bit META_HEARD_ENOUGH is set if
+    enum forced_failover_state forced_failover;
+    /* In state FORCED_FAILOVER_NAMED: the leader that the forced failover appointed. */
+    struct server_id failover_leader;
+    /* In state FORCED_FAILOVER_NAMED: the number of replicas that had reported their log position
+     * when the forced failover chose the leader. The bit META_FAILOVER_LOSSLESS is set if
      * those replicas are certain to hold every acknowledged write. */
-    uint8_t heard;
+    uint8_t failover_reports;
     uint8_t n_voters, n_learners, n_old;
     struct server_id voters[META_REPLICAS_MAX], learners[META_REPLICAS_MAX];
     /* Servers that were members before the current membership change and may still hold a
@@ -282,16 +288,16 @@ struct meta_shard {
     /* The planner leaves the shard alone until its only replica is repaired (postponement.h). */
     bool is_postponed;
     /* The value of meta.version at the last change of this record. Not stored on disk. */
-    uint64_t changed;
+    uint64_t changed_at_version;
 };
 
 struct meta {
     struct mem *mem;
-    uint32_t speaks; /* Highest feature level that this server can read. */
+    uint32_t supported_level; /* Highest feature level that this server can read. */
     struct meta_cluster cluster;
     /* True once the metadata contains the cluster-wide record, so that the field
      * `cluster` is valid. */
-    bool founded;
+    bool has_cluster;
     struct meta_server **servers; /* Sorted by id. */
     uint32_t n_servers;
     struct meta_keyspace **keyspaces; /* Sorted by id. */
@@ -309,7 +315,7 @@ struct meta {
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's
      * record. */
-    uint64_t version_others;
+    uint64_t version_non_shard;
     /* The `version` of the last keyspace change that may have moved keys to another
      * shard. */
     uint64_t version_keyspaces;
@@ -320,9 +326,9 @@ struct meta {
     struct hmap by_keyspace; /* Maps a keyspace id to its shards in hash slot order. */
 };
 
-/* Initializes empty cluster metadata. `speaks` is the highest cluster feature level that
+/* Initializes empty cluster metadata. `supported_level` is the highest cluster feature level that
  * this server supports; meta_apply() rejects a higher one. */
-void meta_init(struct meta *m, struct mem *mem, uint32_t speaks);
+void meta_init(struct meta *m, struct mem *mem, uint32_t supported_level);
 /* Frees all records and leaves `m` empty. */
 void meta_free(struct meta *m);
 /* Applies one committed change `e` of the meta shard to the in-memory metadata. Returns
@@ -339,17 +345,17 @@ enum { META_LABEL_MAX = META_NAME_MAX + 3 };
  * Returns `out`. */
 const char *meta_server_label(const struct meta *m, struct server_id id, char out[META_LABEL_MAX]);
 /* Returns the server's index in m->servers, or m->n_servers if the id is unknown. */
-uint32_t meta_server_place(const struct meta *m, struct server_id id);
+uint32_t meta_server_index(const struct meta *m, struct server_id id);
 /* Returns the region of a server. The name is empty if the server is unknown or has no
  * region, and is valid until the next meta_apply(). */
-struct bytes meta_region_of(const struct meta *m, struct server_id id);
+struct bytes meta_server_region(const struct meta *m, struct server_id id);
 /* Returns whether two servers are in the same region. Unknown servers and servers without
  * a region count as one region. */
 bool meta_same_region(const struct meta *m, struct server_id a, struct server_id b);
 /* Returns the server with this name, or NULL. */
-const struct meta_server *meta_server_named(const struct meta *m, struct bytes name);
+const struct meta_server *meta_server_by_name(const struct meta *m, struct bytes name);
 /* Returns the keyspace with this name, or NULL. */
-const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct bytes name);
+const struct meta_keyspace *meta_keyspace_by_name(const struct meta *m, struct bytes name);
 /* Returns the keyspace with this id, or NULL. Also finds the hidden keyspaces of a
  * resharding (reshard.h). */
 const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id);
@@ -363,45 +369,47 @@ bool meta_key_prefix(struct bytes key, struct bytes *name);
  * that holds keyspace `default`, a key such as "cache:a" belongs to the keyspace named by
  * its prefix, if that keyspace exists and has shards. This function is on the hot
  * path. */
-const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t database,
-                                             struct bytes key);
+const struct meta_keyspace *meta_keyspace_for_key(const struct meta *m, uint8_t database,
+                                                  struct bytes key);
 /* Returns the shard that holds `key` in `database`, or NULL if there is none. */
-const struct meta_shard *meta_route(const struct meta *m, uint8_t database, struct bytes key);
+const struct meta_shard *meta_shard_for_key(const struct meta *m, uint8_t database,
+                                            struct bytes key);
 /* Returns the database number of keyspace `k`. Keyspaces that are selected by key prefix
  * share the database of keyspace `default`, which is 0 unless SWAPDB changed the
  * number. */
-uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k);
+uint8_t meta_keyspace_database(const struct meta *m, const struct meta_keyspace *k);
 /* Returns the database number of the shard's keyspace, or 0 if the shard has no
  * keyspace. */
 uint8_t meta_group_database(const struct meta *m, struct group_id group);
 /* Returns whether `key` is routed to the shard `group`. */
-bool meta_group_has(const struct meta *m, struct group_id group, struct bytes key);
+bool meta_group_owns_key(const struct meta *m, struct group_id group, struct bytes key);
 /* Returns the i-th shard of a keyspace in hash slot order, or NULL after the last
  * shard. */
-const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace, uint32_t i);
+const struct meta_shard *meta_keyspace_shard_at(const struct meta *m, uint32_t keyspace,
+                                                uint32_t i);
 /* Returns whether the shard's record lists server `id` as a desired voter or learner. */
-bool meta_server_has(const struct meta_shard *s, struct server_id id);
+bool meta_shard_has_member(const struct meta_shard *s, struct server_id id);
 /* Returns whether server `id` may hold a replica of the shard: as a desired voter or
  * learner, or as a former member in the `old` list. */
-bool meta_server_may_have(const struct meta_shard *s, struct server_id id);
+bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id);
 /* Returns whether the shard is MODE multi or MODE paxos. The replicas ("sites") of such a
  * shard do not form one Raft group. Each is listed as a voter and keeps its log in a
  * separate single-voter Raft group under the shard's group id. In MODE multi each replica
  * accepts writes independently. A replica in the `old` list accepts no more writes, and
  * remains until the other replicas have all its writes. */
-bool meta_has_sites(const struct meta *m, const struct meta_shard *s);
+bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s);
 /* Returns whether the shard is MODE paxos, in which a majority of the replicas must agree
  * on each write and read. */
-bool meta_has_acceptors(const struct meta *m, const struct meta_shard *s);
+bool meta_shard_is_paxos(const struct meta *m, const struct meta_shard *s);
 /* Returns whether the shard's Raft group is not yet known to have started. Each initial
  * voter creates the group independently and must create the same state: empty, with the
  * voters and quorum rules of this record. The voters and rules therefore must not change
  * until the group's leader has reported its membership, which sets `settled`. After that,
  * no server creates the group again. */
-bool meta_unborn(const struct meta_shard *s);
+bool meta_shard_is_unstarted(const struct meta_shard *s);
 /* Returns whether the keyspace has a shard whose Raft group is not yet known to have
- * started (see meta_unborn()). */
-bool meta_has_unborn(const struct meta *m, uint32_t keyspace);
+ * started (see meta_shard_is_unstarted()). */
+bool meta_has_unstarted_shard(const struct meta *m, uint32_t keyspace);
 
 /* The members that a shard's Raft group should have: the voters and learners of its
  * record. For the meta shard, all other servers are learners, although the record does
@@ -413,11 +421,12 @@ struct meta_target {
 };
 /* Fills `out` with the voters and learners that the Raft group of shard `s` should
  * have. */
-void meta_target_of(const struct meta *m, const struct meta_shard *s, struct meta_target *out);
+void meta_get_target_members(const struct meta *m, const struct meta_shard *s,
+                             struct meta_target *out);
 
 /* ---- changes, evaluated on the meta leader ---- */
-struct meta_joiner {
-    struct bytes name, client, peer, zone, region;
+struct meta_join_request {
+    struct bytes name, client_address, peer_address, zone, region;
     struct incarnation incarnation;
     /* A deliberate bug for testing the simulator's checks: a server that lost its disk
      * gets its old id back. */
@@ -431,24 +440,24 @@ struct meta_joiner {
 enum meta_health {
     /* The meta leader has recently received a message from the server. */
     HEALTH_ALIVE = 1,
-    HEALTH_SILENT,
+    HEALTH_UNREACHABLE,
     /* The server has been unreachable for so long that its replicas should be rebuilt on
      * other servers. */
     HEALTH_LOST,
 };
 /* Callbacks that report the live state of the cluster. A NULL pointer to this struct
  * means that all servers are alive and no leader is known. */
-struct meta_judge {
+struct meta_observer {
     enum meta_health (*health)(void *ctx, struct server_id id);
     /* Returns the leader of the Raft group, or 0 if the leader is unknown. */
     struct server_id (*leader)(void *ctx, struct group_id group);
     void *ctx;
     /* Returns whether the server's clock is wrong, so that the server should lead a shard
      * only if no other server can. This callback may be NULL. */
-    bool (*unfit)(void *ctx, struct server_id id);
+    bool (*has_bad_clock)(void *ctx, struct server_id id);
     /* Deliberate bugs in the placement by region, for testing the simulator's checks. */
     struct meta_region_bugs {
-        bool spills, all_vote, unspread, home_kept;
+        bool uses_unlisted_regions, all_vote, ignores_region_spread, keeps_old_home;
     } bugs;
     /* Returns whether the removal of a server without replicas must wait, for its requests or
      * for the verification of the remaining metadata. This callback may be NULL. */
@@ -461,54 +470,56 @@ struct meta_change {
 };
 
 /* Writes the first log entry of a new cluster: the cluster record, server 1, the meta
- * shard, and keyspace `default` with its shard. See meta_cluster for `forming`. `evict` is
+ * shard, and keyspace `default` with its shard. See meta_cluster for `forming_size`. `evict` is
  * the EVICT option of that keyspace. */
-void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature, uint32_t forming,
-                const struct meta_server *founder, enum evict_policy evict);
+void meta_create_cluster(struct meta_change *out, struct cluster_id id, uint32_t feature_level,
+                         uint32_t forming_size, const struct meta_server *founder,
+                         enum evict_policy evict);
 /* Evaluates a KEYSPACE command. CREATE, ALTER and DROP append metadata updates to `out`
  * and write a reply, or write only an error reply. Committing the updates only starts the
  * change, so the reply is the keyspace id, with which the caller watches the metadata for
  * completion. ALTER is complete when every shard of the keyspace has its `settled` flag
  * set. LIST and INFO write only a reply. */
-void meta_command(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
-                  uint32_t n_args, struct meta_change *out, struct reply *reply);
-/* Stores the record `now` of a keyspace whose options were `old`, and places its shards
+void meta_eval_keyspace_command(const struct meta *m, const struct meta_observer *observer,
+                                const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                                struct reply *reply);
+/* Stores the record `updated` of a keyspace whose options were `old`, and places its shards
  * again if the options require that. */
-void meta_alter(const struct meta *m, const struct meta_judge *judge,
-                const struct meta_keyspace *old, const struct meta_keyspace *now,
-                struct meta_change *out);
+void meta_alter_keyspace(const struct meta *m, const struct meta_observer *observer,
+                         const struct meta_keyspace *old, const struct meta_keyspace *updated,
+                         struct meta_change *out);
 /* Creates a keyspace for `database` with the policy of keyspace `default`, unless the
  * database already has one. Replies with the keyspace id, or with an error. */
-void meta_database_make(const struct meta *m, const struct meta_judge *judge, uint32_t database,
-                        struct meta_change *out, struct reply *reply);
+void meta_create_database(const struct meta *m, const struct meta_observer *observer,
+                          uint32_t database, struct meta_change *out, struct reply *reply);
 /* Evaluates SWAPDB. Replies with the id of keyspace `default`, so that the caller can
  * wait for completion in the same way as after a KEYSPACE ALTER of that keyspace. For
  * MIRROR SWAPDB, `first` names the keyspace that must be in databases[0]; else it is empty. */
-void meta_database_swap(const struct meta *m, const uint32_t databases[2], struct bytes first,
-                        struct meta_change *out, struct reply *reply);
+void meta_swap_databases(const struct meta *m, const uint32_t databases[2], struct bytes first,
+                         struct meta_change *out, struct reply *reply);
 /* Appends to `out` the metadata updates that make the keyspace `old` active and create
  * its shards. The keyspace need not be in `m` yet. */
-void meta_activate(const struct meta *m, const struct meta_judge *judge,
-                   const struct meta_keyspace *old, struct meta_change *out);
+void meta_activate_keyspace(const struct meta *m, const struct meta_observer *observer,
+                            const struct meta_keyspace *old, struct meta_change *out);
 /* Returns the id of the keyspace whose shards must start refusing the keys of `k` before
  * `k` can be created or dropped. For a creation this is keyspace `default`, which holds
  * keys with the prefix of `k` until `k` exists. For a drop this is `k` itself. Returns 0
  * if `k` is not being created or dropped. */
-uint32_t meta_closes(const struct meta_keyspace *k);
+uint32_t meta_keyspace_to_close(const struct meta_keyspace *k);
 /* Returns whether shard `s` has reported that it now refuses the keys of keyspace `k`,
  * which is being created or dropped. Sets `keys` to the number of keys with the prefix of
  * `k` in that shard. */
-typedef bool meta_closed_fn(void *ctx, const struct meta_keyspace *k, const struct meta_shard *s,
-                            uint64_t *keys);
+typedef bool meta_shard_closed_fn(void *ctx, const struct meta_keyspace *k,
+                                  const struct meta_shard *s, uint64_t *keys);
 /* Completes the creation or drop of one keyspace, once all affected shards have reported
  * that they refuse its keys. The keyspace becomes active or is deleted, or its creation
  * fails because keys with its prefix exist. Returns true if updates were appended to
  * `out`. */
-bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_closed_fn *closed,
-                 void *ctx, struct meta_change *out);
+bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observer *observer,
+                                  meta_shard_closed_fn *closed, void *ctx, struct meta_change *out);
 /* Evaluates a request to join the cluster. On success, appends the metadata updates to
  * `out`, sets `id` and returns true. Otherwise returns false and writes the reason for
- * the joining server to `why`. A reason that begins with "ERR " is permanent. After any
+ * the joining server to `error_text`. A reason that begins with "ERR " is permanent. After any
  * other reason the joining server retries.
  *
  * If the same server process asks again because the reply was lost, the id is the same. A
@@ -516,52 +527,55 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_clos
  * acknowledgements given under that id are lost. Such a server gets a new id immediately
  * if the old id was only a learner of the meta shard. Otherwise the server must wait
  * until an operator runs SERVER REPLACE, unless it has --replace-lost. */
-bool meta_join(const struct meta *m, const struct meta_judge *judge,
-               const struct meta_joiner *joiner, struct meta_change *out, struct server_id *id,
-               struct buf *why);
+bool meta_eval_join(const struct meta *m, const struct meta_observer *observer,
+                    const struct meta_join_request *joiner, struct meta_change *out,
+                    struct server_id *id, struct buf *error_text);
 /* Ends the forming of a new cluster once it has all its servers, and its shards have
  * their replicas. Returns true if an update was appended to `out`. */
-bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
+bool meta_finish_forming(const struct meta *m, const struct meta_observer *observer,
                          struct meta_change *out);
 /* Evaluates SERVER REPLACE with a single name: allows the next server that joins under
  * that name to replace the unreachable member `old`. Appends any metadata update to `out`
  * and writes a reply. */
-void meta_await(const struct meta *m, const struct meta_judge *judge, const struct meta_server *old,
-                struct meta_change *out, struct reply *reply);
+void meta_allow_replacement(const struct meta *m, const struct meta_observer *observer,
+                            const struct meta_server *old, struct meta_change *out,
+                            struct reply *reply);
 /* Cancels the pending replacement of one server that has become reachable again with its
  * data. Returns true if an update was appended to `out`. */
-bool meta_returned(const struct meta *m, const struct meta_judge *judge, struct meta_change *out);
+bool meta_cancel_replacement(const struct meta *m, const struct meta_observer *observer,
+                             struct meta_change *out);
 /* Raises the cluster's feature level to the highest level that all members support. The
- * `speaks` callback returns the level that a server supports, or 0 if that is unknown.
+ * `supported_level` callback returns the level that a server supports, or 0 if that is unknown.
  * Returns true if an update was appended to `out`. */
-bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id), void *ctx,
-                struct meta_change *out);
+bool meta_raise_feature_level(const struct meta *m,
+                              uint32_t (*supported_level)(void *ctx, struct server_id id),
+                              void *ctx, struct meta_change *out);
 /* Updates the addresses and zone in the record of server `self`. Returns true if an
  * update was appended to `out`, and false if the record is current or missing. */
-bool meta_update_self(const struct meta *m, struct server_id self, struct bytes client,
-                      struct bytes peer, struct bytes zone, struct meta_change *out);
+bool meta_update_server_addresses(const struct meta *m, struct server_id self, struct bytes client,
+                                  struct bytes peer, struct bytes zone, struct meta_change *out);
 /* Updates the region in the record of server `self`, once the feature level allows that.
  * Returns true if an update was appended to `out`. */
-bool meta_update_region(const struct meta *m, struct server_id self, struct bytes region,
-                        struct meta_change *out);
-/* The planner's position, kept between calls of meta_plan(). A round is one pass of each
+bool meta_update_server_region(const struct meta *m, struct server_id self, struct bytes region,
+                               struct meta_change *out);
+/* The planner's position, kept between calls of meta_plan_placement(). A round is one pass of each
  * planning step over all shards. Zero this struct before the first call. */
 struct meta_planner {
-    /* A hash of all servers' health, and the value of meta.version_others, from when the
+    /* A hash of all servers' health, and the value of meta.version_non_shard, from when the
      * planner began its current round over all shards. If either changes, the round
      * starts over. */
-    uint64_t health, others;
+    uint64_t health_hash, version_non_shard;
     /* The metadata version (meta.version) when the planner began its current round over
      * all shards. */
     uint64_t version;
-    /* `step` is the planner's current pass: required membership changes, balancing moves
-     * or preferred leaders. `at` is the index of the next shard to examine, and `left` is
-     * the number of shards left in this pass. */
-    uint32_t step, at, left;
-    uint32_t looked; /* Number of shards that the last meta_plan() call examined. */
+    /* `pass` is the planner's current pass: required membership changes, balancing moves
+     * or preferred leaders. `next_shard` is the index of the next shard to examine, and
+     * `shards_left` is the number of shards left in this pass. */
+    uint32_t pass, next_shard, shards_left;
+    uint32_t n_examined; /* Number of shards that the last meta_plan_placement() call examined. */
     /* True if the planner's last round over all shards found no replica or leader to
      * move. */
-    bool rests;
+    bool is_idle;
 };
 /* Plans the next changes to the placement of replicas, in this order:
  *
@@ -579,87 +593,89 @@ struct meta_planner {
  * server. If the last pass over all shards found nothing and nothing has changed since,
  * the call returns immediately. Returns true if updates were appended to `out`. The
  * caller must commit and apply those updates before the next call. */
-bool meta_plan(const struct meta *m, const struct meta_judge *judge, struct meta_planner *planner,
-               struct meta_change *out);
+bool meta_plan_placement(const struct meta *m, const struct meta_observer *observer,
+                         struct meta_planner *planner, struct meta_change *out);
 /* Sets the shard's `settled` flag, after its leader reported that the Raft membership
  * matches the desired membership with this `version`. Returns true if an update was
  * appended to `out`. */
-bool meta_arrived(const struct meta *m, struct group_id group, uint64_t version,
-                  struct meta_change *out);
-/* Makes `lead` the shard's preferred leader at an operator's request, and exempts the
+bool meta_mark_shard_settled(const struct meta *m, struct group_id group, uint64_t version,
+                             struct meta_change *out);
+/* Makes `leader` the shard's preferred leader at an operator's request, and exempts the
  * shard from leader balancing. Returns true if an update was appended to `out`. */
-bool meta_prefer(const struct meta *m, struct group_id group, struct server_id lead,
-                 struct meta_change *out);
+bool meta_pin_leader(const struct meta *m, struct group_id group, struct server_id leader,
+                     struct meta_change *out);
 /* Starts a forced failover: raises the epoch of every shard of the keyspace, so that
- * replicas stop following their old leaders. `lead` becomes the preferred leader, if
+ * replicas stop following their old leaders. `leader` becomes the preferred leader, if
  * nonzero. Returns false and changes nothing if the keyspace does not exist, a shard has
- * no replica on `lead`, or all shards have exhausted their epoch numbers. */
-bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
-                struct meta_change *out);
+ * no replica on `leader`, or all shards have exhausted their epoch numbers. */
+bool meta_begin_forced_failover(const struct meta *m, uint32_t keyspace, struct server_id leader,
+                                struct meta_change *out);
 /* One replica's report of where its log ends, sent during a forced failover. */
-struct meta_fenced {
+struct meta_failover_report {
     struct server_id id;
     struct term last_term;
-    struct log_index last;
+    struct log_index last_index;
     bool needs_repair; /* The replica's log may lack entries that it acknowledged. */
 };
 /* Completes a forced failover by choosing the shard's leader for `epoch` from the log
  * positions in the `n` `reports`. The replica with the longest log wins. That holds even
  * for a replica that is about to leave the shard, because during a membership change that
  * replica may still be a voter. Returns true if an update was appended to `out`. */
-bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
-                 const struct meta_fenced *reports, uint32_t n, struct meta_change *out);
+bool meta_choose_failover_leader(const struct meta *m, struct group_id group, uint32_t epoch,
+                                 const struct meta_failover_report *reports, uint32_t n,
+                                 struct meta_change *out);
 /* Makes server `to` the single voter of every shard of a keyspace with FAILOVER manual.
  * Returns false and changes nothing if the keyspace does not have that option, a shard
  * has not started, or a shard has no replica on `to`. */
-bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
-                     struct meta_change *out);
+bool meta_move_single_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
+                            struct meta_change *out);
 /* Evaluates FAILOVER ... TO REGION: makes `region` the home region of the keyspace, and
  * also starts a forced failover if `force` is set. Appends the metadata updates to `out`
  * and writes a reply, or writes only an error reply. */
-void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32_t keyspace,
-                    struct bytes region, bool force, struct meta_change *out, struct reply *reply);
+void meta_move_home_region(const struct meta *m, const struct meta_observer *observer,
+                           uint32_t keyspace, struct bytes region, bool force,
+                           struct meta_change *out, struct reply *reply);
 /* Returns how many replicas must report in a forced failover to guarantee that no
  * acknowledged write is lost. */
-uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s);
+uint32_t meta_failover_reports_needed(const struct policy *policy, const struct meta_shard *s);
 /* Evaluates SERVER DRAIN, REMOVE, REPLACE or ACTIVATE. On success, appends the metadata
  * updates to `out` and writes a reply. On failure, writes only an error reply. */
-void meta_server_command(const struct meta *m, const struct meta_judge *judge,
-                         const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                         struct reply *reply);
+void meta_eval_server_command(const struct meta *m, const struct meta_observer *observer,
+                              const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                              struct reply *reply);
 /* Appends to `out` the metadata updates for `sennit recover`: a new cluster `id` whose
  * only server is `self`. The `epoch` callback returns the new epoch (the high bits of the
  * Raft term) for a shard, or 0 if `self` has no replica of the shard. Shards without a
  * replica are recreated empty. */
-void meta_recover(const struct meta *m, struct server_id self, struct cluster_id id,
-                  uint32_t (*epoch)(void *ctx, const struct meta_shard *shard), void *ctx,
-                  struct meta_change *out);
+void meta_recover_cluster(const struct meta *m, struct server_id self, struct cluster_id id,
+                          uint32_t (*epoch)(void *ctx, const struct meta_shard *shard), void *ctx,
+                          struct meta_change *out);
 /* Returns the number of shards of which server `id` holds, or may still hold, a replica.
  * Being a learner of the meta shard does not count. */
-uint32_t meta_held(const struct meta *m, struct server_id id);
+uint32_t meta_count_server_replicas(const struct meta *m, struct server_id id);
 /* Returns whether `id` belonged to a server that has been removed. Server ids are never
  * reused. */
-bool meta_was_removed(const struct meta *m, struct server_id id);
+bool meta_server_was_removed(const struct meta *m, struct server_id id);
 /* Returns the Raft acknowledgement and durability rules for a shard with the keyspace
  * options `policy` and `n_voters` voters. Pass a NULL `policy` for the meta shard, which
  * uses standard Raft rules. */
-struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters);
-/* Sets `next` to the configuration `now`, but with the quorum rules that the keyspace
+struct raft_rules meta_raft_rules(const struct policy *policy, uint32_t n_voters);
+/* Sets `next` to the configuration `current`, but with the quorum rules that the keyspace
  * options `policy` call for. Returns false, and leaves `next` alone, if the rules already
  * match. This lets a new ACK option take effect without waiting for new voters to catch
  * up. */
-bool meta_next_rules(const struct policy *policy, const struct raft_members *now,
-                     struct raft_config *next);
+bool meta_next_quorum_rules(const struct policy *policy, const struct raft_members *current,
+                            struct raft_config *next);
 /* Callbacks through which a shard's leader reports the replication progress of the
  * members. */
-struct meta_seen {
-    bool (*caught_up)(void *ctx, struct server_id id);
+struct meta_member_progress {
+    bool (*is_caught_up)(void *ctx, struct server_id id);
     /* Returns whether server `id` is a new member of the shard that is still receiving
      * the shard's initial data. */
-    bool (*filling)(void *ctx, struct server_id id);
+    bool (*is_copying_data)(void *ctx, struct server_id id);
     void *ctx;
 };
-/* Sets `next` to the next Raft configuration on the way from the current membership `now`
+/* Sets `next` to the next Raft configuration on the way from the current membership `current`
  * to the desired membership `target`. Returns false if no change is needed, or if the
  * next change must wait, for example for a member to catch up.
  *
@@ -668,10 +684,10 @@ struct meta_seen {
  * shard with a single voter, no member leaves before the new members have their data. The
  * quorum rules, which `policy` determines, change together with the voters, or separately
  * if the voters cannot or need not change. */
-bool meta_next_config(const struct meta_target *target, const struct policy *policy,
-                      const struct raft_members *now, const struct meta_seen *seen,
-                      struct raft_config *next);
-/* Returns whether the Raft membership `now` has the members and version of the desired
+bool meta_next_raft_config(const struct meta_target *target, const struct policy *policy,
+                           const struct raft_members *current,
+                           const struct meta_member_progress *progress, struct raft_config *next);
+/* Returns whether the Raft membership `current` has the members and version of the desired
  * membership `target`, and the quorum rules that `policy` calls for. */
-bool meta_config_is(const struct meta_target *target, const struct policy *policy,
-                    const struct raft_members *now);
+bool meta_config_matches_target(const struct meta_target *target, const struct policy *policy,
+                                const struct raft_members *current);

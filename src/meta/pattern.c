@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides which shards can contain a match of a KEYS or SCAN pattern. This file applies
- * the key routing rules of meta_route() to the text before the pattern's first
+ * the key routing rules of meta_shard_for_key() to the text before the pattern's first
  * wildcard. */
 #include "meta/pattern.h"
 
@@ -8,7 +8,7 @@
 
 #include "base/hash.h"
 
-static struct bytes prefix_of(const struct key_pattern *pattern)
+static struct bytes literal_prefix(const struct key_pattern *pattern)
 {
     return (struct bytes){pattern->prefix, pattern->prefix_len};
 }
@@ -34,13 +34,13 @@ void key_pattern_parse(struct key_pattern *out, struct bytes glob)
         out->prefix[out->prefix_len++] = glob.at[i++];
     }
     out->is_literal = i == glob.len;
-    out->has_slot = out->is_literal || has_hash_tag(prefix_of(out));
-    out->slot = out->has_slot ? key_slot(prefix_of(out)) : 0;
+    out->has_slot = out->is_literal || has_hash_tag(literal_prefix(out));
+    out->slot = out->has_slot ? key_slot(literal_prefix(out)) : 0;
 }
 
 /* Returns whether `prefix`, without a leading '{', is the beginning of the keyspace name
  * `name`. A key that starts with `prefix` could then belong to that keyspace. */
-static bool may_complete_name(struct bytes prefix, const struct meta_text *name)
+static bool is_prefix_of_keyspace_name(struct bytes prefix, const struct meta_text *name)
 {
     const size_t brace = prefix.len > 0 && prefix.at[0] == '{';
     const size_t len = prefix.len - brace;
@@ -53,10 +53,10 @@ bool key_pattern_may_match(const struct key_pattern *pattern, const struct meta 
 {
     const struct meta_keyspace *k = meta_keyspace(m, shard->keyspace);
 
-    if (k == NULL || meta_database_of(m, k) != database) return false;
+    if (k == NULL || meta_keyspace_database(m, k) != database) return false;
     if (pattern->has_slot &&
         (pattern->slot < shard->slot_first || pattern->slot > shard->slot_last))
         return false;
-    if (meta_keyspace_of(m, database, prefix_of(pattern)) == k) return true;
-    return !pattern->is_literal && may_complete_name(prefix_of(pattern), &k->name);
+    if (meta_keyspace_for_key(m, database, literal_prefix(pattern)) == k) return true;
+    return !pattern->is_literal && is_prefix_of_keyspace_name(literal_prefix(pattern), &k->name);
 }

@@ -39,66 +39,66 @@
 #include "meta/meta.h"
 
 /* The placement state of one region (place_region.h). */
-struct place_region {
+struct placement_region {
     struct bytes name;
     /* The numbers of servers that are active, and that are not being removed. */
-    uint32_t active, staying;
+    uint32_t n_active, n_staying;
     /* The remaining fields describe the shard that is being placed. */
     uint32_t quota; /* The most replicas that the region may have. */
-    bool votes;     /* True if the region's replicas may be voters. */
+    bool may_vote;  /* True if the region's replicas may be voters. */
     uint32_t rank;  /* The region with the lowest rank should have the leader. */
     /* The planned numbers of replicas and of voters, and the previous number of voters. */
-    uint32_t members, voters, voters_were;
+    uint32_t n_members, n_voters, n_voters_before;
     /* The servers that could be voters if there were no quota, and how many of them are
      * reachable and are voters already. */
-    struct place_candidates {
+    struct placement_candidates {
         uint32_t all, alive, voters;
     } candidates;
 };
 
-struct place_server {
+struct placement_server {
     const struct meta_server *server;
-    struct place_region *region;
+    struct placement_region *region;
     bool active, alive, lost;
     /* True if the server's clock is wrong. Such a server is chosen as a shard's leader
      * only if no other server can lead. */
-    bool unfit;
+    bool has_bad_clock;
     /* True if the server is the designated replacement of a draining member of the shard
      * that is being placed. */
-    bool named;
-    bool leader;       /* True if the server is known to lead the shard that is being placed. */
-    uint32_t replicas; /* Number of replicas on the server, excluding the meta shard. */
-    uint32_t leads;    /* Number of shards that have this server as preferred leader. */
+    bool is_successor;
+    bool is_leader;      /* True if the server is known to lead the shard that is being placed. */
+    uint32_t n_replicas; /* Number of replicas on the server, excluding the meta shard. */
+    uint32_t n_leaderships; /* Number of shards that have this server as preferred leader. */
     /* The server's zone, as an index into place.zones. A server without a configured zone
      * counts as a zone of its own. */
     uint32_t zone;
-    /* The server's previous (`was`) and planned (`is`) role, an enum place_role, in the
-     * shard that is being placed. */
-    uint8_t was, is;
+    /* The server's previous (`old_role`) and planned (`new_role`) role, an enum placement_role, in
+     * the shard that is being placed. */
+    uint8_t old_role, new_role;
 };
 
-/* The previous (`was`) and planned (`is`) number of voters that one zone has in the shard
- * that is being placed. */
-struct place_zone {
-    uint32_t was, is;
+/* The previous (`old_voters`) and planned (`new_voters`) number of voters that one zone has in the
+ * shard that is being placed. */
+struct placement_zone {
+    uint32_t old_voters, new_voters;
 };
 
-struct place {
+struct placement {
     struct mem *mem;
-    const struct meta_judge *judge;
+    const struct meta_observer *observer;
     /* The placement state of each server, sorted by server id. */
-    struct place_server *servers;
-    /* The voter counts of each zone, indexed by place_server.zone. The array has
+    struct placement_server *servers;
+    /* The voter counts of each zone, indexed by placement_server.zone. The array has
      * n_servers entries. */
-    struct place_zone *zones;
+    struct placement_zone *zones;
     uint32_t n_servers;
     /* The regions, in the order of their oldest servers. The array has space for n_servers
      * entries. */
-    struct place_region *regions;
+    struct placement_region *regions;
     uint32_t n_regions;
     /* The main region of a cluster with two regions, or NULL. `favored` is the same region
      * if it should have the majority of the shard that is being placed, or else NULL. */
-    const struct place_region *main_region, *favored;
+    const struct placement_region *main_region, *favored;
     uint32_t majority; /* The size of that majority. */
     bool has_quotas;   /* True if the shard that is being placed has REGIONS. */
     /* The most servers that a list in a shard's record may have at this feature level. */
@@ -106,56 +106,59 @@ struct place {
     struct meta_region_bugs bugs;
     /* The previous and planned number of zones with voters of the shard that is being
      * placed. */
-    uint32_t zones_were, zones_are;
+    uint32_t old_voter_zones, new_voter_zones;
     /* True if the shard that is being placed keeps its replicas on lost (long
      * unreachable) servers. That applies to MODE multi, and when a replacement would
      * reduce the zones with voters or could not be committed. */
     bool keep_lost;
-    bool begins; /* True if the shard that is being placed is new. */
+    bool is_new_shard; /* True if the shard that is being placed is new. */
     /* The fewest replicas that a live, active server had when the planning began. */
     uint32_t fewest_replicas;
 };
 
-struct place_options {
+struct placement_options {
     uint32_t replicas, learners;
     const struct policy *regions; /* The policy if it has REGIONS, or else NULL. */
-    bool one_voter;               /* True for FAILOVER manual: a single voter, without elections. */
-    bool sites;
+    bool single_voter;            /* True for FAILOVER manual: a single voter, without elections. */
+    bool is_multi;
     /* True for MODE paxos. Such a shard makes one membership change at a time. During the
      * change, meta_shard.old lists all previous voters, including those that stay. */
-    bool accepts;
+    bool is_paxos;
 };
 /* Returns the placement options that a keyspace's policy implies. The result may point to `policy`. */
-struct place_options place_options_of(const struct policy *policy);
+struct placement_options placement_options_for_policy(const struct policy *policy);
 
 /* Returns the working state for placing replicas, with the health and replica count of
- * each server. `judge` reports the servers' health and must stay valid as long as the
- * result is used. If `judge` is NULL, all servers count as alive. */
-struct place place_new(const struct meta *m, const struct meta_judge *judge);
+ * each server. `observer` reports the servers' health and must stay valid as long as the
+ * result is used. If `observer` is NULL, all servers count as alive. */
+struct placement placement_new(const struct meta *m, const struct meta_observer *observer);
 /* Frees the memory of a placement state. */
-void place_free(struct place *p);
+void placement_free(struct placement *p);
 /* Makes the required changes to the desired voters and learners in `s`, and returns
  * whether they changed. If s->founder is 0, the shard is new. A new shard may get
  * unreachable servers as a minority of its voters. Its founder, which starts the first
  * election, is the reachable voter that leads the fewest shards. */
-bool place_shard(struct place *p, const struct place_options *options, struct meta_shard *s);
-/* Returns true only if place_shard() would not change `s`. This test and the next take no
- * time for each server, and recognize the shards of an ordinary healthy cluster. */
-bool place_is_complete(const struct place *p, const struct place_options *options,
-                       const struct meta_shard *s);
-/* Returns true only if place_improve() would not change `s`. */
-bool place_is_balanced(const struct place *p, const struct place_options *options,
-                       const struct meta_shard *s);
+bool placement_choose_members(struct placement *p, const struct placement_options *options,
+                              struct meta_shard *s);
+/* Returns true only if placement_choose_members() would not change `s`. This test and the next take
+ * no time for each server, and recognize the shards of an ordinary healthy cluster. */
+bool placement_is_complete(const struct placement *p, const struct placement_options *options,
+                           const struct meta_shard *s);
+/* Returns true only if placement_rebalance_shard() would not change `s`. */
+bool placement_is_balanced(const struct placement *p, const struct placement_options *options,
+                           const struct meta_shard *s);
 /* Moves one replica in the shard record `s` to another server, if that improves the
  * spread over regions, zones or servers. Returns whether `s` changed. Never moves the single voter
  * of a FAILOVER manual keyspace. */
-bool place_improve(struct place *p, const struct place_options *options, struct meta_shard *s);
+bool placement_rebalance_shard(struct placement *p, const struct placement_options *options,
+                               struct meta_shard *s);
 /* Chooses a new preferred leader for shard `s` if the present one is not a voter or is
  * draining. Also does so if another voter is in a region of lower rank, or leads at least
  * two shards fewer, unless an operator chose that leader. Returns whether the preferred leader
  * changed. */
-bool place_lead(struct place *p, const struct place_options *options, struct meta_shard *s);
+bool placement_choose_leader(struct placement *p, const struct placement_options *options,
+                             struct meta_shard *s);
 /* Returns the number of voters that a shard with `replicas` replicas gets when `servers`
- * servers are available. `sites` is true if every replica is a voter, as in MODE
+ * servers are available. `all_vote` is true if every replica is a voter, as in MODE
  * multi. */
-uint32_t place_voters(uint32_t servers, uint32_t replicas, bool sites);
+uint32_t placement_voter_count(uint32_t servers, uint32_t replicas, bool all_vote);

@@ -29,31 +29,33 @@
 #include "meta/place.h"
 
 /* Assigns each server of `p` to an element of p->regions, and finds the main region. */
-void place_regions_find(struct place *p, const struct meta *m);
+void placement_find_regions(struct placement *p, const struct meta *m);
 /* Sets the quota and rank of each region for placing a shard with these options. */
-void place_regions_begin(struct place *p, const struct place_options *options);
+void placement_set_region_quotas(struct placement *p, const struct placement_options *options);
 /* Returns whether the quota of the region of `s` allows one more voter, or learner. */
-bool place_region_takes(const struct place *p, const struct place_server *s, bool voter);
+bool placement_region_has_quota(const struct placement *p, const struct placement_server *s,
+                                bool voter);
 /* Returns whether an optional move may give the role of `from` to `to`. `to_is_member`
  * says whether `to` is a learner, so that the two servers only exchange their roles. */
-bool place_region_allows_move(const struct place *p, const struct place_server *from,
-                              const struct place_server *to, bool moves_voter, bool to_is_member);
+bool placement_regions_allow_move(const struct placement *p, const struct placement_server *from,
+                                  const struct placement_server *to, bool moves_voter,
+                                  bool to_is_member);
 /* Returns how many voters the quotas allow, including stand-ins. Sets `alive` to the
  * number of those voters that can be reachable servers. The caller must have counted the
  * candidates in p->regions. */
-uint32_t place_regions_seats(const struct place *p, uint32_t *alive);
+uint32_t placement_voters_within_quotas(const struct placement *p, uint32_t *alive);
 /* Returns how much one more voter in the region of `s` would add to the skew. */
-uint32_t place_region_cost(const struct place *p, const struct place_server *s);
+uint32_t placement_skew_cost(const struct placement *p, const struct placement_server *s);
 /* Returns the skew of the shard's previous voters, or of its planned voters. */
-uint32_t place_regions_skew(const struct place *p, bool previous);
+uint32_t placement_region_skew(const struct placement *p, bool previous);
 /* Returns by how much moving a vote from `from` to `to` would reduce the skew. */
-int32_t place_region_gain(const struct place *p, const struct place_server *from,
-                          const struct place_server *to);
+int32_t placement_skew_reduction(const struct placement *p, const struct placement_server *from,
+                                 const struct placement_server *to);
 /* Returns the number of voters of the meta shard. That is 5 if the active servers allow
  * the intended spread of 5 voters, and otherwise 3. */
-uint32_t place_meta_voters(const struct place *p);
+uint32_t placement_meta_voter_count(const struct placement *p);
 /* Returns the number of active servers in `region`. */
-uint32_t place_region_servers(const struct meta *m, struct bytes region);
+uint32_t placement_count_region_servers(const struct meta *m, struct bytes region);
 /* Returns whether new shards can be placed, which needs an active server in the home
  * region if the keyspace has REGIONS. */
-bool place_has_home(const struct meta *m, const struct policy *policy);
+bool placement_has_home_server(const struct meta *m, const struct policy *policy);

@@ -10,7 +10,7 @@
 /* Maximum number of bytes of client input that an error repeats. */
 enum { OPTION_TEXT_MAX = 64 };
 
-enum option {
+enum keyspace_option {
     OPTION_MODE,
     OPTION_REPLICAS,
     OPTION_LEARNERS,
@@ -35,7 +35,7 @@ enum option {
 #define IN(mode) (1u << MODE_##mode)
 /* `help` is printed in docs/reference/keyspace-options.md; after a change, run
  * tools/reference.sh. */
-static const struct policy_option options[OPTION_END] = {
+static const struct policy_option option_table[OPTION_END] = {
     [OPTION_MODE] = {"MODE", UINT8_MAX, "",
                      "How the keyspace is replicated. KEYSPACE CREATE requires this option.\n\n"
                      "KEYSPACE ALTER can change the mode only between `raft` and `primary`. "
@@ -201,7 +201,7 @@ static_assert(sizeof conflict_names / sizeof *conflict_names == CONFLICT_END, ""
 
 const struct policy_option *policy_option_at(uint32_t i)
 {
-    return i < OPTION_END ? &options[i] : NULL;
+    return i < OPTION_END ? &option_table[i] : NULL;
 }
 
 const char *policy_mode_name(enum policy_mode mode)
@@ -280,14 +280,14 @@ struct policy policy_default(enum policy_mode mode)
  * paused or partitioned leader can have stale data without knowing, and the MAXLAG option
  * limits the staleness of the leader's replies too. So with MAXLAG, the leader needs a
  * lease. */
-enum policy_read policy_read_at_leader(const struct policy *p)
+enum policy_read policy_leader_read_level(const struct policy *p)
 {
     return p->read == READ_ANY && p->maxlag_ms > 0 ? READ_LEASE : p->read;
 }
 
 /* ---- parsing ---- */
 
-static int shown(struct bytes b)
+static int printable_len(struct bytes b)
 {
     return (int)(b.len < OPTION_TEXT_MAX ? b.len : OPTION_TEXT_MAX);
 }
@@ -300,8 +300,8 @@ static uint8_t name_index(const char *const *names, uint8_t n_names, struct byte
     return 0;
 }
 
-static bool take_name(enum option o, const char *const *names, uint8_t n_names, struct bytes value,
-                      uint8_t *out, struct buf *why)
+static bool parse_enum_option(enum keyspace_option o, const char *const *names, uint8_t n_names,
+                              struct bytes value, uint8_t *out, struct buf *error_text)
 {
     const uint8_t i = name_index(names, n_names, value);
 
@@ -309,38 +309,39 @@ static bool take_name(enum option o, const char *const *names, uint8_t n_names, 
         *out = i;
         return true;
     }
-    buf_putf(why, "BADPOLICY %s '%.*s' is not known; use", options[o].name, shown(value),
-             (const char *)value.at);
+    buf_putf(error_text, "BADPOLICY %s '%.*s' is not known; use", option_table[o].name,
+             printable_len(value), (const char *)value.at);
     for (uint8_t k = 1; k < n_names; k++)
-        buf_putf(why, "%s %s", k == 1 ? "" : k + 1 == n_names ? " or" : ",", names[k]);
+        buf_putf(error_text, "%s %s", k == 1 ? "" : k + 1 == n_names ? " or" : ",", names[k]);
     return false;
 }
 
-static bool take_yes_or_no(enum option o, struct bytes value, bool *out, struct buf *why)
+static bool parse_yes_no_option(enum keyspace_option o, struct bytes value, bool *out,
+                                struct buf *error_text)
 {
     uint8_t name = 0;
 
-    if (!take_name(o, boolean_names, 3, value, &name, why)) return false;
+    if (!parse_enum_option(o, boolean_names, 3, value, &name, error_text)) return false;
     *out = name == 2;
     return true;
 }
 
-static bool take_number(enum option o, int64_t least, int64_t most, struct bytes value,
-                        int64_t *out, struct buf *why)
+static bool parse_number_option(enum keyspace_option o, int64_t min, int64_t max,
+                                struct bytes value, int64_t *out, struct buf *error_text)
 {
     int64_t v;
 
-    if (parse_i64(value, &v) && v >= least && v <= most) {
+    if (parse_i64(value, &v) && v >= min && v <= max) {
         *out = v;
         return true;
     }
-    buf_putf(why, "BADPOLICY %s '%.*s' is not a number %sfrom %lld to %lld", options[o].name,
-             shown(value), (const char *)value.at, o == OPTION_MAXLAG ? "of milliseconds " : "",
-             (long long)least, (long long)most);
+    buf_putf(error_text, "BADPOLICY %s '%.*s' is not a number %sfrom %lld to %lld",
+             option_table[o].name, printable_len(value), (const char *)value.at,
+             o == OPTION_MAXLAG ? "of milliseconds " : "", (long long)min, (long long)max);
     return false;
 }
 
-static bool take_ack(struct policy *p, struct bytes value, struct buf *why)
+static bool parse_ack_option(struct policy *p, struct bytes value, struct buf *error_text)
 {
     int64_t v;
 
@@ -351,35 +352,35 @@ static bool take_ack(struct policy *p, struct bytes value, struct buf *why)
     } else if (parse_i64(value, &v) && v >= 1 && v < POLICY_REPLICAS_MAX) {
         p->ack = (uint8_t)v;
     } else {
-        buf_putf(why, "BADPOLICY ACK '%.*s' is not async, all or a number from 1 to %d",
-                 shown(value), (const char *)value.at, POLICY_REPLICAS_MAX - 1);
+        buf_putf(error_text, "BADPOLICY ACK '%.*s' is not async, all or a number from 1 to %d",
+                 printable_len(value), (const char *)value.at, POLICY_REPLICAS_MAX - 1);
         return false;
     }
     return true;
 }
 
-static bool take_evict(struct policy *p, struct bytes value, struct buf *why)
+static bool parse_evict_option(struct policy *p, struct bytes value, struct buf *error_text)
 {
     if (policy_evict_parse(value, &p->evict)) return true;
-    buf_putf(why, "BADPOLICY EVICT '%.*s' is not known; use none", shown(value),
+    buf_putf(error_text, "BADPOLICY EVICT '%.*s' is not known; use none", printable_len(value),
              (const char *)value.at);
     for (int i = 1; i < EVICT_END; i++)
-        buf_putf(why, "%s %s", i + 1 == EVICT_END ? " or" : ",", evict_names[i].name);
+        buf_putf(error_text, "%s %s", i + 1 == EVICT_END ? " or" : ",", evict_names[i].name);
     return false;
 }
 
-static bool take_maxmemory(struct policy *p, struct bytes value, struct buf *why)
+static bool parse_maxmemory_option(struct policy *p, struct bytes value, struct buf *error_text)
 {
     if (parse_size(value, &p->maxmemory_bytes)) return true;
-    buf_putf(why, "BADPOLICY MAXMEMORY '%.*s' is not a size such as 0, 64mb or 2gb", shown(value),
-             (const char *)value.at);
+    buf_putf(error_text, "BADPOLICY MAXMEMORY '%.*s' is not a size such as 0, 64mb or 2gb",
+             printable_len(value), (const char *)value.at);
     return false;
 }
 
-static bool take_script(struct policy *p, struct bytes value, struct buf *why)
+static bool parse_script_option(struct policy *p, struct bytes value, struct buf *error_text)
 {
     if (value.len > MERGE_TEXT_MAX) {
-        buf_putf(why, "BADPOLICY SCRIPT has %zu bytes; at most %d are allowed", value.len,
+        buf_putf(error_text, "BADPOLICY SCRIPT has %zu bytes; at most %d are allowed", value.len,
                  MERGE_TEXT_MAX);
         return false;
     }
@@ -387,63 +388,68 @@ static bool take_script(struct policy *p, struct bytes value, struct buf *why)
     return true;
 }
 
-/* Parses one option into `p`. MODE is skipped, because take_mode() has already used that
+/* Parses one option into `p`. MODE is skipped, because parse_mode_option() has already used that
  * option to set the defaults of the other options. */
-static bool take_option(struct policy *p, enum option o, struct bytes value, struct buf *why)
+static bool parse_option_value(struct policy *p, enum keyspace_option o, struct bytes value,
+                               struct buf *error_text)
 {
     int64_t n = 0;
     uint8_t name = 0;
 
     switch (o) {
     case OPTION_REPLICAS:
-        if (!take_number(o, 1, POLICY_REPLICAS_MAX, value, &n, why)) return false;
+        if (!parse_number_option(o, 1, POLICY_REPLICAS_MAX, value, &n, error_text)) return false;
         p->replicas = (uint8_t)n;
         return true;
     case OPTION_LEARNERS:
-        if (!take_number(o, 0, POLICY_LEARNERS_MAX, value, &n, why)) return false;
+        if (!parse_number_option(o, 0, POLICY_LEARNERS_MAX, value, &n, error_text)) return false;
         p->learners = (uint8_t)n;
         return true;
-    case OPTION_REGIONS: return regions_parse(p, value, why);
+    case OPTION_REGIONS: return regions_parse(p, value, error_text);
     case OPTION_SURVIVE:
-        if (!take_name(o, survive_names, SURVIVE_END + 2, value, &name, why)) return false;
+        if (!parse_enum_option(o, survive_names, SURVIVE_END + 2, value, &name, error_text))
+            return false;
         /* `none` assigns the same roles as `zone`, but accepts any replica counts. */
         p->survive = name == SURVIVE_REGION + 1 ? SURVIVE_REGION : SURVIVE_ZONE;
         return true;
     case OPTION_SHARDS:
-        if (!take_number(o, 1, POLICY_SHARDS_MAX, value, &n, why)) return false;
+        if (!parse_number_option(o, 1, POLICY_SHARDS_MAX, value, &n, error_text)) return false;
         p->shards = (uint16_t)n;
         return true;
     case OPTION_DATABASE:
-        if (!take_number(o, 0, N_DATABASES - 1, value, &n, why)) return false;
-        p->numbered = true;
+        if (!parse_number_option(o, 0, N_DATABASES - 1, value, &n, error_text)) return false;
+        p->is_numbered_db = true;
         p->database = (uint8_t)n;
         return true;
     case OPTION_MAXLAG:
-        if (!take_number(o, 0, POLICY_MAXLAG_MAX, value, &n, why)) return false;
+        if (!parse_number_option(o, 0, POLICY_MAXLAG_MAX, value, &n, error_text)) return false;
         p->maxlag_ms = (uint64_t)n;
         return true;
     case OPTION_DURABILITY:
-        if (!take_name(o, durability_names, DURABILITY_END, value, &name, why)) return false;
+        if (!parse_enum_option(o, durability_names, DURABILITY_END, value, &name, error_text))
+            return false;
         p->durability = (enum policy_durability)name;
         return true;
     case OPTION_FAILOVER:
-        if (!take_name(o, failover_names, FAILOVER_END, value, &name, why)) return false;
+        if (!parse_enum_option(o, failover_names, FAILOVER_END, value, &name, error_text))
+            return false;
         p->failover = (enum policy_failover)name;
         return true;
     case OPTION_READ:
-        if (!take_name(o, read_names, READ_END, value, &name, why)) return false;
+        if (!parse_enum_option(o, read_names, READ_END, value, &name, error_text)) return false;
         p->read = (enum policy_read)name;
         return true;
-    case OPTION_ACK: return take_ack(p, value, why);
-    case OPTION_MAXMEMORY: return take_maxmemory(p, value, why);
-    case OPTION_EVICT: return take_evict(p, value, why);
-    case OPTION_MIRROR: return take_yes_or_no(o, value, &p->mirror, why);
+    case OPTION_ACK: return parse_ack_option(p, value, error_text);
+    case OPTION_MAXMEMORY: return parse_maxmemory_option(p, value, error_text);
+    case OPTION_EVICT: return parse_evict_option(p, value, error_text);
+    case OPTION_MIRROR: return parse_yes_no_option(o, value, &p->mirror, error_text);
     case OPTION_CONFLICT:
-        if (!take_name(o, conflict_names, CONFLICT_END, value, &name, why)) return false;
+        if (!parse_enum_option(o, conflict_names, CONFLICT_END, value, &name, error_text))
+            return false;
         p->conflict = (enum policy_conflict)name;
         return true;
-    case OPTION_STRICT: return take_yes_or_no(o, value, &p->strict, why);
-    case OPTION_SCRIPT: return take_script(p, value, why);
+    case OPTION_STRICT: return parse_yes_no_option(o, value, &p->strict, error_text);
+    case OPTION_SCRIPT: return parse_script_option(p, value, error_text);
     case OPTION_MODE: return true;
     case OPTION_END: break;
     }
@@ -453,21 +459,23 @@ static bool take_option(struct policy *p, enum option o, struct bytes value, str
 
 /* Returns whether each replica in this mode has its own independent log. A keyspace
  * cannot be altered to or from such a mode. */
-static bool has_no_leader(enum policy_mode mode)
+static bool is_leaderless_mode(enum policy_mode mode)
 {
     return mode == MODE_PAXOS || mode == MODE_MULTI;
 }
 
-static bool take_mode(struct policy *p, bool create, struct bytes value, struct buf *why)
+static bool parse_mode_option(struct policy *p, bool create, struct bytes value,
+                              struct buf *error_text)
 {
     uint8_t name = 0;
 
-    if (!take_name(OPTION_MODE, mode_names, MODE_END, value, &name, why)) return false;
+    if (!parse_enum_option(OPTION_MODE, mode_names, MODE_END, value, &name, error_text))
+        return false;
 
     const enum policy_mode mode = (enum policy_mode)name;
     if (!create && mode == p->mode) return true;
-    if (!create && (has_no_leader(mode) || has_no_leader(p->mode))) {
-        buf_putf(why,
+    if (!create && (is_leaderless_mode(mode) || is_leaderless_mode(p->mode))) {
+        buf_putf(error_text,
                  "BADPOLICY MODE can't be altered from %s to %s; create another "
                  "keyspace and copy the keys",
                  mode_names[p->mode], mode_names[mode]);
@@ -485,7 +493,7 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
     memcpy(p->regions, old.regions, sizeof p->regions);
     p->survive = old.survive;
     p->shards = old.shards;
-    p->numbered = old.numbered;
+    p->is_numbered_db = old.is_numbered_db;
     p->database = old.database;
     p->maxmemory_bytes = old.maxmemory_bytes;
     p->evict = old.evict;
@@ -493,35 +501,36 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
     return true;
 }
 
-static enum option option_named(struct bytes name)
+static enum keyspace_option find_option_by_name(struct bytes name)
 {
-    for (enum option o = OPTION_MODE; o < OPTION_END; o++)
-        if (bytes_equal_nocase(name, options[o].name)) return o;
+    for (enum keyspace_option o = OPTION_MODE; o < OPTION_END; o++)
+        if (bytes_equal_nocase(name, option_table[o].name)) return o;
     return OPTION_END;
 }
 
-/* Stores each option's value in `values` and sets the option's bit in `given`. Returns
+/* Stores each option's value in `values` and sets the option's bit in `provided`. Returns
  * false for an unknown or repeated option, or a missing value. */
-static bool sort_out(const struct bytes *args, uint32_t n_args, struct bytes values[OPTION_END],
-                     uint32_t *given, struct buf *why)
+static bool collect_option_values(const struct bytes *args, uint32_t n_args,
+                                  struct bytes values[OPTION_END], uint32_t *provided,
+                                  struct buf *error_text)
 {
     for (uint32_t i = 0; i < n_args; i += 2) {
-        const enum option o = option_named(args[i]);
+        const enum keyspace_option o = find_option_by_name(args[i]);
 
         if (o == OPTION_END) {
-            buf_putf(why, "BADPOLICY the option '%.*s' is not known", shown(args[i]),
+            buf_putf(error_text, "BADPOLICY the option '%.*s' is not known", printable_len(args[i]),
                      (const char *)args[i].at);
             return false;
         }
         if (i + 1 == n_args) {
-            buf_putf(why, "BADPOLICY %s requires a value", options[o].name);
+            buf_putf(error_text, "BADPOLICY %s requires a value", option_table[o].name);
             return false;
         }
-        if (*given & 1u << o) {
-            buf_putf(why, "BADPOLICY %s is given twice", options[o].name);
+        if (*provided & 1u << o) {
+            buf_putf(error_text, "BADPOLICY %s is given twice", option_table[o].name);
             return false;
         }
-        *given |= 1u << o;
+        *provided |= 1u << o;
         values[o] = args[i + 1];
     }
     return true;
@@ -530,105 +539,107 @@ static bool sort_out(const struct bytes *args, uint32_t n_args, struct bytes val
 /* Returns the largest number of followers whose acknowledgements the ACK option can wait
  * for when all replicas exist. These are the other voters, or the learners if there is a
  * single voter. */
-static uint32_t followers_of(const struct policy *p)
+static uint32_t max_acking_followers(const struct policy *p)
 {
     const uint32_t voters = p->failover == FAILOVER_MANUAL
                                 ? 1
-                                : place_voters(p->replicas, p->replicas, false);
+                                : placement_voter_count(p->replicas, p->replicas, false);
 
     if (voters > 1) return voters - 1;
     return p->replicas + (p->n_regions > 0 ? p->learners : 0u) - 1u;
 }
 
-static bool ack_fits(const struct policy *p, struct buf *why)
+static bool check_ack_option(const struct policy *p, struct buf *error_text)
 {
     struct policy enough = *p;
 
-    if (p->ack == ACK_ALL || p->ack <= followers_of(p)) return true;
+    if (p->ack == ACK_ALL || p->ack <= max_acking_followers(p)) return true;
     if (p->n_regions > 0) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY ACK %u needs %u followers, but with home region '%s' only %u "
                  "count; lower ACK or change REGIONS",
-                 p->ack, p->ack, p->regions[0].name, followers_of(p));
+                 p->ack, p->ack, p->regions[0].name, max_acking_followers(p));
         return false;
     }
-    while (followers_of(&enough) < p->ack)
+    while (max_acking_followers(&enough) < p->ack)
         enough.replicas++;
-    buf_putf(why, "BADPOLICY ACK %u needs REPLICAS %u, and REPLICAS is %u%s", p->ack,
+    buf_putf(error_text, "BADPOLICY ACK %u needs REPLICAS %u, and REPLICAS is %u%s", p->ack,
              enough.replicas, p->replicas,
              p->ack < p->replicas ? ", including one learner, which ACK does not count" : "");
     return false;
 }
 
-static bool script_fits(const struct policy *p, struct buf *why)
+static bool check_script_option(const struct policy *p, struct buf *error_text)
 {
     if ((p->conflict == CONFLICT_MERGE) == (p->script.len > 0)) return true;
     if (p->conflict == CONFLICT_MERGE)
-        buf_putf(why, "BADPOLICY CONFLICT merge requires SCRIPT, the Lua source of the "
-                      "merge function");
+        buf_putf(error_text, "BADPOLICY CONFLICT merge requires SCRIPT, the Lua source of the "
+                             "merge function");
     else
-        buf_putf(why, "BADPOLICY SCRIPT requires CONFLICT merge");
+        buf_putf(error_text, "BADPOLICY SCRIPT requires CONFLICT merge");
     return false;
 }
 
-bool policy_is_consistent(const struct policy *p, struct buf *why)
+bool policy_is_consistent(const struct policy *p, struct buf *error_text)
 {
-    if (has_no_leader(p->mode) && (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
-        buf_putf(why,
+    if (is_leaderless_mode(p->mode) && (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
+        buf_putf(error_text,
                  "BADPOLICY %s requires MODE primary or raft; in MODE %s, limit the data "
                  "with TTLs",
                  p->evict != EVICT_NONE ? "EVICT" : "MAXMEMORY", mode_names[p->mode]);
         return false;
     }
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
-        buf_putf(why, "BADPOLICY READ linearizable requires MODE raft");
+        buf_putf(error_text, "BADPOLICY READ linearizable requires MODE raft");
         return false;
     }
     if (p->maxlag_ms > 0 && p->read != READ_ANY) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY MAXLAG requires READ any, but READ is %s; use READ any or "
                  "MAXLAG 0",
                  read_names[p->read]);
         return false;
     }
-    return regions_are_consistent(p, why) && ack_fits(p, why) && script_fits(p, why);
+    return regions_are_consistent(p, error_text) && check_ack_option(p, error_text) &&
+           check_script_option(p, error_text);
 }
 
-/* Returns whether the options that were `given` suit the REGIONS of the resulting policy
- * `p`. `survive` is the given value of SURVIVE. If not, writes the error to `why`. */
-static bool given_fit_regions(const struct policy *p, uint32_t given, struct bytes survive,
-                              struct buf *why)
+/* Returns whether the options that were `provided` suit the REGIONS of the resulting policy
+ * `p`. `survive` is the given value of SURVIVE. If not, writes the error to `error_text`. */
+static bool check_options_against_regions(const struct policy *p, uint32_t provided,
+                                          struct bytes survive, struct buf *error_text)
 {
-    const bool has_survive = (given & 1u << OPTION_SURVIVE) != 0;
+    const bool has_survive = (provided & 1u << OPTION_SURVIVE) != 0;
 
     if (p->n_regions == 0 && has_survive)
-        buf_putf(why, "BADPOLICY SURVIVE requires REGIONS");
-    else if (p->n_regions > 0 && given & (1u << OPTION_REPLICAS | 1u << OPTION_LEARNERS))
-        buf_putf(why,
+        buf_putf(error_text, "BADPOLICY SURVIVE requires REGIONS");
+    else if (p->n_regions > 0 && provided & (1u << OPTION_REPLICAS | 1u << OPTION_LEARNERS))
+        buf_putf(error_text,
                  "BADPOLICY %s can't be used with REGIONS; change the counts in REGIONS, "
                  "or use REGIONS none",
-                 given & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
-    else if (bytes_equal_nocase(survive, "zone") && !regions_survive_zone(p))
-        buf_putf(why, "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
-                 p->mode == MODE_MULTI   ? "at least 2 replicas"
-                 : p->mode == MODE_PAXOS ? "at least 3 replicas"
-                 : p->mode == MODE_PRIMARY
-                     ? "FAILOVER auto and at least 3 replicas in the home region"
-                     : "at least 3 replicas in the home region");
+                 provided & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
+    else if (bytes_equal_nocase(survive, "zone") && !regions_can_survive_zone(p))
+        buf_putf(
+            error_text, "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
+            p->mode == MODE_MULTI     ? "at least 2 replicas"
+            : p->mode == MODE_PAXOS   ? "at least 3 replicas"
+            : p->mode == MODE_PRIMARY ? "FAILOVER auto and at least 3 replicas in the home region"
+                                      : "at least 3 replicas in the home region");
     else
         return true;
     return false;
 }
 
 /* Returns whether the CONFLICT option can be altered from `from` to `to`. If not, writes
- * the error to `why`. The stored data is not converted, and replicas learn of the change
+ * the error to `error_text`. The stored data is not converted, and replicas learn of the change
  * at different times. So both settings must store the same data, which rules out a change
  * to or from `lww`. */
-static bool conflict_may_become(enum policy_conflict from, enum policy_conflict to, struct buf *why)
+static bool check_conflict_change(enum policy_conflict from, enum policy_conflict to,
+                                  struct buf *error_text)
 {
     if (from == to) return true;
     if (from == CONFLICT_LWW || to == CONFLICT_LWW) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY CONFLICT can't be altered from %s to %s: lww keeps one value "
                  "per key, while the other settings keep all concurrent values; create "
                  "another keyspace and copy the keys",
@@ -636,34 +647,36 @@ static bool conflict_may_become(enum policy_conflict from, enum policy_conflict 
         return false;
     }
     if (from != CONFLICT_CRDT) return true;
-    buf_putf(why,
+    buf_putf(error_text,
              "BADPOLICY CONFLICT can't be altered from crdt to %s, which does not "
              "support CRDT counters; create another keyspace and copy the keys",
              conflict_names[to]);
     return false;
 }
 
-static bool allowed_here(const struct policy *p, bool create, uint32_t given, struct buf *why)
+static bool check_options_allowed(const struct policy *p, bool create, uint32_t provided,
+                                  struct buf *error_text)
 {
-    if (!create && given & 1u << OPTION_DATABASE) {
-        buf_putf(why, "BADPOLICY DATABASE is set by CREATE and changed by SWAPDB");
+    if (!create && provided & 1u << OPTION_DATABASE) {
+        buf_putf(error_text, "BADPOLICY DATABASE is set by CREATE and changed by SWAPDB");
         return false;
     }
-    for (enum option o = OPTION_MODE; o < OPTION_END; o++) {
-        if (!(given & 1u << o) || options[o].modes & 1u << p->mode) continue;
-        buf_putf(why, "BADPOLICY %s requires %s", options[o].name, options[o].modes_text);
+    for (enum keyspace_option o = OPTION_MODE; o < OPTION_END; o++) {
+        if (!(provided & 1u << o) || option_table[o].modes & 1u << p->mode) continue;
+        buf_putf(error_text, "BADPOLICY %s requires %s", option_table[o].name,
+                 option_table[o].modes_text);
         return false;
     }
     return true;
 }
 
-static bool script_runs(struct bytes script, struct buf *why)
+static bool check_merge_script(struct bytes script, struct buf *error_text)
 {
-    struct buf error = buf_new(why->mem);
-    struct merge_function *merge = merge_function_new(why->mem, script, &error);
+    struct buf error = buf_new(error_text->mem);
+    struct merge_function *merge = merge_function_new(error_text->mem, script, &error);
 
     if (merge == NULL)
-        buf_putf(why, "BADPOLICY SCRIPT can't be run: %.*s", (int)error.len,
+        buf_putf(error_text, "BADPOLICY SCRIPT can't be run: %.*s", (int)error.len,
                  (const char *)error.at);
     merge_function_free(merge);
     buf_free(&error);
@@ -671,32 +684,35 @@ static bool script_runs(struct bytes script, struct buf *why)
 }
 
 bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint32_t n_args,
-                  struct buf *why)
+                  struct buf *error_text)
 {
     struct bytes values[OPTION_END] = {{NULL, 0}};
     struct policy next = *p;
-    uint32_t given = 0;
+    uint32_t provided = 0;
 
-    if (!sort_out(args, n_args, values, &given, why)) return false;
-    if (create && !(given & 1u << OPTION_MODE)) {
-        buf_putf(why, "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos");
+    if (!collect_option_values(args, n_args, values, &provided, error_text)) return false;
+    if (create && !(provided & 1u << OPTION_MODE)) {
+        buf_putf(error_text, "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos");
         return false;
     }
-    if (given == 0) {
-        buf_putf(why, "BADPOLICY KEYSPACE ALTER requires at least one option");
+    if (provided == 0) {
+        buf_putf(error_text, "BADPOLICY KEYSPACE ALTER requires at least one option");
         return false;
     }
-    if (given & 1u << OPTION_MODE)
-        if (!take_mode(&next, create, values[OPTION_MODE], why)) return false;
-    if (!allowed_here(&next, create, given, why)) return false;
-    for (enum option o = OPTION_MODE; o < OPTION_END; o++)
-        if (given & 1u << o && !take_option(&next, o, values[o], why)) return false;
-    if (next.conflict != CONFLICT_MERGE && !(given & 1u << OPTION_SCRIPT)) next.script.len = 0;
-    regions_count_replicas(&next);
-    if (!given_fit_regions(&next, given, values[OPTION_SURVIVE], why)) return false;
-    if (!policy_is_consistent(&next, why)) return false;
-    if (!create && !conflict_may_become(p->conflict, next.conflict, why)) return false;
-    if (given & 1u << OPTION_SCRIPT && !script_runs(next.script, why)) return false;
+    if (provided & 1u << OPTION_MODE)
+        if (!parse_mode_option(&next, create, values[OPTION_MODE], error_text)) return false;
+    if (!check_options_allowed(&next, create, provided, error_text)) return false;
+    for (enum keyspace_option o = OPTION_MODE; o < OPTION_END; o++)
+        if (provided & 1u << o && !parse_option_value(&next, o, values[o], error_text))
+            return false;
+    if (next.conflict != CONFLICT_MERGE && !(provided & 1u << OPTION_SCRIPT)) next.script.len = 0;
+    regions_derive_replica_counts(&next);
+    if (!check_options_against_regions(&next, provided, values[OPTION_SURVIVE], error_text))
+        return false;
+    if (!policy_is_consistent(&next, error_text)) return false;
+    if (!create && !check_conflict_change(p->conflict, next.conflict, error_text)) return false;
+    if (provided & 1u << OPTION_SCRIPT && !check_merge_script(next.script, error_text))
+        return false;
 
     *p = next;
     return true;
@@ -704,7 +720,7 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint3
 
 /* ---- printing and encoding ---- */
 
-static void print_primary(struct buf *out, const struct policy *p)
+static void print_primary_options(struct buf *out, const struct policy *p)
 {
     if (p->ack == ACK_ASYNC)
         buf_putf(out, " ACK async");
@@ -716,7 +732,7 @@ static void print_primary(struct buf *out, const struct policy *p)
              failover_names[p->failover]);
 }
 
-static void print_regions(struct buf *out, const struct policy *p)
+static void print_region_options(struct buf *out, const struct policy *p)
 {
     buf_putf(out, " REGIONS ");
     regions_print(out, p);
@@ -725,29 +741,29 @@ static void print_regions(struct buf *out, const struct policy *p)
 
 void policy_print(struct buf *out, const struct policy *p)
 {
-    const bool ordered = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
+    const bool has_leader = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
 
     buf_putf(out, "MODE %s", policy_mode_name(p->mode));
-    if (p->n_regions > 0) print_regions(out, p);
+    if (p->n_regions > 0) print_region_options(out, p);
     if (p->n_regions == 0) buf_putf(out, " REPLICAS %u", p->replicas);
-    if (p->n_regions == 0 && ordered) buf_putf(out, " LEARNERS %u", p->learners);
+    if (p->n_regions == 0 && has_leader) buf_putf(out, " LEARNERS %u", p->learners);
     buf_putf(out, " SHARDS %u", p->shards);
-    if (p->mode == MODE_PRIMARY) print_primary(out, p);
+    if (p->mode == MODE_PRIMARY) print_primary_options(out, p);
     if (p->mode == MODE_MULTI)
         buf_putf(out, " DURABILITY %s CONFLICT %s STRICT %s", durability_names[p->durability],
                  policy_conflict_name(p->conflict), boolean_names[1 + p->strict]);
-    if (ordered)
+    if (has_leader)
         buf_putf(out, " READ %s MAXLAG %llu", policy_read_name(p->read),
                  (unsigned long long)p->maxlag_ms);
     buf_putf(out, " MAXMEMORY %llu", (unsigned long long)p->maxmemory_bytes);
     if (p->evict != EVICT_NONE) buf_putf(out, " EVICT %s", policy_evict_name(p->evict));
     if (p->mirror) buf_putf(out, " MIRROR yes");
-    if (p->numbered) buf_putf(out, " DATABASE %u", p->database);
+    if (p->is_numbered_db) buf_putf(out, " DATABASE %u", p->database);
     if (p->script.len > 0) buf_put(out, " SCRIPT ", 8);
     buf_put(out, p->script.at, p->script.len);
 }
 
-static bool conflict_in_range(const struct policy *p)
+static bool is_conflict_valid(const struct policy *p)
 {
     if (p->mode != MODE_MULTI) return p->conflict == 0;
     return p->conflict >= CONFLICT_CRDT && p->conflict < CONFLICT_END &&
@@ -755,7 +771,7 @@ static bool conflict_in_range(const struct policy *p)
            p->script.len <= MERGE_TEXT_MAX;
 }
 
-static bool in_range(const struct policy *p)
+static bool are_policy_fields_valid(const struct policy *p)
 {
     return p->mode >= MODE_PRIMARY && p->mode < MODE_END && p->read >= READ_LINEARIZABLE &&
            p->read < READ_END && p->durability >= DURABILITY_FSYNC &&
@@ -764,12 +780,12 @@ static bool in_range(const struct policy *p)
            p->replicas > 0 &&
            (p->n_regions > 0 ||
             (p->replicas <= POLICY_REPLICAS_MAX && p->learners <= POLICY_LEARNERS_MAX)) &&
-           p->shards > 0 && p->shards <= POLICY_SHARDS_MAX && conflict_in_range(p);
+           p->shards > 0 && p->shards <= POLICY_SHARDS_MAX && is_conflict_valid(p);
 }
 
 void policy_encode(struct buf *out, const struct policy *p)
 {
-    check(in_range(p));
+    check(are_policy_fields_valid(p));
 
     buf_put_u8(out, (uint8_t)p->mode);
     buf_put_u8(out, (uint8_t)p->read);
@@ -788,7 +804,7 @@ void policy_encode(struct buf *out, const struct policy *p)
     buf_put_blob(out, p->script);
 }
 
-static bool get_multi(struct cursor *in, struct policy *p)
+static bool decode_multi_options(struct cursor *in, struct policy *p)
 {
     uint8_t conflict, strict;
 
@@ -814,8 +830,8 @@ bool policy_decode(struct cursor *in, struct policy *out)
     p.read = (enum policy_read)read;
     p.durability = (enum policy_durability)durability;
     p.failover = (enum policy_failover)failover;
-    if (mode == MODE_MULTI && !get_multi(&c, &p)) return false;
-    if (!in_range(&p)) return false;
+    if (mode == MODE_MULTI && !decode_multi_options(&c, &p)) return false;
+    if (!are_policy_fields_valid(&p)) return false;
     *out = p;
     *in = c;
     return true;

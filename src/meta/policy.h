@@ -4,7 +4,7 @@
  * docs/reference/keyspace-options.md explains the options.
  *
  *      struct policy p = policy_default(MODE_RAFT);
- *      if (!policy_parse(&p, true, args, n_args, &why)) ... `why` holds the error text */
+ *      if (!policy_parse(&p, true, args, n_args, &why)) ... `error_text` holds the error text */
 #pragma once
 
 #include "base/buf.h"
@@ -98,8 +98,8 @@ struct policy {
     bool strict;
     /* The DATABASE option was given: the keyspace holds all keys of that database, and
      * its name is not a key prefix. All other keyspaces share the database number of
-     * keyspace `default` (meta_database_of()). */
-    bool numbered;
+     * keyspace `default` (meta_keyspace_database()). */
+    bool is_numbered_db;
     uint8_t database;
     /* The Lua source of the merge function for `CONFLICT merge`; empty for other
      * settings. The policy does not own these bytes: they point into the input that the
@@ -112,7 +112,7 @@ enum { POLICY_REPLICAS_MAX = 5, POLICY_LEARNERS_MAX = 8, POLICY_SHARDS_MAX = 102
 #define POLICY_MAXLAG_MAX INT64_C(31536000000) /* One year in milliseconds. */
 
 /* Returns whether the keyspace has MAXMEMORY or EVICT. */
-static inline bool policy_limits_data(const struct policy *p)
+static inline bool policy_has_memory_options(const struct policy *p)
 {
     return p->maxmemory_bytes > 0 || p->evict != EVICT_NONE;
 }
@@ -133,16 +133,16 @@ const struct policy_option *policy_option_at(uint32_t i);
 struct policy policy_default(enum policy_mode mode);
 /* Applies options such as "MODE raft SHARDS 8" to `p`. `create` distinguishes KEYSPACE
  * CREATE from ALTER. On failure, returns false and writes an error text, starting with
- * the error code, to `why`. */
+ * the error code, to `error_text`. */
 MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint32_t n_args,
-                           struct buf *why);
+                           struct buf *error_text);
 /* Returns whether the options are consistent with each other. If not, writes the error to
- * `why`. */
-MUST_USE bool policy_is_consistent(const struct policy *p, struct buf *why);
+ * `error_text`. */
+MUST_USE bool policy_is_consistent(const struct policy *p, struct buf *error_text);
 /* Appends the policy as command options, for example "MODE raft REPLICAS 3 ...". */
 void policy_print(struct buf *out, const struct policy *p);
 /* Returns the READ level that the leader must satisfy before it replies to a read. */
-enum policy_read policy_read_at_leader(const struct policy *p);
+enum policy_read policy_leader_read_level(const struct policy *p);
 /* Returns the name of a MODE value. */
 const char *policy_mode_name(enum policy_mode mode);
 /* Returns the name of a READ value. */

@@ -4,21 +4,23 @@
 
 #include "meta/record.h"
 
-bool meta_may_postpone(const struct meta *m, const struct meta_shard *s, struct server_id id)
+bool meta_can_postpone_change(const struct meta *m, const struct meta_shard *s, struct server_id id)
 {
-    if (m->cluster.feature < META_FEATURE_POSTPONEMENT || !meta_has_sites(m, s)) return false;
+    if (m->cluster.feature_level < META_FEATURE_POSTPONEMENT || !meta_shard_is_leaderless(m, s))
+        return false;
     if (s->settled || s->n_withdrawn > 0) return false;
-    return meta_has_acceptors(m, s) ? s->n_old == 1 && s->old[0].v == id.v
-                                    : s->n_old == 0 && meta_server_has(s, id);
+    return meta_shard_is_paxos(m, s) ? s->n_old == 1 && s->old[0].v == id.v
+                                     : s->n_old == 0 && meta_shard_has_member(s, id);
 }
 
-bool meta_postpone(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, struct meta_change *out)
+bool meta_postpone_membership_change(const struct meta *m, struct group_id group,
+                                     struct server_id id, uint64_t version, struct meta_change *out)
 {
-    const struct meta_shard *now = meta_shard(m, group);
+    const struct meta_shard *current = meta_shard(m, group);
 
-    if (now == NULL || now->version != version || !meta_may_postpone(m, now, id)) return false;
-    struct meta_shard next = *now;
+    if (current == NULL || current->version != version || !meta_can_postpone_change(m, current, id))
+        return false;
+    struct meta_shard next = *current;
     next.version++;
     next.settled = next.is_postponed = true;
     next.n_voters = 1;
@@ -28,26 +30,28 @@ bool meta_postpone(const struct meta *m, struct group_id group, struct server_id
     return true;
 }
 
-bool meta_resume(const struct meta *m, struct group_id group, uint64_t version,
-                 struct meta_change *out)
+bool meta_end_postponement(const struct meta *m, struct group_id group, uint64_t version,
+                           struct meta_change *out)
 {
-    const struct meta_shard *now = meta_shard(m, group);
+    const struct meta_shard *current = meta_shard(m, group);
 
-    if (now == NULL || now->version != version || !now->is_postponed) return false;
-    struct meta_shard next = *now;
+    if (current == NULL || current->version != version || !current->is_postponed) return false;
+    struct meta_shard next = *current;
     next.is_postponed = false;
     record_put_shard(out->effects, &next, false);
     return true;
 }
 
-bool postponement_end_if_lost(const struct meta *m, const struct meta_judge *judge,
-                              struct meta_shard *s)
+bool meta_end_postponement_if_lost(const struct meta *m, const struct meta_observer *observer,
+                                   struct meta_shard *s)
 {
     const struct meta_server *server = meta_server(m, s->voters[0]);
 
     if (server != NULL) {
-        if (judge == NULL || judge->health(judge->ctx, server->id) == HEALTH_ALIVE) return false;
-        if (judge->health(judge->ctx, server->id) != HEALTH_LOST && server->state != SERVER_LEAVING)
+        if (observer == NULL || observer->health(observer->ctx, server->id) == HEALTH_ALIVE)
+            return false;
+        if (observer->health(observer->ctx, server->id) != HEALTH_LOST &&
+            server->state != SERVER_LEAVING)
             return false;
     }
     s->is_postponed = false;

@@ -18,14 +18,16 @@
 #include "meta/meta.h"
 
 /* Returns whether the shard is in a change that may be postponed for the replica on server `id`. */
-bool meta_may_postpone(const struct meta *m, const struct meta_shard *s, struct server_id id);
+bool meta_can_postpone_change(const struct meta *m, const struct meta_shard *s,
+                              struct server_id id);
 /* Cancels the shard's membership change, and makes server `id` the only member. */
-bool meta_postpone(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, struct meta_change *out);
+bool meta_postpone_membership_change(const struct meta *m, struct group_id group,
+                                     struct server_id id, uint64_t version,
+                                     struct meta_change *out);
 /* Ends the postponement. */
-bool meta_resume(const struct meta *m, struct group_id group, uint64_t version,
-                 struct meta_change *out);
+bool meta_end_postponement(const struct meta *m, struct group_id group, uint64_t version,
+                           struct meta_change *out);
 /* Ends the postponement in `s` if the only member cannot send RESUME, because its server is lost,
  * or is unreachable and being removed. */
-bool postponement_end_if_lost(const struct meta *m, const struct meta_judge *judge,
-                              struct meta_shard *s);
+bool meta_end_postponement_if_lost(const struct meta *m, const struct meta_observer *observer,
+                                   struct meta_shard *s);

@@ -10,13 +10,13 @@
 /* The longest key is "k/" followed by the longest keyspace name. */
 enum { RECORD_KEY_MAX = 2 + META_NAME_MAX };
 
-bool meta_name_good(struct bytes name)
+bool meta_name_is_valid(struct bytes name)
 {
     if (name.len == 0 || name.len > META_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
         const uint8_t c = name.at[i];
-        const bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (letter || (c >= '0' && c <= '9')) continue;
+        const bool is_alpha = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (is_alpha || (c >= '0' && c <= '9')) continue;
         if (c != '_' && c != '.' && c != '-') return false;
     }
     return true;
@@ -32,23 +32,23 @@ void meta_text_set(struct meta_text *out, struct bytes text)
 
 /* ---- keys ---- */
 
-bool record_key_decode(struct bytes key, struct record_key *out)
+bool record_key_decode(struct bytes key, struct meta_record_key *out)
 {
     if (key.len == 1 && (key.at[0] == 'c' || key.at[0] == 'r')) {
-        *out = (struct record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER : RECORD_RESHARD};
+        *out = (struct meta_record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER : RECORD_RESHARD};
         return true;
     }
     if (key.len < 3 || key.at[1] != '/') return false;
 
     const struct bytes rest = {key.at + 2, key.len - 2};
     if (key.at[0] == 'k') {
-        if (!meta_name_good(rest)) return false;
-        *out = (struct record_key){.kind = RECORD_KEYSPACE, .name = rest};
+        if (!meta_name_is_valid(rest)) return false;
+        *out = (struct meta_record_key){.kind = RECORD_KEYSPACE, .name = rest};
         return true;
     }
     if (key.at[0] == 'f') {
         if (!function_name_is_valid(rest)) return false;
-        *out = (struct record_key){.kind = RECORD_LIBRARY, .name = rest};
+        *out = (struct meta_record_key){.kind = RECORD_LIBRARY, .name = rest};
         return true;
     }
 
@@ -56,7 +56,7 @@ bool record_key_decode(struct bytes key, struct record_key *out)
     if (!parse_i64(rest, &id) || id < 0 || id > UINT32_MAX) return false;
     if (key.at[0] != 's' && key.at[0] != 'g' && key.at[0] != 'h') return false;
     if (key.at[0] == 's' && id == 0) return false;
-    *out = (struct record_key){
+    *out = (struct meta_record_key){
         .kind = key.at[0] == 's'   ? RECORD_SERVER
                 : key.at[0] == 'g' ? RECORD_SHARD
                                    : RECORD_CUTOVER,
@@ -65,25 +65,26 @@ bool record_key_decode(struct bytes key, struct record_key *out)
     return true;
 }
 
-static struct bytes key_of_id(uint8_t room[RECORD_KEY_MAX], char kind, uint32_t id)
+static struct bytes record_key_for_id(uint8_t scratch[RECORD_KEY_MAX], char kind, uint32_t id)
 {
     char digits[I64_TEXT_MAX];
     const size_t len = format_i64(digits, id);
 
-    room[0] = (uint8_t)kind;
-    room[1] = '/';
-    memcpy(room + 2, digits, len);
-    return (struct bytes){room, len + 2};
+    scratch[0] = (uint8_t)kind;
+    scratch[1] = '/';
+    memcpy(scratch + 2, digits, len);
+    return (struct bytes){scratch, len + 2};
 }
 
-static struct bytes key_of_name(uint8_t room[RECORD_KEY_MAX], const struct meta_text *name)
+static struct bytes record_key_for_keyspace(uint8_t scratch[RECORD_KEY_MAX],
+                                            const struct meta_text *name)
 {
-    check(meta_name_good(meta_text_bytes(name)));
+    check(meta_name_is_valid(meta_text_bytes(name)));
 
-    room[0] = 'k';
-    room[1] = '/';
-    memcpy(room + 2, name->at, name->len);
-    return (struct bytes){room, name->len + 2u};
+    scratch[0] = 'k';
+    scratch[1] = '/';
+    memcpy(scratch + 2, name->at, name->len);
+    return (struct bytes){scratch, name->len + 2u};
 }
 
 /* ---- effects ---- */
@@ -96,11 +97,11 @@ struct buf record_value_new(const struct buf *effects)
     return value;
 }
 
-void record_put(struct buf *effects, struct bytes key, struct buf *value, bool fresh)
+void record_put_encoded(struct buf *effects, struct bytes key, struct buf *value, bool is_new)
 {
     effect_encode(effects, &(struct effect){
                                .kind = EFFECT_PUT,
-                               .flags = fresh ? EFFECT_CREATED : 0,
+                               .flags = is_new ? EFFECT_CREATED : 0,
                                .type = ITEM_STRING,
                                .key = key,
                                .value = buf_bytes(value),
@@ -108,20 +109,20 @@ void record_put(struct buf *effects, struct bytes key, struct buf *value, bool f
     buf_free(value);
 }
 
-void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool fresh)
+void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool is_new)
 {
     struct buf v = record_value_new(effects);
 
     buf_put_u64(&v, c->id.v);
-    buf_put_u32(&v, c->feature);
-    buf_put_u32(&v, c->next_server);
-    buf_put_u32(&v, c->next_keyspace);
-    buf_put_u32(&v, c->next_group);
-    if (c->forming != 0) buf_put_u32(&v, c->forming);
-    record_put(effects, BYTES_OF("c"), &v, fresh);
+    buf_put_u32(&v, c->feature_level);
+    buf_put_u32(&v, c->next_server_id);
+    buf_put_u32(&v, c->next_keyspace_id);
+    buf_put_u32(&v, c->next_group_id);
+    if (c->forming_size != 0) buf_put_u32(&v, c->forming_size);
+    record_put_encoded(effects, BYTES_OF("c"), &v, is_new);
 }
 
-void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh)
+void record_put_server(struct buf *effects, const struct meta_server *s, bool is_new)
 {
     struct buf v = record_value_new(effects);
     uint8_t key[RECORD_KEY_MAX];
@@ -129,14 +130,14 @@ void record_put_server(struct buf *effects, const struct meta_server *s, bool fr
     buf_put_u32(&v, s->id.v);
     buf_put_u8(&v, (uint8_t)s->state);
     buf_put_blob(&v, meta_text_bytes(&s->name));
-    buf_put_blob(&v, meta_text_bytes(&s->client));
-    buf_put_blob(&v, meta_text_bytes(&s->peer));
+    buf_put_blob(&v, meta_text_bytes(&s->client_address));
+    buf_put_blob(&v, meta_text_bytes(&s->peer_address));
     buf_put_blob(&v, meta_text_bytes(&s->zone));
-    buf_put_u64(&v, s->joined.v);
-    buf_put_u8(&v, s->shrink);
+    buf_put_u64(&v, s->join_incarnation.v);
+    buf_put_u8(&v, s->allow_shrink);
     buf_put_u32(&v, s->successor.v);
     if (s->region.len > 0) buf_put_blob(&v, meta_text_bytes(&s->region));
-    record_put(effects, key_of_id(key, 's', s->id.v), &v, fresh);
+    record_put_encoded(effects, record_key_for_id(key, 's', s->id.v), &v, is_new);
 }
 
 void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k)
@@ -144,30 +145,30 @@ void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k)
     buf_put_u8(out, RECORD_VERSION);
     buf_put_u32(out, k->id);
     buf_put_u8(out, (uint8_t)k->state);
-    buf_put_u64(out, k->hidden);
+    buf_put_u64(out, k->n_conflicting_keys);
     buf_put_blob(out, meta_text_bytes(&k->name));
     policy_encode(out, &k->policy);
     /* Omit the database fields when they are unused, so that version 0.1.0 can read the
      * record. */
-    if (k->policy.numbered || k->policy.database != 0 || k->policy.n_regions > 0 ||
+    if (k->policy.is_numbered_db || k->policy.database != 0 || k->policy.n_regions > 0 ||
         policy_has_extension(&k->policy)) {
-        buf_put_u8(out, k->policy.numbered);
+        buf_put_u8(out, k->policy.is_numbered_db);
         buf_put_u8(out, k->policy.database);
     }
     policy_encode_extension(out, &k->policy);
     regions_encode(out, &k->policy);
 }
 
-void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh)
+void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool is_new)
 {
     struct buf v = buf_new(effects->mem);
     uint8_t key[RECORD_KEY_MAX];
 
     record_keyspace_encode(&v, k);
-    record_put(effects, key_of_name(key, &k->name), &v, fresh);
+    record_put_encoded(effects, record_key_for_keyspace(key, &k->name), &v, is_new);
 }
 
-static void put_ids(struct buf *out, const struct server_id *ids, uint8_t n)
+static void encode_server_ids(struct buf *out, const struct server_id *ids, uint8_t n)
 {
     check(n <= META_REPLICAS_MAX);
 
@@ -176,7 +177,7 @@ static void put_ids(struct buf *out, const struct server_id *ids, uint8_t n)
         buf_put_u32(out, ids[i].v);
 }
 
-void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh)
+void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new)
 {
     struct buf v = record_value_new(effects);
     uint8_t key[RECORD_KEY_MAX];
@@ -189,28 +190,29 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fres
     buf_put_u32(&v, s->founder.v);
     buf_put_u64(&v, s->version);
     buf_put_u8(&v, s->settled);
-    buf_put_u32(&v, s->lead.v);
-    buf_put_u8(&v, s->pinned);
-    buf_put_u8(&v, (uint8_t)s->decree);
-    buf_put_u8(&v, s->heard);
-    buf_put_u32(&v, s->named.v);
-    put_ids(&v, s->voters, s->n_voters);
-    put_ids(&v, s->learners, s->n_learners);
-    put_ids(&v, s->old, s->n_old);
-    if (s->n_withdrawn > 0 || s->is_postponed) put_ids(&v, s->withdrawn, s->n_withdrawn);
+    buf_put_u32(&v, s->preferred_leader.v);
+    buf_put_u8(&v, s->is_leader_pinned);
+    buf_put_u8(&v, (uint8_t)s->forced_failover);
+    buf_put_u8(&v, s->failover_reports);
+    buf_put_u32(&v, s->failover_leader.v);
+    encode_server_ids(&v, s->voters, s->n_voters);
+    encode_server_ids(&v, s->learners, s->n_learners);
+    encode_server_ids(&v, s->old, s->n_old);
+    if (s->n_withdrawn > 0 || s->is_postponed) encode_server_ids(&v, s->withdrawn, s->n_withdrawn);
     if (s->is_postponed) buf_put_u8(&v, 1);
-    record_put(effects, key_of_id(key, 'g', s->group.v), &v, fresh);
+    record_put_encoded(effects, record_key_for_id(key, 'g', s->group.v), &v, is_new);
 }
 
-void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k)
+void record_delete_keyspace(struct buf *effects, const struct meta_keyspace *k)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_name(key, &k->name)});
+    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
+                                            .key = record_key_for_keyspace(key, &k->name)});
 }
 
-static void library_effect(struct buf *effects, const struct function_library *l, struct effect e)
+static void append_library_effect(struct buf *effects, const struct function_library *l,
+                                  struct effect e)
 {
     uint8_t key[2 + FUNCTION_NAME_MAX] = "f/";
 
@@ -219,46 +221,46 @@ static void library_effect(struct buf *effects, const struct function_library *l
     effect_encode(effects, &e);
 }
 
-void record_put_library(struct buf *effects, const struct function_library *l, bool fresh)
+void record_put_library(struct buf *effects, const struct function_library *l, bool is_new)
 {
-    library_effect(effects, l,
-                   (struct effect){.kind = EFFECT_PUT,
-                                   .flags = fresh ? EFFECT_CREATED : 0,
-                                   .type = ITEM_STRING,
-                                   .value = buf_bytes(&l->record)});
+    append_library_effect(effects, l,
+                          (struct effect){.kind = EFFECT_PUT,
+                                          .flags = is_new ? EFFECT_CREATED : 0,
+                                          .type = ITEM_STRING,
+                                          .value = buf_bytes(&l->record)});
 }
 
-void record_clear_library(struct buf *effects, const struct function_library *l)
+void record_delete_library(struct buf *effects, const struct function_library *l)
 {
-    library_effect(effects, l, (struct effect){.kind = EFFECT_DELETE});
+    append_library_effect(effects, l, (struct effect){.kind = EFFECT_DELETE});
 }
 
-void record_clear_server(struct buf *effects, const struct meta_server *s)
+void record_delete_server(struct buf *effects, const struct meta_server *s)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_id(key, 's', s->id.v)});
+    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
+                                            .key = record_key_for_id(key, 's', s->id.v)});
 }
 
-void record_clear_shard(struct buf *effects, const struct meta_shard *s)
+void record_delete_shard(struct buf *effects, const struct meta_shard *s)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects,
-                  &(struct effect){.kind = EFFECT_DELETE, .key = key_of_id(key, 'g', s->group.v)});
+    effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE,
+                                            .key = record_key_for_id(key, 'g', s->group.v)});
 }
 
 /* ---- reading ---- */
 
-bool record_get_version(struct cursor *in)
+bool record_check_version(struct cursor *in)
 {
     uint8_t version;
 
     return get_u8(in, &version) && version == RECORD_VERSION;
 }
 
-static bool get_text(struct cursor *in, struct meta_text *out)
+static bool decode_meta_text(struct cursor *in, struct meta_text *out)
 {
     struct bytes text;
 
@@ -267,7 +269,7 @@ static bool get_text(struct cursor *in, struct meta_text *out)
     return true;
 }
 
-static bool get_bool(struct cursor *in, bool *out)
+static bool decode_bool(struct cursor *in, bool *out)
 {
     uint8_t v;
 
@@ -279,15 +281,16 @@ static bool get_bool(struct cursor *in, bool *out)
 bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
 {
     struct cursor c = cursor_of(in);
-    struct meta_cluster v = {.feature = 0};
+    struct meta_cluster v = {.feature_level = 0};
 
-    if (!record_get_version(&c)) return false;
+    if (!record_check_version(&c)) return false;
     if (!get_u64(&c, &v.id.v) || v.id.v == 0) return false;
-    if (!get_u32(&c, &v.feature)) return false;
-    if (!get_u32(&c, &v.next_server)) return false;
-    if (!get_u32(&c, &v.next_keyspace)) return false;
-    if (!get_u32(&c, &v.next_group)) return false;
-    if (cursor_remaining(&c) > 0 && (!get_u32(&c, &v.forming) || v.forming == 0)) return false;
+    if (!get_u32(&c, &v.feature_level)) return false;
+    if (!get_u32(&c, &v.next_server_id)) return false;
+    if (!get_u32(&c, &v.next_keyspace_id)) return false;
+    if (!get_u32(&c, &v.next_group_id)) return false;
+    if (cursor_remaining(&c) > 0 && (!get_u32(&c, &v.forming_size) || v.forming_size == 0))
+        return false;
     if (cursor_remaining(&c) != 0) return false;
     *out = v;
     return true;
@@ -299,15 +302,15 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     struct meta_server v = {.region.len = 0};
     uint8_t state;
 
-    if (!record_get_version(&c)) return false;
+    if (!record_check_version(&c)) return false;
     if (!get_u32(&c, &v.id.v) || v.id.v == 0) return false;
     if (!get_u8(&c, &state) || state == 0 || state >= SERVER_STATE_END) return false;
-    if (!get_text(&c, &v.name) || !get_text(&c, &v.client)) return false;
-    if (!get_text(&c, &v.peer) || !get_text(&c, &v.zone)) return false;
-    if (!get_u64(&c, &v.joined.v) || !get_bool(&c, &v.shrink)) return false;
+    if (!decode_meta_text(&c, &v.name) || !decode_meta_text(&c, &v.client_address)) return false;
+    if (!decode_meta_text(&c, &v.peer_address) || !decode_meta_text(&c, &v.zone)) return false;
+    if (!get_u64(&c, &v.join_incarnation.v) || !decode_bool(&c, &v.allow_shrink)) return false;
     if (!get_u32(&c, &v.successor.v)) return false;
     if (cursor_remaining(&c) > 0 &&
-        !(get_text(&c, &v.region) && meta_name_good(meta_text_bytes(&v.region))))
+        !(decode_meta_text(&c, &v.region) && meta_name_is_valid(meta_text_bytes(&v.region))))
         return false;
     if (cursor_remaining(&c) != 0) return false;
     v.state = (enum meta_server_state)state;
@@ -315,9 +318,10 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     return true;
 }
 
-static bool get_database(struct cursor *in, struct policy *p)
+static bool decode_database_option(struct cursor *in, struct policy *p)
 {
-    return get_bool(in, &p->numbered) && get_u8(in, &p->database) && p->database < N_DATABASES;
+    return decode_bool(in, &p->is_numbered_db) && get_u8(in, &p->database) &&
+           p->database < N_DATABASES;
 }
 
 bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
@@ -326,14 +330,14 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     struct meta_keyspace v;
     uint8_t state;
 
-    if (!record_get_version(&c)) return false;
+    if (!record_check_version(&c)) return false;
     if (!get_u32(&c, &v.id) || v.id == 0) return false;
     if (!get_u8(&c, &state) || state == 0 || state >= KEYSPACE_STATE_END) return false;
-    if (!get_u64(&c, &v.hidden)) return false;
-    if (!get_text(&c, &v.name)) return false;
-    if (!meta_name_good(meta_text_bytes(&v.name))) return false;
+    if (!get_u64(&c, &v.n_conflicting_keys)) return false;
+    if (!decode_meta_text(&c, &v.name)) return false;
+    if (!meta_name_is_valid(meta_text_bytes(&v.name))) return false;
     if (!policy_decode(&c, &v.policy)) return false;
-    if (cursor_remaining(&c) > 0 && !get_database(&c, &v.policy)) return false;
+    if (cursor_remaining(&c) > 0 && !decode_database_option(&c, &v.policy)) return false;
     if (!policy_decode_extension(&c, &v.policy)) return false;
     if (cursor_remaining(&c) > 0 && !regions_decode(&c, &v.policy)) return false;
     if (cursor_remaining(&c) != 0) return false;
@@ -342,7 +346,7 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     return true;
 }
 
-static bool get_ids(struct cursor *in, struct server_id *ids, uint8_t *n)
+static bool decode_server_ids(struct cursor *in, struct server_id *ids, uint8_t *n)
 {
     if (!get_u8(in, n) || *n > META_REPLICAS_MAX) return false;
     for (uint8_t i = 0; i < *n; i++)
@@ -350,7 +354,7 @@ static bool get_ids(struct cursor *in, struct server_id *ids, uint8_t *n)
     return true;
 }
 
-static bool are_distinct(const struct server_id *ids, uint32_t n)
+static bool are_ids_distinct(const struct server_id *ids, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         for (uint32_t k = 0; k < i; k++)
@@ -360,7 +364,7 @@ static bool are_distinct(const struct server_id *ids, uint32_t n)
 
 /* Returns whether the shard has a voter, has at most META_REPLICAS_MAX members, and lists
  * no server twice. */
-static bool members_sound(const struct meta_shard *s)
+static bool are_members_valid(const struct meta_shard *s)
 {
     struct server_id all[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
@@ -369,23 +373,24 @@ static bool members_sound(const struct meta_shard *s)
         all[n++] = s->voters[i];
     for (uint8_t i = 0; i < s->n_learners; i++)
         all[n++] = s->learners[i];
-    return s->n_voters > 0 && n <= META_REPLICAS_MAX && are_distinct(all, n) &&
-           are_distinct(s->old, s->n_old);
+    return s->n_voters > 0 && n <= META_REPLICAS_MAX && are_ids_distinct(all, n) &&
+           are_ids_distinct(s->old, s->n_old);
 }
 
 /* Reads the optional list of withdrawn servers and the postponement at the end of a shard's record. */
-static bool get_withdrawn(struct cursor *c, struct meta_shard *s)
+static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];
 
     if (cursor_remaining(c) == 0) return true;
-    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX) return false;
-    if (s->n_withdrawn == 0) return get_bool(c, &s->is_postponed) && s->is_postponed;
+    if (!decode_server_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX)
+        return false;
+    if (s->n_withdrawn == 0) return decode_bool(c, &s->is_postponed) && s->is_postponed;
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
-        if (meta_server_has(s, ids[i])) return false;
+        if (meta_shard_has_member(s, ids[i])) return false;
         s->withdrawn[i] = ids[i];
     }
-    return are_distinct(ids, s->n_withdrawn);
+    return are_ids_distinct(ids, s->n_withdrawn);
 }
 
 bool record_shard_decode(struct bytes in, struct meta_shard *out)
@@ -393,25 +398,27 @@ bool record_shard_decode(struct bytes in, struct meta_shard *out)
     struct cursor c = cursor_of(in);
     struct meta_shard v = {.n_voters = 0};
 
-    if (!record_get_version(&c)) return false;
+    if (!record_check_version(&c)) return false;
     if (!get_u32(&c, &v.group.v) || !get_u32(&c, &v.keyspace)) return false;
     if (!get_u16(&c, &v.slot_first) || !get_u16(&c, &v.slot_last)) return false;
     if (!get_u32(&c, &v.epoch)) return false;
     if (!get_u32(&c, &v.founder.v) || v.founder.v == 0) return false;
-    if (!get_u64(&c, &v.version) || !get_bool(&c, &v.settled)) return false;
-    if (!get_u32(&c, &v.lead.v) || !get_bool(&c, &v.pinned)) return false;
-    uint8_t decree;
-    if (!get_u8(&c, &decree) || decree >= DECREE_END || !get_u8(&c, &v.heard)) return false;
-    if (!get_u32(&c, &v.named.v)) return false;
-    v.decree = (enum meta_decree)decree;
-    if (!get_ids(&c, v.voters, &v.n_voters)) return false;
-    if (!get_ids(&c, v.learners, &v.n_learners)) return false;
-    if (!get_ids(&c, v.old, &v.n_old) || !get_withdrawn(&c, &v)) return false;
+    if (!get_u64(&c, &v.version) || !decode_bool(&c, &v.settled)) return false;
+    if (!get_u32(&c, &v.preferred_leader.v) || !decode_bool(&c, &v.is_leader_pinned)) return false;
+    uint8_t failover_state;
+    if (!get_u8(&c, &failover_state) || failover_state >= FORCED_FAILOVER_END ||
+        !get_u8(&c, &v.failover_reports))
+        return false;
+    if (!get_u32(&c, &v.failover_leader.v)) return false;
+    v.forced_failover = (enum forced_failover_state)failover_state;
+    if (!decode_server_ids(&c, v.voters, &v.n_voters)) return false;
+    if (!decode_server_ids(&c, v.learners, &v.n_learners)) return false;
+    if (!decode_server_ids(&c, v.old, &v.n_old) || !decode_withdrawn_servers(&c, &v)) return false;
     if (cursor_remaining(&c) != 0) return false;
 
     if (v.slot_first > v.slot_last || v.slot_last >= SLOTS) return false;
     if ((v.group.v == META_GROUP) != (v.keyspace == 0)) return false;
-    if (!members_sound(&v)) return false;
+    if (!are_members_valid(&v)) return false;
     *out = v;
     return true;
 }

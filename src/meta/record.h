@@ -14,7 +14,7 @@
 
 enum { RECORD_VERSION = 1, KEYSPACE_DEFAULT = 1, SERVER_FOUNDER = 1, GROUP_DEFAULT = 1 };
 
-enum record_kind {
+enum meta_record_kind {
     RECORD_CLUSTER = 1,
     RECORD_SERVER,
     RECORD_KEYSPACE,
@@ -25,15 +25,15 @@ enum record_kind {
 };
 
 /* A decoded key of the meta shard: the kind of record, and its id or name. */
-struct record_key {
-    enum record_kind kind;
+struct meta_record_key {
+    enum meta_record_kind kind;
     /* The server id for RECORD_SERVER, or the group id for RECORD_SHARD and RECORD_CUTOVER. */
     uint32_t id;
     /* The keyspace name for RECORD_KEYSPACE, or the library name for RECORD_LIBRARY. */
     struct bytes name;
 };
 /* Decodes a key of the meta shard. Returns false if the key is not valid. */
-MUST_USE bool record_key_decode(struct bytes key, struct record_key *out);
+MUST_USE bool record_key_decode(struct bytes key, struct meta_record_key *out);
 
 /* Each of these functions decodes one kind of record, and returns false if the record is
  * malformed. */
@@ -43,30 +43,30 @@ MUST_USE bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
 MUST_USE bool record_shard_decode(struct bytes in, struct meta_shard *out);
 
 /* Each of these functions appends to `effects` a logged update that stores one metadata
- * record. `fresh` must be true if the record did not exist before. */
-void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool fresh);
-void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh);
-void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh);
-void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh);
-void record_put_library(struct buf *effects, const struct function_library *l, bool fresh);
+ * record. `is_new` must be true if the record did not exist before. */
+void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool is_new);
+void record_put_server(struct buf *effects, const struct meta_server *s, bool is_new);
+void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool is_new);
+void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new);
+void record_put_library(struct buf *effects, const struct function_library *l, bool is_new);
 /* Each of these functions appends to `effects` a logged update that deletes one metadata
  * record. */
-void record_clear_library(struct buf *effects, const struct function_library *l);
-void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
-void record_clear_server(struct buf *effects, const struct meta_server *s);
-void record_clear_shard(struct buf *effects, const struct meta_shard *s);
+void record_delete_library(struct buf *effects, const struct function_library *l);
+void record_delete_keyspace(struct buf *effects, const struct meta_keyspace *k);
+void record_delete_server(struct buf *effects, const struct meta_server *s);
+void record_delete_shard(struct buf *effects, const struct meta_shard *s);
 
 /* Returns a new value that has only the version byte. */
 struct buf record_value_new(const struct buf *effects);
 /* Appends to `effects` the update that stores `value` under `key`, and frees `value`. */
-void record_put(struct buf *effects, struct bytes key, struct buf *value, bool fresh);
+void record_put_encoded(struct buf *effects, struct bytes key, struct buf *value, bool is_new);
 /* Reads the version byte of a value. Returns false if the version is unknown. */
-MUST_USE bool record_get_version(struct cursor *in);
+MUST_USE bool record_check_version(struct cursor *in);
 /* Appends the value of a keyspace's record, which record_keyspace_decode() reads. */
 void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k);
 
 /* Returns whether `name` is a valid server or keyspace name: [A-Za-z0-9_.-]{1,64}. */
-bool meta_name_good(struct bytes name);
+bool meta_name_is_valid(struct bytes name);
 /* Copies `text`, which must have at most META_ADDRESS_MAX bytes, into `out`. */
 void meta_text_set(struct meta_text *out, struct bytes text);
 /* Returns the bytes of `t` without the terminating NUL. */

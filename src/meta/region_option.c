@@ -8,12 +8,12 @@
 static_assert((int)POLICY_REGION_NAME_MAX == (int)META_NAME_MAX, "meta_name_good()");
 static_assert((int)POLICY_SITES_MAX <= (int)META_REPLICAS_MAX, "a record lists all sites");
 
-static uint32_t least(uint32_t a, uint32_t b)
+static uint32_t min_u32(uint32_t a, uint32_t b)
 {
     return a < b ? a : b;
 }
 
-static uint32_t total_of(const struct policy *p)
+static uint32_t total_replicas(const struct policy *p)
 {
     uint32_t total = 0;
 
@@ -22,12 +22,12 @@ static uint32_t total_of(const struct policy *p)
     return total;
 }
 
-static uint32_t total_max(const struct policy *p)
+static uint32_t total_replicas_max(const struct policy *p)
 {
     return p->mode == MODE_MULTI ? POLICY_SITES_MAX : POLICY_MEMBERS_MAX;
 }
 
-uint32_t regions_row(const struct policy *p, struct bytes region)
+uint32_t regions_find_row(const struct policy *p, struct bytes region)
 {
     uint32_t row = 0;
 
@@ -36,32 +36,32 @@ uint32_t regions_row(const struct policy *p, struct bytes region)
     return row;
 }
 
-bool regions_row_votes(const struct policy *p, uint32_t row)
+bool regions_row_can_vote(const struct policy *p, uint32_t row)
 {
     return row < p->n_regions && (row == 0 || p->survive == SURVIVE_REGION ||
                                   p->mode == MODE_MULTI || p->mode == MODE_PAXOS);
 }
 
-void regions_count_replicas(struct policy *p)
+void regions_derive_replica_counts(struct policy *p)
 {
-    const uint32_t total = total_of(p);
+    const uint32_t total = total_replicas(p);
 
     if (p->n_regions == 0) return;
-    uint32_t voting = regions_row_votes(p, 1) ? total : p->regions[0].count;
-    if (p->mode != MODE_MULTI) voting = least(voting, POLICY_REPLICAS_MAX);
+    uint32_t voting = regions_row_can_vote(p, 1) ? total : p->regions[0].count;
+    if (p->mode != MODE_MULTI) voting = min_u32(voting, POLICY_REPLICAS_MAX);
     /* regions_are_consistent() refuses the totals that do not fit here. */
-    p->replicas = (uint8_t)least(voting, UINT8_MAX);
-    p->learners = (uint8_t)least(total - voting, UINT8_MAX);
+    p->replicas = (uint8_t)min_u32(voting, UINT8_MAX);
+    p->learners = (uint8_t)min_u32(total - voting, UINT8_MAX);
 }
 
-void regions_move_home(struct policy *p, uint32_t row)
+void regions_set_home(struct policy *p, uint32_t row)
 {
     check(row < p->n_regions);
 
     const struct policy_region home = p->regions[row];
     memmove(&p->regions[1], &p->regions[0], row * sizeof home);
     p->regions[0] = home;
-    regions_count_replicas(p);
+    regions_derive_replica_counts(p);
 }
 
 bool regions_equal(const struct policy *a, const struct policy *b)
@@ -78,14 +78,14 @@ bool regions_are_widened(const struct policy *before, const struct policy *after
 {
     if (before->n_regions == 0) return false;
     for (uint32_t i = 0; i < after->n_regions; i++)
-        if (regions_row(before, bytes_of_str(after->regions[i].name)) == before->n_regions)
+        if (regions_find_row(before, bytes_of_str(after->regions[i].name)) == before->n_regions)
             return true;
     return after->n_regions == 0;
 }
 
 /* ---- parsing ---- */
 
-static void append_row(struct policy *p, struct bytes name, uint8_t count)
+static void append_region_row(struct policy *p, struct bytes name, uint8_t count)
 {
     struct policy_region *row = &p->regions[p->n_regions++];
 
@@ -93,50 +93,51 @@ static void append_row(struct policy *p, struct bytes name, uint8_t count)
     memcpy(row->name, name.at, name.len);
 }
 
-static int shown(struct bytes b)
+static int printable_len(struct bytes b)
 {
-    return (int)least((uint32_t)b.len, POLICY_REGION_NAME_MAX);
+    return (int)min_u32((uint32_t)b.len, POLICY_REGION_NAME_MAX);
 }
 
 /* Parses one entry, such as "eu:3", and appends it to the rows of `p`. */
-static bool parse_row(struct policy *p, struct bytes entry, struct buf *why)
+static bool parse_region_row(struct policy *p, struct bytes entry, struct buf *error_text)
 {
     const uint8_t *colon = entry.len > 0 ? memchr(entry.at, ':', entry.len) : NULL;
     int64_t count;
 
     if (colon == NULL) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY REGIONS entry '%.*s' is not region:count; use a list such as "
                  "eu:3,us:1 or none",
-                 shown(entry), (const char *)entry.at);
+                 printable_len(entry), (const char *)entry.at);
         return false;
     }
     const struct bytes name = {entry.at, (size_t)(colon - entry.at)};
     const struct bytes number = {colon + 1, entry.len - name.len - 1};
-    if (!meta_name_good(name)) {
-        buf_putf(why,
+    if (!meta_name_is_valid(name)) {
+        buf_putf(error_text,
                  "BADPOLICY REGIONS has the invalid name '%.*s'; a region must be 1 to 64 "
                  "of the characters A-Z a-z 0-9 _ . -",
-                 shown(name), (const char *)name.at);
-    } else if (regions_row(p, name) < p->n_regions) {
-        buf_putf(why, "BADPOLICY REGIONS lists region '%.*s' twice", shown(name),
+                 printable_len(name), (const char *)name.at);
+    } else if (regions_find_row(p, name) < p->n_regions) {
+        buf_putf(error_text, "BADPOLICY REGIONS lists region '%.*s' twice", printable_len(name),
                  (const char *)name.at);
-    } else if (!parse_i64(number, &count) || count < 1 || count > total_max(p)) {
-        buf_putf(why,
+    } else if (!parse_i64(number, &count) || count < 1 || count > total_replicas_max(p)) {
+        buf_putf(error_text,
                  "BADPOLICY REGIONS count '%.*s' of region '%.*s' is not a number from 1 "
                  "to %u",
-                 shown(number), (const char *)number.at, shown(name), (const char *)name.at,
-                 total_max(p));
+                 printable_len(number), (const char *)number.at, printable_len(name),
+                 (const char *)name.at, total_replicas_max(p));
     } else if (p->n_regions == POLICY_REGIONS_MAX) {
-        buf_putf(why, "BADPOLICY REGIONS lists too many regions: at most %d", POLICY_REGIONS_MAX);
+        buf_putf(error_text, "BADPOLICY REGIONS lists too many regions: at most %d",
+                 POLICY_REGIONS_MAX);
     } else {
-        append_row(p, name, (uint8_t)count);
+        append_region_row(p, name, (uint8_t)count);
         return true;
     }
     return false;
 }
 
-bool regions_parse(struct policy *p, struct bytes text, struct buf *why)
+bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text)
 {
     struct policy next = *p;
     size_t start = 0;
@@ -144,8 +145,8 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *why)
     next.n_regions = 0;
     if (bytes_equal_nocase(text, "none")) {
         /* Keep as many replicas as REPLICAS and LEARNERS can express. */
-        next.replicas = (uint8_t)least(p->replicas, POLICY_REPLICAS_MAX);
-        next.learners = (uint8_t)least(p->learners, POLICY_LEARNERS_MAX);
+        next.replicas = (uint8_t)min_u32(p->replicas, POLICY_REPLICAS_MAX);
+        next.learners = (uint8_t)min_u32(p->learners, POLICY_LEARNERS_MAX);
         next.survive = SURVIVE_ZONE;
         *p = next;
         return true;
@@ -153,7 +154,8 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *why)
     if (text.len == 0) text = BYTES_OF("");
     for (size_t i = 0; i <= text.len; i++) {
         if (i < text.len && text.at[i] != ',') continue;
-        if (!parse_row(&next, (struct bytes){text.at + start, i - start}, why)) return false;
+        if (!parse_region_row(&next, (struct bytes){text.at + start, i - start}, error_text))
+            return false;
         start = i + 1;
     }
     *p = next;
@@ -162,47 +164,47 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *why)
 
 /* ---- validation ---- */
 
-static bool has_one_voter(const struct policy *p)
+static bool has_single_voter(const struct policy *p)
 {
     return p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL;
 }
 
-bool regions_survive_zone(const struct policy *p)
+bool regions_can_survive_zone(const struct policy *p)
 {
     if (p->mode == MODE_MULTI) return p->replicas >= 2;
-    return p->replicas >= 3 && !has_one_voter(p);
+    return p->replicas >= 3 && !has_single_voter(p);
 }
 
 const char *regions_survive_name(const struct policy *p)
 {
     if (p->survive == SURVIVE_REGION) return "region";
-    return regions_survive_zone(p) ? "zone" : "none";
+    return regions_can_survive_zone(p) ? "zone" : "none";
 }
 
 /* Returns whether the remaining regions can elect a leader and commit writes after the
- * loss of any one region. If not, writes the error to `why`. */
-static bool voters_survive_region(const struct policy *p, struct buf *why)
+ * loss of any one region. If not, writes the error to `error_text`. */
+static bool check_survives_region_loss(const struct policy *p, struct buf *error_text)
 {
-    const uint32_t total = total_of(p);
+    const uint32_t total = total_replicas(p);
     const struct policy_region *largest = &p->regions[0];
 
     for (uint32_t i = 1; i < p->n_regions; i++)
         if (p->regions[i].count > largest->count) largest = &p->regions[i];
     const bool counts_acks = p->mode == MODE_PRIMARY && p->ack != ACK_ASYNC;
-    if (has_one_voter(p))
-        buf_putf(why, "BADPOLICY SURVIVE region requires FAILOVER auto");
+    if (has_single_voter(p))
+        buf_putf(error_text, "BADPOLICY SURVIVE region requires FAILOVER auto");
     else if (total != 3 && total != 5)
-        buf_putf(why, "BADPOLICY SURVIVE region requires 3 or 5 replicas, but REGIONS has %u",
-                 total);
+        buf_putf(error_text,
+                 "BADPOLICY SURVIVE region requires 3 or 5 replicas, but REGIONS has %u", total);
     else if (largest->count > total / 2)
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY SURVIVE region is impossible because region '%s' has a "
                  "majority, %u of %u replicas; use at least three regions, or SURVIVE zone",
                  largest->name, largest->count, total);
     /* With a smaller ACK, a write can be in one region only, and an election needs a vote
      * from that region. With a larger ACK, too few followers remain. */
     else if (counts_acks && (p->ack < largest->count || p->ack >= total - largest->count))
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY SURVIVE region with these REGIONS requires ACK async or ACK "
                  "%u; otherwise writes stop when region '%s' is lost",
                  largest->count, largest->name);
@@ -211,27 +213,27 @@ static bool voters_survive_region(const struct policy *p, struct buf *why)
     return false;
 }
 
-bool regions_are_consistent(const struct policy *p, struct buf *why)
+bool regions_are_consistent(const struct policy *p, struct buf *error_text)
 {
-    const uint32_t total = total_of(p);
+    const uint32_t total = total_replicas(p);
 
     if (p->n_regions == 0) return true;
     if (p->mode == MODE_PAXOS && total != 1 && total != 3 && total != 5) {
-        buf_putf(why,
+        buf_putf(error_text,
                  "BADPOLICY MODE paxos has no learners and requires 1, 3 or 5 replicas, but "
                  "REGIONS has %u",
                  total);
         return false;
     }
-    if (total > total_max(p)) {
-        buf_putf(why, "BADPOLICY REGIONS has %u replicas; MODE %s allows at most %u", total,
-                 policy_mode_name(p->mode), total_max(p));
+    if (total > total_replicas_max(p)) {
+        buf_putf(error_text, "BADPOLICY REGIONS has %u replicas; MODE %s allows at most %u", total,
+                 policy_mode_name(p->mode), total_replicas_max(p));
         return false;
     }
     if (p->survive != SURVIVE_REGION) return true;
-    if (p->mode != MODE_MULTI) return voters_survive_region(p, why);
+    if (p->mode != MODE_MULTI) return check_survives_region_loss(p, error_text);
     if (p->n_regions == 1)
-        buf_putf(why, "BADPOLICY SURVIVE region requires at least two regions in REGIONS");
+        buf_putf(error_text, "BADPOLICY SURVIVE region requires at least two regions in REGIONS");
     return p->n_regions > 1;
 }
 
@@ -265,9 +267,9 @@ bool regions_decode(struct cursor *in, struct policy *p)
     p->n_regions = 0;
     while (p->n_regions < n) {
         if (!get_blob(in, &name) || !get_u8(in, &count) || count == 0) return false;
-        if (!meta_name_good(name) || regions_row(p, name) < p->n_regions) return false;
-        append_row(p, name, count);
+        if (!meta_name_is_valid(name) || regions_find_row(p, name) < p->n_regions) return false;
+        append_region_row(p, name, count);
     }
-    regions_count_replicas(p);
-    return total_of(p) <= total_max(p);
+    regions_derive_replica_counts(p);
+    return total_replicas(p) <= total_replicas_max(p);
 }

@@ -12,24 +12,24 @@
 #include "meta/policy.h"
 
 /* Sets the rows of `p` from the value of REGIONS, where "none" removes them. On failure,
- * writes the error to `why` and leaves `p` unchanged. */
-MUST_USE bool regions_parse(struct policy *p, struct bytes text, struct buf *why);
+ * writes the error to `error_text` and leaves `p` unchanged. */
+MUST_USE bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text);
 /* Derives p->replicas and p->learners from the rows, if there are any. */
-void regions_count_replicas(struct policy *p);
+void regions_derive_replica_counts(struct policy *p);
 /* Returns whether the rows suit the mode and can survive what SURVIVE region promises. If
- * not, writes the error to `why`. */
-MUST_USE bool regions_are_consistent(const struct policy *p, struct buf *why);
+ * not, writes the error to `error_text`. */
+MUST_USE bool regions_are_consistent(const struct policy *p, struct buf *error_text);
 /* Returns whether the replica counts allow writes to continue after the loss of any one
  * server. */
-bool regions_survive_zone(const struct policy *p);
+bool regions_can_survive_zone(const struct policy *p);
 /* Returns "region" or "zone", or "none" if there are too few voters for either. */
 const char *regions_survive_name(const struct policy *p);
 /* Returns the index of the row of `region`, or p->n_regions if it is not listed. */
-uint32_t regions_row(const struct policy *p, struct bytes region);
+uint32_t regions_find_row(const struct policy *p, struct bytes region);
 /* Returns whether the replicas of a row may be voters. `row` may be p->n_regions. */
-bool regions_row_votes(const struct policy *p, uint32_t row);
+bool regions_row_can_vote(const struct policy *p, uint32_t row);
 /* Moves a row to the front, so that its region becomes the home region. */
-void regions_move_home(struct policy *p, uint32_t row);
+void regions_set_home(struct policy *p, uint32_t row);
 /* Returns whether two policies have the same REGIONS and SURVIVE. */
 bool regions_equal(const struct policy *a, const struct policy *b);
 /* Returns whether `after` allows replicas in a region in which `before` does not. */

@@ -9,23 +9,24 @@
 #include "meta/former.h"
 
 /* Shard i begins at slot i * SLOTS / n. */
-uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n)
+uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n)
 {
     return ((slot + 1) * n - 1) / SLOTS;
 }
 
 /* Returns which of `n_others` shards share hash slots with shard `i` of `n`. The result
  * counts from the group id `base`. */
-static struct group_range overlap(uint32_t i, uint32_t n, uint32_t base, uint32_t n_others)
+static struct group_range overlapping_shards(uint32_t i, uint32_t n, uint32_t base,
+                                             uint32_t n_others)
 {
-    const uint32_t first = meta_reshard_index_of_slot(i * SLOTS / n, n_others);
-    const uint32_t last = meta_reshard_index_of_slot((i + 1) * SLOTS / n - 1, n_others);
+    const uint32_t first = meta_shard_index_for_slot(i * SLOTS / n, n_others);
+    const uint32_t last = meta_shard_index_for_slot((i + 1) * SLOTS / n - 1, n_others);
 
     return (struct group_range){{base + first}, last - first + 1};
 }
 
 /* Returns the index of `group` in `list`, or list.n. */
-static uint32_t index_in(struct group_list list, struct group_id group)
+static uint32_t index_in_group_list(struct group_list list, struct group_id group)
 {
     uint32_t i = 0;
 
@@ -34,11 +35,12 @@ static uint32_t index_in(struct group_list list, struct group_id group)
     return i;
 }
 
-static struct group_list sources_of(struct group_id group, struct group_range destinations,
-                                    struct group_list sources)
+static struct group_list sources_of_destination(struct group_id group,
+                                                struct group_range destinations,
+                                                struct group_list sources)
 {
-    const struct group_range part = overlap(group.v - destinations.first.v, destinations.n, 0,
-                                            sources.n);
+    const struct group_range part = overlapping_shards(group.v - destinations.first.v,
+                                                       destinations.n, 0, sources.n);
 
     return (struct group_list){sources.at + part.first.v, part.n};
 }
@@ -54,41 +56,42 @@ enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
 {
-    return meta_is_former(shard) || (m->staging.id != 0 && shard->keyspace == m->staging.id);
+    return meta_is_former_shard(shard) || (m->staging.id != 0 && shard->keyspace == m->staging.id);
 }
 
-struct bytes meta_reshard_prefix(const struct meta *m)
+struct bytes meta_reshard_adopted_prefix(const struct meta *m)
 {
     if (m->reshard.phase == RESHARD_IDLE || m->reshard.kind != RESHARD_ADOPT)
         return (struct bytes){NULL, 0};
     return (struct bytes){(const uint8_t *)m->planned.name.at, m->planned.name.len};
 }
 
-const struct meta_shard *meta_reshard_destination(const struct meta *m, struct bytes key)
+const struct meta_shard *meta_reshard_key_destination(const struct meta *m, struct bytes key)
 {
     const struct group_range to = m->reshard.destinations;
     struct bytes prefix;
 
     if (!meta_reshard_is_copying(m)) return NULL;
     if (m->reshard.kind == RESHARD_ADOPT &&
-        !(meta_key_prefix(key, &prefix) && bytes_equal(prefix, meta_reshard_prefix(m))))
+        !(meta_key_prefix(key, &prefix) && bytes_equal(prefix, meta_reshard_adopted_prefix(m))))
         return NULL;
     return meta_shard(
-        m, (struct group_id){to.first.v + meta_reshard_index_of_slot(key_slot(key), to.n)});
+        m, (struct group_id){to.first.v + meta_shard_index_for_slot(key_slot(key), to.n)});
 }
 
-struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source)
+struct group_range meta_reshard_source_destinations(const struct meta *m, struct group_id source)
 {
     if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE) return (struct group_range){.n = 0};
     const struct meta_reshard *r = &m->reshard;
-    return overlap(meta_reshard_index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
-                   r->sources.n, r->destinations.first.v, r->destinations.n);
+    return overlapping_shards(
+        meta_shard_index_for_slot(meta_shard(m, source)->slot_first, r->sources.n), r->sources.n,
+        r->destinations.first.v, r->destinations.n);
 }
 
 /* Returns whether the cutover has moved the keys of a seal. A lagging replica may have the
  * seal of a round before the final one, or the seal of a cancelled resharding. */
-static bool has_moved(const struct meta *m, const struct meta_cutover *c, uint64_t round,
-                      struct bytes prefix)
+static bool has_moved_sealed_keys(const struct meta *m, const struct meta_cutover *c,
+                                  uint64_t round, struct bytes prefix)
 {
     const struct meta_keyspace *k = meta_keyspace(m, c->keyspace);
 
@@ -105,7 +108,8 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m, struct g
         return RESHARD_ROUND_OPEN;
     for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round >= round; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
-        if (index_in(c->sources, source) < c->sources.n && has_moved(m, c, round, prefix))
+        if (index_in_group_list(c->sources, source) < c->sources.n &&
+            has_moved_sealed_keys(m, c, round, prefix))
             return RESHARD_ROUND_CUT_OVER;
     }
     return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER : RESHARD_ROUND_ABANDONED;
@@ -120,14 +124,15 @@ const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m, stru
         const struct meta_cutover *c = &m->cutovers[i - 1];
         if (c->destinations.first.v <= source.v) break;
         if (c->kind == RESHARD_ADOPT && meta_keyspace(m, c->keyspace) != NULL &&
-            index_in(c->sources, source) < c->sources.n)
+            index_in_group_list(c->sources, source) < c->sources.n)
             oldest = c;
     }
     return oldest;
 }
 
 /* Returns the cutover whose destinations include `group`, or NULL. */
-static const struct meta_cutover *cutover_into(const struct meta *m, struct group_id group)
+static const struct meta_cutover *cutover_of_destination(const struct meta *m,
+                                                         struct group_id group)
 {
     uint32_t low = 0, high = m->n_cutovers;
 
@@ -143,58 +148,63 @@ static const struct meta_cutover *cutover_into(const struct meta *m, struct grou
     return NULL;
 }
 
-bool meta_reshard_origin(const struct meta *m, struct group_id group, struct reshard_origin *out)
+bool meta_reshard_find_origin(const struct meta *m, struct group_id group,
+                              struct reshard_origin *out)
 {
     const struct meta_reshard *r = &m->reshard;
 
     if (meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION) {
-        *out = (struct reshard_origin){r->kind, sources_of(group, r->destinations, r->sources), 0};
+        *out = (struct reshard_origin){
+            r->kind, sources_of_destination(group, r->destinations, r->sources), 0};
         return true;
     }
-    const struct meta_cutover *c = cutover_into(m, group);
+    const struct meta_cutover *c = cutover_of_destination(m, group);
     if (c == NULL) return false;
-    *out = (struct reshard_origin){c->kind, sources_of(group, c->destinations, c->sources),
-                                   c->round};
+    *out = (struct reshard_origin){
+        c->kind, sources_of_destination(group, c->destinations, c->sources), c->round};
     return true;
 }
 
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group)
+const struct meta_cutover *meta_reshard_cutover_of_source(const struct meta *m,
+                                                          struct group_id group)
 {
     for (uint32_t i = m->n_cutovers; i > 0; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
         if (c->destinations.first.v <= group.v) break;
-        if (c->kind == RESHARD_SHARDS && index_in(c->sources, group) < c->sources.n) return c;
+        if (c->kind == RESHARD_SHARDS && index_in_group_list(c->sources, group) < c->sources.n)
+            return c;
     }
     return NULL;
 }
 
-uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
+uint32_t meta_reshard_successor_keyspace(const struct meta *m, struct group_id old_group)
 {
-    const struct meta_cutover *c = meta_reshard_cutover_from(m, old_group);
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(m, old_group);
 
     return c == NULL ? 0 : c->keyspace;
 }
 
-struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group)
+struct group_range meta_reshard_successor_shards(const struct meta *m, struct group_id old_group)
 {
-    const struct meta_cutover *c = meta_reshard_cutover_from(m, old_group);
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(m, old_group);
 
     if (c == NULL) return (struct group_range){.n = 0};
-    return overlap(index_in(c->sources, old_group), c->sources.n, c->destinations.first.v,
-                   c->destinations.n);
+    return overlapping_shards(index_in_group_list(c->sources, old_group), c->sources.n,
+                              c->destinations.first.v, c->destinations.n);
 }
 
 bool meta_reshard_is_ancestor(const struct meta *m, struct group_id old_group,
                               struct group_id group)
 {
-    const struct meta_cutover *from = meta_reshard_cutover_from(m, old_group);
-    const struct meta_cutover *into = cutover_into(m, group);
+    const struct meta_cutover *from = meta_reshard_cutover_of_source(m, old_group);
+    const struct meta_cutover *into = cutover_of_destination(m, group);
 
     if (from == NULL || into == NULL || from->keyspace != into->keyspace ||
         from->round > into->round)
         return false;
-    return group_range_has(overlap(index_in(from->sources, old_group), from->sources.n,
-                                   into->destinations.first.v, into->destinations.n),
+    return group_range_has(overlapping_shards(index_in_group_list(from->sources, old_group),
+                                              from->sources.n, into->destinations.first.v,
+                                              into->destinations.n),
                            group);
 }
 
@@ -216,7 +226,7 @@ const char *reshard_failure_text(enum reshard_failure failure)
         [RESHARD_FAILURE_NONE] = "",
         [RESHARD_FAILURE_LEADER_CHANGE] = "the leader of a source shard changed",
         [RESHARD_FAILURE_FLUSH] = "a source shard was flushed",
-        [RESHARD_FAILURE_LOG_GONE] = "a source shard no longer has the log entries to send",
+        [RESHARD_FAILURE_LOG_TRUNCATED] = "a source shard no longer has the log entries to send",
         [RESHARD_FAILURE_CORRUPT] = "a stored record failed its checksum",
         [RESHARD_FAILURE_FORCE] = "FAILOVER ... FORCE replaced the leaders",
         [RESHARD_FAILURE_SERVER_LOST] = "a new shard lost the majority of its servers",

@@ -2,9 +2,9 @@
 /* Lookups in the cluster metadata for the running resharding and for finished ones.
  * reshard_record.h defines the terms, and reshard_change.h has the changes.
  *
- * The staging keyspace is not in m->keyspaces, and meta_keyspace_named() does not find
+ * The staging keyspace is not in m->keyspaces, and meta_keyspace_by_name() does not find
  * it. The same holds for the new keyspace of an ADOPT before the cutover. Only
- * meta_keyspace() and meta_shard_of() find these keyspaces, by id. The shards of the
+ * meta_keyspace() and meta_keyspace_shard_at() find these keyspaces, by id. The shards of the
  * staging keyspace are in m->shards like all other shards. */
 #pragma once
 
@@ -32,7 +32,7 @@ static inline bool meta_reshard_is_copying(const struct meta *m)
 }
 
 /* Returns which of the `n` shards of a keyspace holds the hash slot, counting from 0. */
-uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n);
+uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n);
 /* Returns the shard's role in the current attempt. From the cutover on, every shard has
  * RESHARD_ROLE_NONE. */
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group);
@@ -41,13 +41,13 @@ enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard);
 /* Returns the key prefix that the running ADOPT moves, also during the cleanup. The
  * result is empty in all other cases, and is valid until the next meta_apply(). */
-struct bytes meta_reshard_prefix(const struct meta *m);
+struct bytes meta_reshard_adopted_prefix(const struct meta *m);
 /* Returns the destination of a key of a source. Returns NULL if the key stays in its
  * source, or if meta_reshard_is_copying() is false. */
-const struct meta_shard *meta_reshard_destination(const struct meta *m, struct bytes key);
+const struct meta_shard *meta_reshard_key_destination(const struct meta *m, struct bytes key);
 /* Returns the destinations whose hash slots overlap those of `source`, in slot order. The
  * range is empty unless the shard has RESHARD_ROLE_SOURCE. */
-struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source);
+struct group_range meta_reshard_source_destinations(const struct meta *m, struct group_id source);
 /* Returns the state of the round for which the shard `source` is sealed. `prefix` is the
  * seal's prefix, which is empty unless the round belongs to an ADOPT. */
 enum reshard_round_state meta_reshard_round_state(const struct meta *m, struct group_id source,
@@ -67,18 +67,20 @@ struct reshard_origin {
 };
 /* Fills `out` and returns true if the shard is or was a destination. The metadata keeps
  * this information for as long as the shard exists. */
-bool meta_reshard_origin(const struct meta *m, struct group_id group, struct reshard_origin *out);
+bool meta_reshard_find_origin(const struct meta *m, struct group_id group,
+                              struct reshard_origin *out);
 /* Returns the cutover of the ALTER ... SHARDS that replaced the shard `group`, or NULL. */
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group);
+const struct meta_cutover *meta_reshard_cutover_of_source(const struct meta *m,
+                                                          struct group_id group);
 /* Returns the id of the keyspace whose shards now hold the keys of `old_group`, a source
  * of a finished KEYSPACE ALTER ... SHARDS. That keyspace may have been resharded again or
  * dropped since. Returns 0 if the group is no former source, or if the history no longer
  * has its resharding. */
-uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group);
+uint32_t meta_reshard_successor_keyspace(const struct meta *m, struct group_id old_group);
 /* Returns the destinations that received the keys of the former source `old_group`, or an
- * empty range in the cases in which meta_reshard_successor() returns 0. The destinations
+ * empty range in the cases in which meta_reshard_successor_keyspace() returns 0. The destinations
  * may be former sources themselves. */
-struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group);
+struct group_range meta_reshard_successor_shards(const struct meta *m, struct group_id old_group);
 /* Returns whether the shard `group` has some hash slots of the former source `old_group`,
  * after one or more reshardings that the history still has. */
 bool meta_reshard_is_ancestor(const struct meta *m, struct group_id old_group,

@@ -15,14 +15,14 @@
 
 /* ---- starting ---- */
 
-const struct meta_keyspace *meta_reshard_adopting(const struct meta *m, struct bytes name)
+const struct meta_keyspace *meta_reshard_adopting_keyspace(const struct meta *m, struct bytes name)
 {
     const bool adopts = meta_reshard_is_copying(m) && m->reshard.kind == RESHARD_ADOPT;
 
-    return adopts && bytes_equal(meta_reshard_prefix(m), name) ? &m->planned : NULL;
+    return adopts && bytes_equal(meta_reshard_adopted_prefix(m), name) ? &m->planned : NULL;
 }
 
-bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply *reply)
+bool meta_reject_if_resharding(const struct meta *m, uint32_t keyspace, struct reply *reply)
 {
     if (!meta_reshard_is_copying(m) ||
         (keyspace != m->reshard.keyspace && keyspace != m->reshard.source))
@@ -33,8 +33,8 @@ bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply 
 
 /* Returns whether a resharding from the keyspace `source` into `planned` may start, and
  * writes an error reply if not. */
-static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
-                      const struct meta_keyspace *planned, struct reply *reply)
+static bool check_reshard_can_begin(const struct meta *m, const struct meta_keyspace *source,
+                                    const struct meta_keyspace *planned, struct reply *reply)
 {
     const struct policy *p = &planned->policy;
     const bool adopts = source->id != planned->id;
@@ -45,12 +45,12 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
                      "BADPOLICY %s requires MODE raft or primary, but the keyspace is MODE "
                      "%s; move the keys with sennit backup and sennit restore",
                      option, policy_mode_name(p->mode));
-    else if (m->cluster.feature < META_FEATURE_RESHARD)
+    else if (m->cluster.feature_level < META_FEATURE_RESHARD)
         reply_errorf(reply,
                      "BADPOLICY %s is not available until all servers run a version that "
                      "supports it",
                      option);
-    else if (adopts && p->numbered)
+    else if (adopts && p->is_numbered_db)
         reply_error(reply, "BADPOLICY ADOPT can't be used with DATABASE, because such a "
                            "keyspace has no key prefix");
     else if (adopts && source->policy.mirror && !p->mirror)
@@ -60,7 +60,7 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
         reply_errorf(reply, error_by_code(ERROR_RESHARDING)->text, m->planned.name.at);
     else if (source->state != KEYSPACE_ACTIVE)
         reply_errorf(reply, "ERR keyspace '%s' is still being created; try again", source->name.at);
-    else if (!place_has_home(m, p))
+    else if (!placement_has_home_server(m, p))
         reply_errorf(reply,
                      "BADPOLICY the home region '%s' has no active server for the new "
                      "shards; start one, or change REGIONS",
@@ -72,9 +72,9 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
 
 /* Stores `record` with a new staging keyspace and new destinations. `next_keyspace` is the
  * first unused keyspace id. */
-static void begin_attempt(const struct meta *m, const struct meta_judge *judge,
-                          uint32_t next_keyspace, struct reshard_record *record,
-                          struct meta_change *out)
+static void begin_reshard_attempt(const struct meta *m, const struct meta_observer *observer,
+                                  uint32_t next_keyspace, struct reshard_record *record,
+                                  struct meta_change *out)
 {
     struct meta_reshard *r = &record->reshard;
     struct meta_cluster cluster = m->cluster;
@@ -82,23 +82,23 @@ static void begin_attempt(const struct meta *m, const struct meta_judge *judge,
     r->phase = RESHARD_COPYING;
     r->attempt++;
     r->staging = next_keyspace;
-    r->destinations = (struct group_range){{cluster.next_group}, record->planned.policy.shards};
-    check(next_keyspace < UINT32_MAX && cluster.next_group < UINT32_MAX - r->destinations.n);
-    cluster.next_keyspace = next_keyspace + 1;
-    cluster.next_group += r->destinations.n;
+    r->destinations = (struct group_range){{cluster.next_group_id}, record->planned.policy.shards};
+    check(next_keyspace < UINT32_MAX && cluster.next_group_id < UINT32_MAX - r->destinations.n);
+    cluster.next_keyspace_id = next_keyspace + 1;
+    cluster.next_group_id += r->destinations.n;
     record_put_cluster(out->effects, &cluster, false);
     reshard_record_put(out->effects, m, record);
-    const struct meta_keyspace staging = reshard_record_staging(record);
-    keyspace_shards_create(m, judge, &staging, out);
+    const struct meta_keyspace staging = reshard_staging_keyspace(record);
+    keyspace_shards_create(m, observer, &staging, out);
 }
 
-void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
+void meta_reshard_begin(const struct meta *m, const struct meta_observer *observer,
                         enum reshard_kind kind, const struct meta_keyspace *planned,
                         struct meta_change *out, struct reply *reply)
 {
     struct reshard_record record = {.planned = *planned};
     struct group_id sources[POLICY_SHARDS_MAX];
-    uint32_t next_keyspace = m->cluster.next_keyspace, n = 0;
+    uint32_t next_keyspace = m->cluster.next_keyspace_id, n = 0;
     const struct meta_keyspace *source = meta_keyspace(m, kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT
                                                                                 : planned->id);
     const struct meta_shard *shard;
@@ -107,21 +107,21 @@ void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
         record.planned.id = next_keyspace++;
         record.planned.state = KEYSPACE_CREATING;
     }
-    if (!may_begin(m, source, &record.planned, reply)) return;
-    while (n < POLICY_SHARDS_MAX && (shard = meta_shard_of(m, source->id, n)) != NULL)
+    if (!check_reshard_can_begin(m, source, &record.planned, reply)) return;
+    while (n < POLICY_SHARDS_MAX && (shard = meta_keyspace_shard_at(m, source->id, n)) != NULL)
         sources[n++] = shard->group;
     record.reshard = (struct meta_reshard){
         .id = next_keyspace, .kind = kind, .round = m->reshard.round, .sources = {sources, n}};
-    begin_attempt(m, judge, next_keyspace, &record, out);
+    begin_reshard_attempt(m, observer, next_keyspace, &record, out);
     reply_int(reply,
               (int64_t)((uint64_t)record.reshard.id << RESHARD_REPLY_SHIFT | record.planned.id));
 }
 
 /* ---- rounds, restarts and cancellation ---- */
 
-void meta_reshard_seal(const struct meta *m, struct meta_change *out)
+void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out)
 {
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
 
     check(m->reshard.phase == RESHARD_COPYING);
     record.reshard.phase = RESHARD_SEALING;
@@ -129,9 +129,9 @@ void meta_reshard_seal(const struct meta *m, struct meta_change *out)
     reshard_record_put(out->effects, m, &record);
 }
 
-void meta_reshard_abandon(const struct meta *m, struct meta_change *out)
+void meta_reshard_abandon_round(const struct meta *m, struct meta_change *out)
 {
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
 
     check(m->reshard.phase == RESHARD_SEALING);
     record.reshard.phase = RESHARD_COPYING;
@@ -140,12 +140,12 @@ void meta_reshard_abandon(const struct meta *m, struct meta_change *out)
 
 static void drop_staged_shards(const struct meta *m, struct meta_change *out)
 {
-    if (m->staging.id != 0) keyspace_shards_clear(m, m->staging.id, out);
+    if (m->staging.id != 0) keyspace_shards_delete(m, m->staging.id, out);
 }
 
 static struct reshard_record cancelled_record(const struct meta *m, enum reshard_failure cause)
 {
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
 
     check(meta_reshard_is_copying(m));
     record.reshard.phase = RESHARD_IDLE;
@@ -162,31 +162,32 @@ void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struc
     reshard_record_put(out->effects, m, &record);
 }
 
-void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
+void meta_reshard_restart(const struct meta *m, const struct meta_observer *observer,
                           enum reshard_failure cause, struct meta_change *out)
 {
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
 
     check(meta_reshard_is_copying(m));
-    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX || !place_has_home(m, &m->planned.policy)) {
+    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX ||
+        !placement_has_home_server(m, &m->planned.policy)) {
         meta_reshard_cancel(m, cause, out);
         return;
     }
     record.reshard.failure = cause;
     drop_staged_shards(m, out);
-    begin_attempt(m, judge, m->cluster.next_keyspace, &record, out);
+    begin_reshard_attempt(m, observer, m->cluster.next_keyspace_id, &record, out);
 }
 
 void meta_reshard_recover(const struct meta *m, struct meta_change *out)
 {
-    if (m->cluster.feature < META_FEATURE_RESHARD) return;
+    if (m->cluster.feature_level < META_FEATURE_RESHARD) return;
 
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
     if (meta_reshard_is_copying(m)) {
         record = cancelled_record(m, RESHARD_FAILURE_RECOVER);
         drop_staged_shards(m, out);
     }
-    keyspace_shards_clear(m, KEYSPACE_FORMER, out);
+    keyspace_shards_delete(m, KEYSPACE_FORMER, out);
     record.reshard.round += RECOVER_SKIPPED_ROUNDS;
     reshard_record_put(out->effects, m, &record);
 }
@@ -194,7 +195,7 @@ void meta_reshard_recover(const struct meta *m, struct meta_change *out)
 /* ---- the cutover ---- */
 
 /* Returns whether a destination or a former shard of the cutover still exists. */
-static bool is_in_use(const struct meta *m, const struct meta_cutover *c)
+static bool is_cutover_in_use(const struct meta *m, const struct meta_cutover *c)
 {
     for (uint32_t i = 0; c->kind == RESHARD_SHARDS && i < c->sources.n; i++)
         if (meta_shard(m, c->sources.at[i]) != NULL) return true;
@@ -204,80 +205,81 @@ static bool is_in_use(const struct meta *m, const struct meta_cutover *c)
 }
 
 /* Returns the value for the field `epoch` of the running resharding's cutover. */
-static uint32_t epoch_of_sources(const struct meta *m)
+static uint32_t max_source_epoch(const struct meta *m)
 {
     const struct meta_shard *source;
     uint32_t epoch = 0;
 
-    if (m->cluster.feature < META_FEATURE_CUTOVER_EPOCH) return 0;
-    for (uint32_t i = 0; (source = meta_shard_of(m, m->reshard.source, i)) != NULL; i++)
+    if (m->cluster.feature_level < META_FEATURE_CUTOVER_EPOCH) return 0;
+    for (uint32_t i = 0; (source = meta_keyspace_shard_at(m, m->reshard.source, i)) != NULL; i++)
         if (source->epoch > epoch) epoch = source->epoch;
     return epoch;
 }
 
 /* Adds the running resharding to the history. Of the cutovers whose shards are gone,
  * only the newest RESHARD_HISTORY_MAX stay. */
-static void extend_history(const struct meta *m, struct meta_change *out)
+static void add_cutover_to_history(const struct meta *m, struct meta_change *out)
 {
     const struct meta_reshard *r = &m->reshard;
     uint32_t n_unused = 0;
 
     for (uint32_t i = m->n_cutovers; i > 0; i--)
-        if (!is_in_use(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
-            reshard_cutover_clear(out->effects, &m->cutovers[i - 1]);
-    reshard_cutover_put(out->effects,
-                        &(struct meta_cutover){r->kind, r->keyspace, r->sources, r->destinations,
-                                               r->round, epoch_of_sources(m)});
+        if (!is_cutover_in_use(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
+            reshard_append_cutover_delete(out->effects, &m->cutovers[i - 1]);
+    reshard_append_cutover_put(out->effects, &(struct meta_cutover){r->kind, r->keyspace,
+                                                                    r->sources, r->destinations,
+                                                                    r->round, max_source_epoch(m)});
 }
 
 /* Moves the sources into the staging keyspace. */
-static void stage_sources(const struct meta *m, struct meta_change *out)
+static void move_sources_to_staging(const struct meta *m, struct meta_change *out)
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(m, m->reshard.source, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->reshard.source, i)) != NULL; i++) {
         struct meta_shard next = *shard;
         next.keyspace = m->reshard.staging;
         record_put_shard(out->effects, &next, false);
     }
 }
 
-void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
+void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *observer,
                            struct meta_change *out)
 {
     const struct meta_keyspace *source = meta_keyspace(m, m->reshard.source);
     const bool adopts = m->reshard.kind == RESHARD_ADOPT;
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
 
-    check(m->reshard.phase == RESHARD_SEALING && !meta_has_unborn(m, m->staging.id));
+    check(m->reshard.phase == RESHARD_SEALING && !meta_has_unstarted_shard(m, m->staging.id));
     record.reshard.phase = RESHARD_CLEANING;
     record.planned.state = KEYSPACE_ACTIVE;
-    record.former = source->policy;
+    record.source_policy = source->policy;
     if (!adopts) {
         /* SWAPDB may have changed the number since the resharding began. */
         record.planned.policy.database = source->policy.database;
-        stage_sources(m, out);
+        move_sources_to_staging(m, out);
     }
-    extend_history(m, out);
-    keyspace_shards_transfer(m, judge, &m->staging, &record.planned, out);
+    add_cutover_to_history(m, out);
+    keyspace_shards_reassign(m, observer, &m->staging, &record.planned, out);
     record_put_keyspace(out->effects, &record.planned, adopts);
     reshard_record_put(out->effects, m, &record);
 }
 
 void meta_reshard_finish(const struct meta *m, struct meta_change *out)
 {
-    struct reshard_record record = reshard_record_of(m);
+    struct reshard_record record = reshard_record_from_meta(m);
     const struct meta_shard *source;
 
     check(m->reshard.phase == RESHARD_CLEANING);
     record.reshard.phase = RESHARD_IDLE;
     for (uint32_t i = 0;
-         m->staging.id != 0 && (source = meta_shard_of(m, m->staging.id, i)) != NULL; i++) {
+         m->staging.id != 0 && (source = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL;
+         i++) {
         /* `sennit recover` replaces a lost source with a shard that has no history. */
-        if (meta_reshard_successor(m, source->group) == 0)
-            record_clear_shard(out->effects, source);
+        if (meta_reshard_successor_keyspace(m, source->group) == 0)
+            record_delete_shard(out->effects, source);
         else
-            meta_former_add(source, out);
+            meta_add_former_shard(source, out);
     }
     reshard_record_put(out->effects, m, &record);
 }

@@ -19,32 +19,32 @@ enum {
 /* ---- commands ---- */
 /* Returns the new keyspace of the running ADOPT if it has this name and has not reached
  * its cutover. Otherwise returns NULL. */
-const struct meta_keyspace *meta_reshard_adopting(const struct meta *m, struct bytes name);
+const struct meta_keyspace *meta_reshard_adopting_keyspace(const struct meta *m, struct bytes name);
 /* Writes a TRYAGAIN error and returns true if a running resharding forbids changes to the
  * keyspace. */
-bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply *reply);
+bool meta_reject_if_resharding(const struct meta *m, uint32_t keyspace, struct reply *reply);
 /* Starts a resharding whose cutover stores the keyspace record `planned`. For
  * RESHARD_ADOPT, this function chooses the keyspace's id. Replies as RESHARD_REPLY_SHIFT
  * describes, or writes only an error reply. The caller must check the cluster's limits on
  * keyspaces and shards. */
-void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
+void meta_reshard_begin(const struct meta *m, const struct meta_observer *observer,
                         enum reshard_kind kind, const struct meta_keyspace *planned,
                         struct meta_change *out, struct reply *reply);
 
 /* ---- before the cutover ---- */
 /* Starts the next round. */
-void meta_reshard_seal(const struct meta *m, struct meta_change *out);
+void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out);
 /* Ends the running round without a cutover, which lets the sources reopen. */
-void meta_reshard_abandon(const struct meta *m, struct meta_change *out);
+void meta_reshard_abandon_round(const struct meta *m, struct meta_change *out);
 /* Replaces the destinations with new, empty ones. Cancels the resharding instead if it has
  * used all its attempts, or if its home region has no active server. */
-void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
+void meta_reshard_restart(const struct meta *m, const struct meta_observer *observer,
                           enum reshard_failure cause, struct meta_change *out);
 /* Drops the destinations and ends the resharding. */
 void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struct meta_change *out);
 /* Gives the destinations to the keyspace. Every source must have reported the END of the
- * running round, and every destination must have started (meta_unborn()). */
-void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
+ * running round, and every destination must have started (meta_shard_is_unstarted()). */
+void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *observer,
                            struct meta_change *out);
 
 /* ---- after the cutover ---- */

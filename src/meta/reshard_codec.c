@@ -14,7 +14,7 @@ enum {
 
 /* ---- the staging keyspace ---- */
 
-static bool has_former_sources(const struct meta_reshard *r)
+static bool are_sources_staged(const struct meta_reshard *r)
 {
     return r->phase == RESHARD_CLEANING && r->kind == RESHARD_SHARDS;
 }
@@ -35,14 +35,14 @@ static struct policy destination_policy(const struct policy *planned)
     return p;
 }
 
-struct meta_keyspace reshard_record_staging(const struct reshard_record *record)
+struct meta_keyspace reshard_staging_keyspace(const struct reshard_record *record)
 {
     const struct meta_reshard *r = &record->reshard;
     struct meta_keyspace k = {.id = r->staging, .state = KEYSPACE_STAGING};
     char name[META_NAME_MAX + 1];
 
-    if (has_former_sources(r))
-        k.policy = record->former;
+    if (are_sources_staged(r))
+        k.policy = record->source_policy;
     else if (r->phase == RESHARD_COPYING || r->phase == RESHARD_SEALING)
         k.policy = destination_policy(&record->planned.policy);
     else
@@ -53,14 +53,15 @@ struct meta_keyspace reshard_record_staging(const struct reshard_record *record)
     return k;
 }
 
-struct reshard_record reshard_record_of(const struct meta *m)
+struct reshard_record reshard_record_from_meta(const struct meta *m)
 {
     return (struct reshard_record){m->reshard, m->planned, m->staging.policy};
 }
 
 /* ---- writing ---- */
 
-static void put_shards(struct buf *out, struct group_list sources, struct group_range destinations)
+static void encode_shard_lists(struct buf *out, struct group_list sources,
+                               struct group_range destinations)
 {
     buf_put_u32(out, destinations.first.v);
     buf_put_u32(out, destinations.n);
@@ -69,7 +70,7 @@ static void put_shards(struct buf *out, struct group_list sources, struct group_
         buf_put_u32(out, sources.at[i].v);
 }
 
-static void put_keyspace(struct buf *out, const struct meta_keyspace *k)
+static void encode_keyspace_blob(struct buf *out, const struct meta_keyspace *k)
 {
     struct buf value = buf_new(out->mem);
 
@@ -93,15 +94,15 @@ void reshard_record_put(struct buf *effects, const struct meta *m,
         buf_put_u8(&v, r->cancelled);
         buf_put_u32(&v, r->staging);
         buf_put_u32(&v, r->attempt);
-        put_shards(&v, r->sources, r->destinations);
-        put_keyspace(&v, &record->planned);
+        encode_shard_lists(&v, r->sources, r->destinations);
+        encode_keyspace_blob(&v, &record->planned);
     }
-    if (has_former_sources(r)) {
+    if (are_sources_staged(r)) {
         struct meta_keyspace former = record->planned;
-        former.policy = record->former;
-        put_keyspace(&v, &former);
+        former.policy = record->source_policy;
+        encode_keyspace_blob(&v, &former);
     }
-    record_put(effects, BYTES_OF("r"), &v, m->reshard.id == 0 && m->reshard.round == 0);
+    record_put_encoded(effects, BYTES_OF("r"), &v, m->reshard.id == 0 && m->reshard.round == 0);
 }
 
 static struct bytes cutover_key(char key[CUTOVER_KEY_MAX], const struct meta_cutover *c)
@@ -110,7 +111,7 @@ static struct bytes cutover_key(char key[CUTOVER_KEY_MAX], const struct meta_cut
     return bytes_of_str(key);
 }
 
-void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover)
+void reshard_append_cutover_put(struct buf *effects, const struct meta_cutover *cutover)
 {
     struct buf v = record_value_new(effects);
     char key[CUTOVER_KEY_MAX];
@@ -118,12 +119,12 @@ void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover
     buf_put_u8(&v, (uint8_t)cutover->kind);
     buf_put_u32(&v, cutover->keyspace);
     buf_put_u64(&v, cutover->round);
-    put_shards(&v, cutover->sources, cutover->destinations);
+    encode_shard_lists(&v, cutover->sources, cutover->destinations);
     if (cutover->epoch > 0) buf_put_u32(&v, cutover->epoch);
-    record_put(effects, cutover_key(key, cutover), &v, true);
+    record_put_encoded(effects, cutover_key(key, cutover), &v, true);
 }
 
-void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutover)
+void reshard_append_cutover_delete(struct buf *effects, const struct meta_cutover *cutover)
 {
     char key[CUTOVER_KEY_MAX];
 
@@ -133,31 +134,31 @@ void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutov
 
 /* ---- reading ---- */
 
-static void list_free(struct meta *m, struct group_list list)
+static void free_group_list(struct meta *m, struct group_list list)
 {
     mem_free(m->mem, (void *)(uintptr_t)list.at, list.n * sizeof *list.at);
 }
 
-/* Reads a byte whose value must be at least `least` and below `end`. */
-static bool get_enum(struct cursor *in, uint8_t least, uint8_t end, uint8_t *out)
+/* Reads a byte whose value must be at least `min` and below `end`. */
+static bool decode_enum_byte(struct cursor *in, uint8_t min, uint8_t end, uint8_t *out)
 {
-    return get_u8(in, out) && *out >= least && *out < end;
+    return get_u8(in, out) && *out >= min && *out < end;
 }
 
-static bool is_shard_count(uint32_t n)
+static bool is_valid_shard_count(uint32_t n)
 {
     return n >= 1 && n <= POLICY_SHARDS_MAX;
 }
 
-/* Reads the output of put_shards(). On success, the caller must free `sources`. */
-static bool get_shards(struct meta *m, struct cursor *in, struct group_list *sources,
-                       struct group_range *destinations)
+/* Reads the output of encode_shard_lists(). On success, the caller must free `sources`. */
+static bool decode_shard_lists(struct meta *m, struct cursor *in, struct group_list *sources,
+                               struct group_range *destinations)
 {
     uint32_t n;
 
     if (!get_u32(in, &destinations->first.v) || !get_u32(in, &destinations->n) || !get_u32(in, &n))
         return false;
-    if (!is_shard_count(destinations->n) || !is_shard_count(n) ||
+    if (!is_valid_shard_count(destinations->n) || !is_valid_shard_count(n) ||
         destinations->first.v == META_GROUP || cursor_remaining(in) < n * sizeof(uint32_t))
         return false;
     struct group_id *ids = mem_alloc(m->mem, n * sizeof *ids);
@@ -167,7 +168,7 @@ static bool get_shards(struct meta *m, struct cursor *in, struct group_list *sou
     return true;
 }
 
-static bool get_keyspace(struct cursor *in, struct meta_keyspace *out)
+static bool decode_keyspace_blob(struct cursor *in, struct meta_keyspace *out)
 {
     struct bytes value;
 
@@ -178,18 +179,20 @@ static bool get_keyspace(struct cursor *in, struct meta_keyspace *out)
 }
 
 /* Reads the fields after the round. The caller must free out->reshard.sources. */
-static bool get_resharding(struct meta *m, struct cursor *in, struct reshard_record *out)
+static bool decode_reshard_fields(struct meta *m, struct cursor *in, struct reshard_record *out)
 {
     struct meta_reshard *r = &out->reshard;
     struct meta_keyspace former;
     uint8_t phase, kind, failure, cancelled;
 
-    if (!get_u32(in, &r->id) || r->id == 0 || !get_enum(in, 0, RESHARD_PHASE_END, &phase) ||
-        !get_enum(in, 1, RESHARD_KIND_END, &kind) ||
-        !get_enum(in, 0, RESHARD_FAILURE_END, &failure) || !get_enum(in, 0, 2, &cancelled))
+    if (!get_u32(in, &r->id) || r->id == 0 || !decode_enum_byte(in, 0, RESHARD_PHASE_END, &phase) ||
+        !decode_enum_byte(in, 1, RESHARD_KIND_END, &kind) ||
+        !decode_enum_byte(in, 0, RESHARD_FAILURE_END, &failure) ||
+        !decode_enum_byte(in, 0, 2, &cancelled))
         return false;
     if (!get_u32(in, &r->staging) || r->staging < r->id || !get_u32(in, &r->attempt) ||
-        !get_shards(m, in, &r->sources, &r->destinations) || !get_keyspace(in, &out->planned))
+        !decode_shard_lists(m, in, &r->sources, &r->destinations) ||
+        !decode_keyspace_blob(in, &out->planned))
         return false;
     r->phase = (enum reshard_phase)phase;
     r->kind = (enum reshard_kind)kind;
@@ -197,9 +200,9 @@ static bool get_resharding(struct meta *m, struct cursor *in, struct reshard_rec
     r->cancelled = cancelled == 1;
     r->keyspace = out->planned.id;
     r->source = r->kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT : r->keyspace;
-    if (!has_former_sources(r)) return true;
-    if (!get_keyspace(in, &former)) return false;
-    out->former = former.policy;
+    if (!are_sources_staged(r)) return true;
+    if (!decode_keyspace_blob(in, &former)) return false;
+    out->source_policy = former.policy;
     return true;
 }
 
@@ -208,16 +211,16 @@ bool reshard_record_apply(struct meta *m, struct bytes value)
     struct cursor in = cursor_of(value);
     struct reshard_record record = {.reshard.id = 0};
 
-    if (!record_get_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
-    if ((cursor_remaining(&in) > 0 && !get_resharding(m, &in, &record)) ||
+    if (!record_check_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
+    if ((cursor_remaining(&in) > 0 && !decode_reshard_fields(m, &in, &record)) ||
         cursor_remaining(&in) > 0) {
-        list_free(m, record.reshard.sources);
+        free_group_list(m, record.reshard.sources);
         return false;
     }
-    list_free(m, m->reshard.sources);
+    free_group_list(m, m->reshard.sources);
     m->reshard = record.reshard;
     m->planned = record.planned;
-    m->staging = reshard_record_staging(&record);
+    m->staging = reshard_staging_keyspace(&record);
     return true;
 }
 
@@ -245,7 +248,7 @@ void reshard_cutover_remove(struct meta *m, uint32_t first_destination)
     const uint32_t at = cutover_index(m, first_destination);
 
     if (at == m->n_cutovers || m->cutovers[at].destinations.first.v != first_destination) return;
-    list_free(m, m->cutovers[at].sources);
+    free_group_list(m, m->cutovers[at].sources);
     memmove(&m->cutovers[at], &m->cutovers[at + 1], (m->n_cutovers - at - 1) * sizeof *m->cutovers);
     resize_history(m, m->n_cutovers - 1);
 }
@@ -256,15 +259,15 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
     struct meta_cutover c = {.epoch = 0};
     uint8_t kind;
 
-    if (!record_get_version(&in) || !get_enum(&in, 1, RESHARD_KIND_END, &kind) ||
+    if (!record_check_version(&in) || !decode_enum_byte(&in, 1, RESHARD_KIND_END, &kind) ||
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
-        !get_shards(m, &in, &c.sources, &c.destinations))
+        !decode_shard_lists(m, &in, &c.sources, &c.destinations))
         return false;
     const bool has_valid_epoch = cursor_remaining(&in) == 0 ||
                                  (get_u32(&in, &c.epoch) && c.epoch > 0);
     if (!has_valid_epoch || cursor_remaining(&in) > 0 ||
         c.destinations.first.v != first_destination) {
-        list_free(m, c.sources);
+        free_group_list(m, c.sources);
         return false;
     }
     c.kind = (enum reshard_kind)kind;
@@ -280,7 +283,7 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
 void reshard_records_free(struct meta *m)
 {
     for (uint32_t i = 0; i < m->n_cutovers; i++)
-        list_free(m, m->cutovers[i].sources);
+        free_group_list(m, m->cutovers[i].sources);
     resize_history(m, 0);
-    list_free(m, m->reshard.sources);
+    free_group_list(m, m->reshard.sources);
 }

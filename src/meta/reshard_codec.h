@@ -12,19 +12,19 @@ struct reshard_record {
     /* The options of the staging keyspace after the cutover of ALTER ... SHARDS, which are
      * the former options of the sources. All other staging keyspaces follow from
      * `planned`. */
-    struct policy former;
+    struct policy source_policy;
 };
 
 /* Returns the record that `m` was built from. The result points into `m`. */
-struct reshard_record reshard_record_of(const struct meta *m);
+struct reshard_record reshard_record_from_meta(const struct meta *m);
 /* Returns the staging keyspace that a record describes. Its id is 0 if there is none. */
-struct meta_keyspace reshard_record_staging(const struct reshard_record *record);
+struct meta_keyspace reshard_staging_keyspace(const struct reshard_record *record);
 
 /* Each of these functions appends one update of the metadata `m` to `effects`. */
 void reshard_record_put(struct buf *effects, const struct meta *m,
                         const struct reshard_record *record);
-void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover);
-void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutover);
+void reshard_append_cutover_put(struct buf *effects, const struct meta_cutover *cutover);
+void reshard_append_cutover_delete(struct buf *effects, const struct meta_cutover *cutover);
 
 /* Each of these functions applies a stored value to `m`. A function returns false and
  * changes nothing if the value is malformed. */

@@ -5,7 +5,7 @@
 #include "meta/record.h"
 #include "meta/region_option.h"
 
-uint32_t meta_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX])
+uint32_t meta_list_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX])
 {
     uint32_t n = 0;
 
@@ -20,17 +20,17 @@ uint32_t meta_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX])
 }
 
 /* Returns how many of the `n` servers `ids` are in `region`. */
-static uint32_t count_in(const struct meta *m, const struct server_id *ids, uint32_t n,
-                         struct bytes region)
+static uint32_t count_servers_in_region(const struct meta *m, const struct server_id *ids,
+                                        uint32_t n, struct bytes region)
 {
     uint32_t found = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        found += bytes_equal(meta_region_of(m, ids[i]), region);
+        found += bytes_equal(meta_server_region(m, ids[i]), region);
     return found;
 }
 
-static enum region_loss loss_of_meta_shard(const struct meta *m, struct bytes region)
+static enum region_loss meta_shard_loss_impact(const struct meta *m, struct bytes region)
 {
     const struct meta_shard *s = meta_shard(m, (struct group_id){META_GROUP});
     bool has_other_server = false;
@@ -38,19 +38,19 @@ static enum region_loss loss_of_meta_shard(const struct meta *m, struct bytes re
     for (uint32_t i = 0; i < m->n_servers; i++)
         has_other_server |= !bytes_equal(meta_text_bytes(&m->servers[i]->region), region);
     if (s == NULL || !has_other_server) return REGION_LOSS_ALL_DATA;
-    const uint32_t lost = count_in(m, s->voters, s->n_voters, region);
+    const uint32_t lost = count_servers_in_region(m, s->voters, s->n_voters, region);
     if (lost == 0) return REGION_LOSS_NO_EFFECT;
     return s->n_voters - lost > s->n_voters / 2u ? REGION_LOSS_FAILOVER : REGION_LOSS_NEEDS_RECOVER;
 }
 
 /* Returns whether a MODE raft or primary shard can elect a leader and acknowledge writes
  * with only this many of its voters and learners. */
-static bool can_continue(const struct policy *p, const struct meta_shard *s, uint32_t voters,
-                         uint32_t learners)
+static bool can_accept_writes_with(const struct policy *p, const struct meta_shard *s,
+                                   uint32_t voters, uint32_t learners)
 {
-    const struct raft_rules rules = meta_rules(p, s->n_voters);
-    const uint32_t electors = rules.copies > 0 ? s->n_voters - rules.copies + 1u
-                                               : s->n_voters / 2u + 1;
+    const struct raft_rules rules = meta_raft_rules(p, s->n_voters);
+    const uint32_t electors = rules.commit_quorum > 0 ? s->n_voters - rules.commit_quorum + 1u
+                                                      : s->n_voters / 2u + 1;
 
     if (voters < electors) return false;
     if (p->mode != MODE_PRIMARY || p->ack == ACK_ASYNC) return true;
@@ -60,40 +60,45 @@ static bool can_continue(const struct policy *p, const struct meta_shard *s, uin
     return left >= (p->ack == ACK_ALL ? followers : p->ack);
 }
 
-static enum region_loss loss_of_shard(const struct meta *m, const struct policy *p,
-                                      const struct meta_shard *s, struct bytes region)
+static enum region_loss shard_loss_impact(const struct meta *m, const struct policy *p,
+                                          const struct meta_shard *s, struct bytes region)
 {
-    const uint32_t voters = s->n_voters - count_in(m, s->voters, s->n_voters, region);
-    const uint32_t learners = s->n_learners - count_in(m, s->learners, s->n_learners, region);
+    const uint32_t voters = s->n_voters -
+                            count_servers_in_region(m, s->voters, s->n_voters, region);
+    const uint32_t learners = s->n_learners -
+                              count_servers_in_region(m, s->learners, s->n_learners, region);
 
     if (voters == s->n_voters && learners == s->n_learners) return REGION_LOSS_NO_EFFECT;
     if (voters == 0 && (learners == 0 || p->mode == MODE_PAXOS)) return REGION_LOSS_ALL_DATA;
     if (p->mode == MODE_MULTI) return REGION_LOSS_RECENT_WRITES;
     if (p->mode == MODE_PAXOS)
         return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT : REGION_LOSS_NEEDS_RECOVER;
-    if (!can_continue(p, s, voters, learners))
-        return loss_of_meta_shard(m, region) <= REGION_LOSS_FAILOVER ? REGION_LOSS_NEEDS_FORCE
-                                                                     : REGION_LOSS_NEEDS_RECOVER;
-    if (count_in(m, &s->lead, 1, region) == 0) return REGION_LOSS_NO_EFFECT;
+    if (!can_accept_writes_with(p, s, voters, learners))
+        return meta_shard_loss_impact(m, region) <= REGION_LOSS_FAILOVER
+                   ? REGION_LOSS_NEEDS_FORCE
+                   : REGION_LOSS_NEEDS_RECOVER;
+    if (count_servers_in_region(m, &s->preferred_leader, 1, region) == 0)
+        return REGION_LOSS_NO_EFFECT;
     return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
                                                           : REGION_LOSS_FAILOVER;
 }
 
-enum region_loss meta_region_loss(const struct meta *m, const struct meta_keyspace *k,
-                                  struct bytes region)
+enum region_loss meta_region_loss_impact(const struct meta *m, const struct meta_keyspace *k,
+                                         struct bytes region)
 {
     enum region_loss worst = REGION_LOSS_NO_EFFECT;
     const struct meta_shard *s;
 
-    if (k == NULL) return loss_of_meta_shard(m, region);
-    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
-        const enum region_loss loss = loss_of_shard(m, &k->policy, s, region);
+    if (k == NULL) return meta_shard_loss_impact(m, region);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++) {
+        const enum region_loss loss = shard_loss_impact(m, &k->policy, s, region);
         if (loss > worst) worst = loss;
     }
     return worst;
 }
 
-uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k, uint32_t row)
+uint32_t meta_count_missing_in_region(const struct meta *m, const struct meta_keyspace *k,
+                                      uint32_t row)
 {
     check(row < k->policy.n_regions);
 
@@ -101,31 +106,32 @@ uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k
     const uint32_t wanted = k->policy.regions[row].count;
     uint32_t fewest = wanted;
     const struct meta_shard *s;
-    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
-        const uint32_t n = count_in(m, s->voters, s->n_voters, region) +
-                           count_in(m, s->learners, s->n_learners, region);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++) {
+        const uint32_t n = count_servers_in_region(m, s->voters, s->n_voters, region) +
+                           count_servers_in_region(m, s->learners, s->n_learners, region);
         if (n < fewest) fewest = n;
     }
     return wanted - fewest;
 }
 
-static bool has_unlisted(const struct meta *m, const struct policy *p, const struct server_id *ids,
-                         uint32_t n)
+static bool has_server_in_unlisted_region(const struct meta *m, const struct policy *p,
+                                          const struct server_id *ids, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
-        if (regions_row(p, meta_region_of(m, ids[i])) == p->n_regions) return true;
+        if (regions_find_row(p, meta_server_region(m, ids[i])) == p->n_regions) return true;
     return false;
 }
 
-uint32_t meta_region_misplaced(const struct meta *m, const struct meta_keyspace *k)
+uint32_t meta_count_misplaced_shards(const struct meta *m, const struct meta_keyspace *k)
 {
     const struct policy *p = &k->policy;
     const struct meta_shard *s;
     uint32_t n = 0;
 
     if (p->n_regions == 0) return 0;
-    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++)
-        n += has_unlisted(m, p, s->voters, s->n_voters) ||
-             has_unlisted(m, p, s->learners, s->n_learners) || has_unlisted(m, p, s->old, s->n_old);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, k->id, i)) != NULL; i++)
+        n += has_server_in_unlisted_region(m, p, s->voters, s->n_voters) ||
+             has_server_in_unlisted_region(m, p, s->learners, s->n_learners) ||
+             has_server_in_unlisted_region(m, p, s->old, s->n_old);
     return n;
 }

@@ -5,9 +5,9 @@
  * The servers without --region form one region, whose name is empty.
  *
  *      struct bytes regions[META_SERVERS_MAX];
- *      const uint32_t n = meta_regions(m, regions);
+ *      const uint32_t n = meta_list_regions(m, regions);
  *      for (uint32_t i = 0; i < n; i++)
- *          ... meta_region_loss(m, keyspace, regions[i]) ... */
+ *          ... meta_region_loss_impact(m, keyspace, regions[i]) ... */
 #pragma once
 
 #include "meta/meta.h"
@@ -32,13 +32,14 @@ enum region_loss {
 
 /* Fills `out` with the names of the cluster's regions, in the order of their oldest
  * servers, and returns their number. The names are valid until the next meta_apply(). */
-uint32_t meta_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX]);
+uint32_t meta_list_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX]);
 /* Returns the worst consequence that the loss of `region` has for any shard of keyspace
  * `k`. A NULL `k` means the meta shard. */
-enum region_loss meta_region_loss(const struct meta *m, const struct meta_keyspace *k,
-                                  struct bytes region);
+enum region_loss meta_region_loss_impact(const struct meta *m, const struct meta_keyspace *k,
+                                         struct bytes region);
 /* Returns how many replicas the worst shard of `k` lacks in k->policy.regions[row]. */
-uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k, uint32_t row);
+uint32_t meta_count_missing_in_region(const struct meta *m, const struct meta_keyspace *k,
+                                      uint32_t row);
 /* Returns the number of shards of `k` that may still have a replica in a region that
  * REGIONS does not list. Returns 0 for a keyspace without REGIONS. */
-uint32_t meta_region_misplaced(const struct meta *m, const struct meta_keyspace *k);
+uint32_t meta_count_misplaced_shards(const struct meta *m, const struct meta_keyspace *k);

@@ -15,25 +15,26 @@ uint64_t meta_users_revision(struct bytes record)
     return record.len < HEADER_BYTES ? 0 : load_u64le(record.at + 1);
 }
 
-static struct bytes body_of(struct bytes record)
+static struct bytes users_record_body(struct bytes record)
 {
     if (record.len < HEADER_BYTES) return BYTES_OF("");
     return (struct bytes){record.at + HEADER_BYTES, record.len - HEADER_BYTES};
 }
 
-struct cursor meta_users_open(struct bytes record)
+struct cursor meta_users_cursor(struct bytes record)
 {
-    return cursor_of(body_of(record));
+    return cursor_of(users_record_body(record));
 }
 
 bool meta_users_next(struct cursor *in, struct meta_user *out)
 {
-    return get_blob(in, &out->name) && get_u64(in, &out->created) && get_blob(in, &out->encoded);
+    return get_blob(in, &out->name) && get_u64(in, &out->created_revision) &&
+           get_blob(in, &out->encoded);
 }
 
 bool meta_users_is_valid(struct bytes record)
 {
-    struct cursor in = meta_users_open(record);
+    struct cursor in = meta_users_cursor(record);
     struct meta_user user;
 
     if (record.len == 0) return true;
@@ -49,21 +50,22 @@ bool meta_users_is_valid(struct bytes record)
     return true;
 }
 
-struct acl_user *meta_users_load(struct mem *mem, struct bytes record, struct bytes name)
+struct acl_user *meta_users_load_user(struct mem *mem, struct bytes record, struct bytes name)
 {
     const struct bytes rules[] = {BYTES_OF("on"), BYTES_OF("nopass"), BYTES_OF("~*"),
                                   BYTES_OF("&*"), BYTES_OF("+@all")};
     struct meta_user stored;
 
-    for (struct cursor in = meta_users_open(record); meta_users_next(&in, &stored);)
+    for (struct cursor in = meta_users_cursor(record); meta_users_next(&in, &stored);)
         if (bytes_equal(stored.name, name)) return acl_user_decode(mem, name, stored.encoded);
 
     struct acl_user *user = acl_user_new(mem, name);
-    struct buf why = buf_new(mem);
+    struct buf error_text = buf_new(mem);
     const bool is_applied = !bytes_equal(name, META_USER_DEFAULT) ||
-                            acl_user_apply_rules(user, rules, sizeof rules / sizeof *rules, &why);
+                            acl_user_apply_rules(user, rules, sizeof rules / sizeof *rules,
+                                                 &error_text);
     check(is_applied);
-    buf_free(&why);
+    buf_free(&error_text);
     return user;
 }
 
@@ -78,30 +80,30 @@ void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password)
 
 /* ---- building the next record ---- */
 
-struct change {
+struct users_change {
     struct mem *mem;
     struct bytes record;
     bool has_password_file;
-    struct buf next; /* The new record. */
+    struct buf new_record; /* The new record. */
     uint32_t n_users;
-    /* The reply, if the change succeeds. For ACL RESTORE, only the `n_kept` elements. */
+    /* The reply, if the change succeeds. For ACL RESTORE, only the `n_retained` elements. */
     struct buf result;
-    uint32_t n_kept;
+    uint32_t n_retained;
     struct reply *reply; /* Receives an error. */
 };
 
-static void put_user(struct change *c, struct meta_user user)
+static void append_user(struct users_change *c, struct meta_user user)
 {
-    buf_put_blob(&c->next, user.name);
-    buf_put_u64(&c->next, user.created);
-    buf_put_blob(&c->next, user.encoded);
+    buf_put_blob(&c->new_record, user.name);
+    buf_put_u64(&c->new_record, user.created_revision);
+    buf_put_blob(&c->new_record, user.encoded);
     c->n_users++;
 }
 
 /* Copies the existing users that sort before `name`. Returns true and sets `same` if the
  * next existing user has that name; that user is skipped. */
-static bool copy_before(struct change *c, struct cursor *in, struct bytes name,
-                        struct meta_user *same)
+static bool copy_users_before(struct users_change *c, struct cursor *in, struct bytes name,
+                              struct meta_user *same)
 {
     for (struct cursor at = *in; meta_users_next(&at, same); *in = at) {
         const int order = bytes_compare(same->name, name);
@@ -110,27 +112,29 @@ static bool copy_before(struct change *c, struct cursor *in, struct bytes name,
             *in = at;
             return true;
         }
-        put_user(c, *same);
+        append_user(c, *same);
     }
     return false;
 }
 
-static void copy_rest(struct change *c, struct cursor in)
+static void copy_remaining_users(struct users_change *c, struct cursor in)
 {
     struct meta_user user;
 
     while (meta_users_next(&in, &user))
-        put_user(c, user);
+        append_user(c, user);
 }
 
 /* Adds `user` in place of the `existing` user, which may be NULL. */
-static void put_in_place(struct change *c, struct meta_user user, const struct meta_user *existing)
+static void append_replacement_user(struct users_change *c, struct meta_user user,
+                                    const struct meta_user *existing)
 {
-    user.created = existing != NULL ? existing->created : meta_users_revision(c->record) + 1;
-    put_user(c, user);
+    user.created_revision = existing != NULL ? existing->created_revision
+                                             : meta_users_revision(c->record) + 1;
+    append_user(c, user);
 }
 
-static bool refuse(struct change *c, const char *error)
+static bool fail_users_change(struct users_change *c, const char *error)
 {
     reply_error(c->reply, error);
     return false;
@@ -138,26 +142,26 @@ static bool refuse(struct change *c, const char *error)
 
 /* ---- commands ---- */
 
-static bool set_user(struct change *c, struct bytes name, const struct bytes *rules,
-                     uint32_t n_rules)
+static bool eval_acl_setuser(struct users_change *c, struct bytes name, const struct bytes *rules,
+                             uint32_t n_rules)
 {
     if (acl_name_error(name) != NULL) {
         reply_errorf(c->reply, "ERR %s", acl_name_error(name));
         return false;
     }
-    struct acl_user *user = meta_users_load(c->mem, c->record, name);
-    if (user == NULL) return refuse(c, "ERR this version cannot read the stored user");
+    struct acl_user *user = meta_users_load_user(c->mem, c->record, name);
+    if (user == NULL) return fail_users_change(c, "ERR this version cannot read the stored user");
 
     struct buf text = buf_new(c->mem);
     const bool is_applied = acl_user_apply_rules(user, rules, n_rules, &text);
     if (is_applied) {
-        struct cursor in = meta_users_open(c->record);
+        struct cursor in = meta_users_cursor(c->record);
         struct meta_user existing;
-        const bool exists = copy_before(c, &in, name, &existing);
+        const bool exists = copy_users_before(c, &in, name, &existing);
         acl_user_encode(user, &text);
-        put_in_place(c, (struct meta_user){.name = name, .encoded = buf_bytes(&text)},
-                     exists ? &existing : NULL);
-        copy_rest(c, in);
+        append_replacement_user(c, (struct meta_user){.name = name, .encoded = buf_bytes(&text)},
+                                exists ? &existing : NULL);
+        copy_remaining_users(c, in);
         reply_ok(&(struct reply){&c->result, 2});
     } else {
         reply_errorf(c->reply, "ERR %.*s", (int)text.len, (const char *)text.at);
@@ -167,14 +171,14 @@ static bool set_user(struct change *c, struct bytes name, const struct bytes *ru
     return is_applied;
 }
 
-static bool is_among(struct bytes name, const struct bytes *names, uint32_t n)
+static bool is_name_listed(struct bytes name, const struct bytes *names, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if (bytes_equal(name, names[i])) return true;
     return false;
 }
 
-static bool delete_users(struct change *c, const struct bytes *names, uint32_t n)
+static bool eval_acl_deluser(struct users_change *c, const struct bytes *names, uint32_t n)
 {
     struct meta_user user;
     int64_t deleted = 0;
@@ -183,13 +187,13 @@ static bool delete_users(struct change *c, const struct bytes *names, uint32_t n
         reply_errorf(c->reply, "ERR too many user names: at most %d", META_USERS_MAX);
         return false;
     }
-    if (is_among(META_USER_DEFAULT, names, n))
-        return refuse(c, "ERR The 'default' user cannot be removed");
-    for (struct cursor in = meta_users_open(c->record); meta_users_next(&in, &user);) {
-        if (is_among(user.name, names, n))
+    if (is_name_listed(META_USER_DEFAULT, names, n))
+        return fail_users_change(c, "ERR The 'default' user cannot be removed");
+    for (struct cursor in = meta_users_cursor(c->record); meta_users_next(&in, &user);) {
+        if (is_name_listed(user.name, names, n))
             deleted++;
         else
-            put_user(c, user);
+            append_user(c, user);
     }
     reply_int(&(struct reply){&c->result, 2}, deleted);
     return true;
@@ -197,7 +201,7 @@ static bool delete_users(struct change *c, const struct bytes *names, uint32_t n
 
 /* Returns whether the user can be decoded, and sets `is_open` to whether the user can log
  * in without a password. */
-static bool inspect(struct mem *mem, struct meta_user stored, bool *is_open)
+static bool inspect_stored_user(struct mem *mem, struct meta_user stored, bool *is_open)
 {
     struct acl_user *user = acl_user_decode(mem, stored.name, stored.encoded);
 
@@ -209,11 +213,11 @@ static bool inspect(struct mem *mem, struct meta_user stored, bool *is_open)
 
 /* Returns whether `user` would change a user `default` that only password-file configures.
  * Such a user exists, although the record does not have it. */
-static bool changes_file_default(const struct change *c, struct meta_user user)
+static bool changes_password_file_default(const struct users_change *c, struct meta_user user)
 {
     if (!c->has_password_file || !bytes_equal(user.name, META_USER_DEFAULT)) return false;
 
-    struct acl_user *initial = meta_users_load(c->mem, BYTES_OF(""), META_USER_DEFAULT);
+    struct acl_user *initial = meta_users_load_user(c->mem, BYTES_OF(""), META_USER_DEFAULT);
     struct buf encoded = buf_new(c->mem);
     acl_user_encode(initial, &encoded);
     const bool differs = !bytes_equal(user.encoded, buf_bytes(&encoded));
@@ -222,58 +226,59 @@ static bool changes_file_default(const struct change *c, struct meta_user user)
     return differs;
 }
 
-static void report_kept(struct change *c, struct bytes name)
+static void report_retained_user(struct users_change *c, struct bytes name)
 {
     reply_bulk(&(struct reply){&c->result, 2}, name);
-    c->n_kept++;
+    c->n_retained++;
 }
 
 /* Adds the users of `dump`. An existing user that differs is kept unless `replace` is set.
  * A dump never opens `default` to clients without a password: the dumped cluster may have
  * protected that user with password-file, which this cluster may lack. */
-static bool restore_users(struct change *c, struct bytes dump, bool replace)
+static bool eval_acl_restore(struct users_change *c, struct bytes dump, bool replace)
 {
     static const char invalid[] = "ERR the payload is not an ACL DUMP that this version "
                                   "can read; nothing was applied";
-    struct cursor in = meta_users_open(c->record);
+    struct cursor in = meta_users_cursor(c->record);
     struct meta_user user, existing;
 
-    if (!meta_users_is_valid(dump)) return refuse(c, invalid);
-    for (struct cursor from = meta_users_open(dump); meta_users_next(&from, &user);) {
+    if (!meta_users_is_valid(dump)) return fail_users_change(c, invalid);
+    for (struct cursor from = meta_users_cursor(dump); meta_users_next(&from, &user);) {
         bool is_open, was_open = false;
-        if (!inspect(c->mem, user, &is_open)) return refuse(c, invalid);
-        const bool exists = copy_before(c, &in, user.name, &existing);
-        if (!exists && !replace && changes_file_default(c, user)) {
-            report_kept(c, user.name);
+        if (!inspect_stored_user(c->mem, user, &is_open)) return fail_users_change(c, invalid);
+        const bool exists = copy_users_before(c, &in, user.name, &existing);
+        if (!exists && !replace && changes_password_file_default(c, user)) {
+            report_retained_user(c, user.name);
             continue;
         }
         const bool opens = exists && is_open && bytes_equal(user.name, META_USER_DEFAULT) &&
-                           !(inspect(c->mem, existing, &was_open) && was_open);
+                           !(inspect_stored_user(c->mem, existing, &was_open) && was_open);
         if (exists && (opens || !replace) && !bytes_equal(user.encoded, existing.encoded)) {
             user = existing;
-            report_kept(c, user.name);
+            report_retained_user(c, user.name);
         }
-        put_in_place(c, user, exists ? &existing : NULL);
+        append_replacement_user(c, user, exists ? &existing : NULL);
     }
-    copy_rest(c, in);
+    copy_remaining_users(c, in);
     return true;
 }
 
-static bool evaluate(struct change *c, const struct bytes *args, uint32_t n_args)
+static bool eval_acl_subcommand(struct users_change *c, const struct bytes *args, uint32_t n_args)
 {
     const bool replace = n_args == 4 && bytes_equal_nocase(args[3], "replace");
 
-    if (n_args < 3) return refuse(c, error_by_code(ERROR_SYNTAX)->text);
-    if (bytes_equal_nocase(args[1], "setuser")) return set_user(c, args[2], args + 3, n_args - 3);
-    if (bytes_equal_nocase(args[1], "deluser")) return delete_users(c, args + 2, n_args - 2);
+    if (n_args < 3) return fail_users_change(c, error_by_code(ERROR_SYNTAX)->text);
+    if (bytes_equal_nocase(args[1], "setuser"))
+        return eval_acl_setuser(c, args[2], args + 3, n_args - 3);
+    if (bytes_equal_nocase(args[1], "deluser")) return eval_acl_deluser(c, args + 2, n_args - 2);
     if (bytes_equal_nocase(args[1], "restore") && (n_args == 3 || replace))
-        return restore_users(c, args[2], replace);
-    return refuse(c, error_by_code(ERROR_SYNTAX)->text);
+        return eval_acl_restore(c, args[2], replace);
+    return fail_users_change(c, error_by_code(ERROR_SYNTAX)->text);
 }
 
-static bool fits(const struct change *c)
+static bool check_users_limits(const struct users_change *c)
 {
-    if (c->n_users <= META_USERS_MAX && c->next.len <= META_USERS_BYTES_MAX) return true;
+    if (c->n_users <= META_USERS_MAX && c->new_record.len <= META_USERS_BYTES_MAX) return true;
     reply_errorf(c->reply,
                  "ERR too many users or rules: at most %d users with %d bytes in total; "
                  "nothing was applied; delete users or shorten their rules",
@@ -281,41 +286,41 @@ static bool fits(const struct change *c)
     return false;
 }
 
-const char *meta_users_refusal(const struct meta *m)
+const char *meta_users_unsupported_error(const struct meta *m)
 {
-    if (!m->founded || m->cluster.feature >= META_FEATURE_USERS) return NULL;
+    if (!m->has_cluster || m->cluster.feature_level >= META_FEATURE_USERS) return NULL;
     return "ERR users cannot be changed yet: a server still runs a version without "
            "users, "
            "which would not enforce them; finish the upgrade first";
 }
 
-void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
-                        const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                        struct reply *reply)
+void meta_eval_acl_command(const struct meta *m, struct bytes record, bool has_password_file,
+                           const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                           struct reply *reply)
 {
-    struct change c = {.mem = m->mem,
-                       .record = record,
-                       .has_password_file = has_password_file,
-                       .next = buf_new(m->mem),
-                       .result = buf_new(m->mem),
-                       .reply = reply};
-    const char *refusal = meta_users_refusal(m);
+    struct users_change c = {.mem = m->mem,
+                             .record = record,
+                             .has_password_file = has_password_file,
+                             .new_record = buf_new(m->mem),
+                             .result = buf_new(m->mem),
+                             .reply = reply};
+    const char *error = meta_users_unsupported_error(m);
 
-    buf_put_u8(&c.next, RECORD_VERSION);
-    buf_put_u64(&c.next, meta_users_revision(record) + 1);
-    if (refusal != NULL) {
-        reply_error(reply, refusal);
-    } else if (evaluate(&c, args, n_args) && fits(&c)) {
-        if (!bytes_equal(body_of(buf_bytes(&c.next)), body_of(record)))
+    buf_put_u8(&c.new_record, RECORD_VERSION);
+    buf_put_u64(&c.new_record, meta_users_revision(record) + 1);
+    if (error != NULL) {
+        reply_error(reply, error);
+    } else if (eval_acl_subcommand(&c, args, n_args) && check_users_limits(&c)) {
+        if (!bytes_equal(users_record_body(buf_bytes(&c.new_record)), users_record_body(record)))
             effect_encode(out->effects,
                           &(struct effect){.kind = EFFECT_PUT,
                                            .flags = record.len == 0 ? EFFECT_CREATED : 0,
                                            .type = ITEM_STRING,
                                            .key = META_USERS_KEY,
-                                           .value = buf_bytes(&c.next)});
-        if (bytes_equal_nocase(args[1], "restore")) reply_array(reply, c.n_kept);
+                                           .value = buf_bytes(&c.new_record)});
+        if (bytes_equal_nocase(args[1], "restore")) reply_array(reply, c.n_retained);
         buf_put(reply->out, c.result.at, c.result.len);
     }
-    buf_free(&c.next);
+    buf_free(&c.new_record);
     buf_free(&c.result);
 }

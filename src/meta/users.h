@@ -24,7 +24,7 @@ struct meta_user {
     struct bytes name, encoded;
     /* The revision that added the user. A server may skip revisions, and this number
      * shows whether the user was deleted and added again in between. */
-    uint64_t created;
+    uint64_t created_revision;
 };
 
 /* Returns the revision of a record. */
@@ -33,21 +33,21 @@ uint64_t meta_users_revision(struct bytes record);
  * permissions of the users. */
 bool meta_users_is_valid(struct bytes record);
 /* Returns a cursor at the first user of a valid record. */
-struct cursor meta_users_open(struct bytes record);
+struct cursor meta_users_cursor(struct bytes record);
 /* Reads the next user. Returns false at the end of the record. */
 bool meta_users_next(struct cursor *in, struct meta_user *out);
 /* Returns a new copy of the user `name` in `record`. If the record has no such user,
  * returns the user's initial state: for `default`, all permissions and no password.
  * Returns NULL if the user cannot be decoded. */
-struct acl_user *meta_users_load(struct mem *mem, struct bytes record, struct bytes name);
+struct acl_user *meta_users_load_user(struct mem *mem, struct bytes record, struct bytes name);
 /* Appends the ACL rule that consists of `sign` ('#' or '!') and the password's hash. */
 void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password);
 
 /* Returns the error for a cluster that cannot store users yet, or NULL. */
-const char *meta_users_refusal(const struct meta *m);
+const char *meta_users_unsupported_error(const struct meta *m);
 /* Evaluates ACL SETUSER, DELUSER or RESTORE against the committed `record`. On success,
  * appends any update to `out` and writes a reply. On failure, writes only an error.
  * `has_password_file` says whether password-file protects the user `default`. */
-void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
-                        const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                        struct reply *reply);
+void meta_eval_acl_command(const struct meta *m, struct bytes record, bool has_password_file,
+                           const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                           struct reply *reply);

@@ -14,7 +14,7 @@ struct command_line {
 
 static bool has_option(struct command_line line, const char *name)
 {
-    return keyspace_command_has(line.args, line.n_args, name);
+    return keyspace_command_has_option(line.args, line.n_args, name);
 }
 
 static const char *plural(uint64_t n)
@@ -23,21 +23,21 @@ static const char *plural(uint64_t n)
 }
 
 /* Returns whether the existing keys get the new options. */
-static bool keeps_keys(const struct keyspace_transition *t)
+static bool affects_existing_keys(const struct keyspace_transition *t)
 {
     return t->kind == TRANSITION_ADOPT || t->kind == TRANSITION_ALTER;
 }
 
 /* ---- regions ---- */
 
-static void warn_of_regions(const struct meta *m, const struct keyspace_transition *t,
-                            struct command_line line, struct buf *out)
+static void warn_about_regions(const struct meta *m, const struct keyspace_transition *t,
+                               struct command_line line, struct buf *out)
 {
     const char *name = t->name.at;
     const bool inherits = t->kind == TRANSITION_ADOPT && t->before.n_regions > 0 &&
                           !has_option(line, "regions");
 
-    if (inherits && m->cluster.feature < META_FEATURE_WARNINGS)
+    if (inherits && m->cluster.feature_level < META_FEATURE_WARNINGS)
         buf_putf(out,
                  "until all servers are upgraded, ADOPT can copy the keys of keyspace %s "
                  "to any region; add REGIONS\n",
@@ -49,7 +49,7 @@ static void warn_of_regions(const struct meta *m, const struct keyspace_transiti
                  name);
     if (!regions_are_widened(&t->before, &t->after)) return;
     if (t->kind == TRANSITION_CREATE && has_option(line, "regions")) return;
-    if (keeps_keys(t))
+    if (affects_existing_keys(t))
         buf_putf(out, "the keys of keyspace %s can be copied to regions outside ", name);
     else if (t->kind == TRANSITION_DROP)
         buf_putf(out,
@@ -65,7 +65,7 @@ static void warn_of_regions(const struct meta *m, const struct keyspace_transiti
     buf_put_u8(out, '\n');
 }
 
-void warnings_of_swap(const struct meta *m, const uint32_t databases[2], struct buf *out)
+void warnings_for_swapdb(const struct meta *m, const uint32_t databases[2], struct buf *out)
 {
     const struct meta_keyspace *k[2];
 
@@ -92,8 +92,8 @@ static bool can_lose_writes(const struct policy *p)
 }
 
 /* Warns of default values that give the existing keys weaker guarantees. */
-static void warn_of_defaults(const struct keyspace_transition *t, struct command_line line,
-                             struct buf *out)
+static void warn_about_weaker_defaults(const struct keyspace_transition *t,
+                                       struct command_line line, struct buf *out)
 {
     const struct policy *before = &t->before, *after = &t->after;
     const char *name = t->name.at;
@@ -123,7 +123,8 @@ static void warn_of_defaults(const struct keyspace_transition *t, struct command
                  "keyspace %s gets REPLICAS %u by default, but keyspace default has %u; "
                  "add REPLICAS to choose\n",
                  name, after->replicas, before->replicas);
-    if (policy_limits_data(before) && !has_option(line, "maxmemory") && !has_option(line, "evict"))
+    if (policy_has_memory_options(before) && !has_option(line, "maxmemory") &&
+        !has_option(line, "evict"))
         buf_putf(out,
                  "keyspace %s does not get the MAXMEMORY and EVICT of keyspace default, so "
                  "its size is unlimited; add these options to choose\n",
@@ -134,32 +135,33 @@ static void warn_of_defaults(const struct keyspace_transition *t, struct command
 
 /* Returns how many followers could acknowledge a write if the server `without` held no
  * replicas. Followers are the other voters, or the learners if there is a single voter. */
-static uint32_t possible_followers(const struct meta *m, const struct policy *p,
-                                   struct server_id without)
+static uint32_t count_possible_followers(const struct meta *m, const struct policy *p,
+                                         struct server_id without)
 {
     uint32_t in_row[POLICY_REGIONS_MAX] = {0}, members = 0, may_vote = 0;
 
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *s = m->servers[i];
-        const uint32_t row = regions_row(p, meta_text_bytes(&s->region));
+        const uint32_t row = regions_find_row(p, meta_text_bytes(&s->region));
         if (s->id.v == without.v || s->state != SERVER_ACTIVE) continue;
         if (p->n_regions > 0 && (row == p->n_regions || in_row[row]++ >= p->regions[row].count))
             continue;
         members++;
-        may_vote += p->n_regions == 0 || regions_row_votes(p, row);
+        may_vote += p->n_regions == 0 || regions_row_can_vote(p, row);
     }
-    const uint32_t voters = place_voters(may_vote, p->failover == FAILOVER_MANUAL ? 1 : p->replicas,
-                                         false);
+    const uint32_t voters = placement_voter_count(
+        may_vote, p->failover == FAILOVER_MANUAL ? 1 : p->replicas, false);
     return voters > 1 ? voters - 1 : members > 0 ? members - 1 : 0;
 }
 
-static bool lacks_followers(const struct meta *m, const struct policy *p, struct server_id without)
+static bool has_too_few_followers(const struct meta *m, const struct policy *p,
+                                  struct server_id without)
 {
     return p->mode == MODE_PRIMARY && p->ack != ACK_ALL &&
-           p->ack > possible_followers(m, p, without);
+           p->ack > count_possible_followers(m, p, without);
 }
 
-static void put_unwritable(const char *name, const struct policy *p, struct buf *out)
+static void warn_about_unwritable(const char *name, const struct policy *p, struct buf *out)
 {
     buf_putf(out,
              "keyspace %s will refuse all writes, because too few servers are left for ACK "
@@ -167,51 +169,52 @@ static void put_unwritable(const char *name, const struct policy *p, struct buf 
              name, p->ack);
 }
 
-static void warn_of_leaving(const struct meta *m, struct bytes server, struct buf *out)
+static void warn_about_leaving_server(const struct meta *m, struct bytes server, struct buf *out)
 {
-    const struct meta_server *leaving = meta_server_named(m, server);
+    const struct meta_server *leaving = meta_server_by_name(m, server);
 
     for (uint32_t i = 0; leaving != NULL && i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        if (!lacks_followers(m, &k->policy, leaving->id)) continue;
+        if (!has_too_few_followers(m, &k->policy, leaving->id)) continue;
         /* A server that is already draining may still hold the last follower. */
         if (leaving->state == SERVER_ACTIVE &&
-            lacks_followers(m, &k->policy, (struct server_id){0}))
+            has_too_few_followers(m, &k->policy, (struct server_id){0}))
             continue;
-        put_unwritable(k->name.at, &k->policy, out);
+        warn_about_unwritable(k->name.at, &k->policy, out);
     }
 }
 
 /* ---- keys, locks and requests ---- */
 
-static bool ends_locks(const struct keyspace_transition *t)
+static bool disables_locks(const struct keyspace_transition *t)
 {
     return t->before.mode == MODE_RAFT && t->kind != TRANSITION_CREATE &&
            (t->kind == TRANSITION_DROP || t->after.mode != MODE_RAFT);
 }
 
 /* Returns whether the existing keys may exceed a MAXMEMORY that did not affect them. */
-static bool tightens_limit(const struct keyspace_transition *t)
+static bool lowers_maxmemory(const struct keyspace_transition *t)
 {
     const struct policy *before = &t->before, *after = &t->after;
 
-    if (!keeps_keys(t) || after->maxmemory_bytes == 0 || after->mirror) return false;
+    if (!affects_existing_keys(t) || after->maxmemory_bytes == 0 || after->mirror) return false;
     return before->maxmemory_bytes == 0 || before->mirror ||
            after->maxmemory_bytes < before->maxmemory_bytes;
 }
 
-static bool splits_slots(const struct keyspace_transition *t)
+static bool repartitions_slots(const struct keyspace_transition *t)
 {
     return t->kind != TRANSITION_DROP && t->after.shards > 1 &&
            (t->kind != TRANSITION_ALTER || t->after.shards != t->before.shards);
 }
 
-static bool takes_prefix(const struct keyspace_transition *t)
+static bool claims_key_prefix(const struct keyspace_transition *t)
 {
-    return (t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT) && !t->after.numbered;
+    return (t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT) &&
+           !t->after.is_numbered_db;
 }
 
-static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks, struct buf *out)
+static void warn_about_locks(const struct keyspace_transition *t, uint64_t locks, struct buf *out)
 {
     if (locks == 0)
         buf_putf(out, "clients of keyspace %s have used locks, ", t->name.at);
@@ -225,8 +228,8 @@ static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks, s
                  policy_mode_name(t->after.mode));
 }
 
-static void warn_of_limit(const struct keyspace_transition *t, const struct keyspace_activity *a,
-                          struct buf *out)
+static void warn_about_maxmemory(const struct keyspace_transition *t,
+                                 const struct keyspace_activity *a, struct buf *out)
 {
     const unsigned long long limit = t->after.maxmemory_bytes;
 
@@ -243,19 +246,19 @@ static void warn_of_limit(const struct keyspace_transition *t, const struct keys
                                           : "keys are evicted immediately");
 }
 
-static void warn_of_requests(const struct keyspace_transition *t, const struct keyspace_activity *a,
-                             struct buf *out)
+static void warn_about_crossslot_requests(const struct keyspace_transition *t,
+                                          const struct keyspace_activity *a, struct buf *out)
 {
     const uint64_t n = a->cross_slot_requests;
     const char *name = t->name.at;
 
-    if (takes_prefix(t) && a->is_prefix_mixed)
+    if (claims_key_prefix(t) && a->is_prefix_mixed)
         buf_putf(out,
                  "clients have sent scripts or blocking commands with keys inside and "
                  "outside the prefix of keyspace %s; such requests will fail with "
                  "CROSSSLOT\n",
                  name);
-    if (n == 0 || !splits_slots(t)) return;
+    if (n == 0 || !repartitions_slots(t)) return;
     buf_putf(out, "clients of keyspace %s have sent ", name);
     if (t->kind == TRANSITION_ALTER) buf_putf(out, "%llu ", (unsigned long long)n);
     const char *s = t->kind == TRANSITION_ALTER ? plural(n) : "s";
@@ -265,13 +268,13 @@ static void warn_of_requests(const struct keyspace_transition *t, const struct k
              s, s, t->after.shards);
 }
 
-void warnings_of_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
-                          struct buf *out)
+void warnings_for_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                           struct buf *out)
 {
-    if (ends_locks(t) && (a->locks > 0 || (a->uses_locks && t->kind == TRANSITION_ALTER)))
-        warn_of_locks(t, a->locks, out);
-    if (tightens_limit(t)) warn_of_limit(t, a, out);
-    warn_of_requests(t, a, out);
+    if (disables_locks(t) && (a->locks > 0 || (a->uses_locks && t->kind == TRANSITION_ALTER)))
+        warn_about_locks(t, a->locks, out);
+    if (lowers_maxmemory(t)) warn_about_maxmemory(t, a, out);
+    warn_about_crossslot_requests(t, a, out);
     if (t->kind == TRANSITION_ADOPT && a->is_feed_read)
         buf_putf(out,
                  "clients have read the change feed of keyspace default, which reports the "
@@ -282,14 +285,15 @@ void warnings_of_activity(const struct keyspace_transition *t, const struct keys
 /* ---- commands ---- */
 
 /* Fills `t` and returns true if the command is a valid CREATE, ALTER or DROP. */
-static bool read_transition(const struct meta *m, struct command_line line,
-                            struct keyspace_transition *t)
+static bool parse_keyspace_transition(const struct meta *m, struct command_line line,
+                                      struct keyspace_transition *t)
 {
     const struct meta_keyspace *fallback = meta_keyspace(m, KEYSPACE_DEFAULT);
     const bool creates = bytes_equal_nocase(line.args[1], "create");
-    const struct meta_keyspace *source = creates ? fallback : meta_keyspace_named(m, line.args[2]);
+    const struct meta_keyspace *source = creates ? fallback
+                                                 : meta_keyspace_by_name(m, line.args[2]);
 
-    if (source == NULL || fallback == NULL || !meta_name_good(line.args[2])) return false;
+    if (source == NULL || fallback == NULL || !meta_name_is_valid(line.args[2])) return false;
     *t = (struct keyspace_transition){
         .source = source->id, .before = source->policy, .after = fallback->policy};
     meta_text_set(&t->name, line.args[2]);
@@ -302,30 +306,31 @@ static bool read_transition(const struct meta *m, struct command_line line,
     else
         return false;
     return t->kind == TRANSITION_DROP ||
-           keyspace_command_policy(m, line.args, line.n_args, &t->after);
+           keyspace_command_parse_policy(m, line.args, line.n_args, &t->after);
 }
 
-bool warnings_of_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
-                         struct keyspace_transition *t, struct buf *out)
+bool warnings_for_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                          struct keyspace_transition *t, struct buf *out)
 {
     const struct command_line line = {args, n_args};
     const struct server_id none = {0};
 
     if (bytes_equal_nocase(args[0], "server")) {
         if (bytes_equal_nocase(args[1], "drain") || bytes_equal_nocase(args[1], "remove"))
-            warn_of_leaving(m, args[2], out);
+            warn_about_leaving_server(m, args[2], out);
         return false;
     }
-    if (!read_transition(m, line, t)) return false;
-    warn_of_regions(m, t, line, out);
-    if (keeps_keys(t)) warn_of_defaults(t, line, out);
-    if (keeps_keys(t) && lacks_followers(m, &t->after, none) &&
-        !lacks_followers(m, &t->before, none))
-        put_unwritable(t->name.at, &t->after, out);
+    if (!parse_keyspace_transition(m, line, t)) return false;
+    warn_about_regions(m, t, line, out);
+    if (affects_existing_keys(t)) warn_about_weaker_defaults(t, line, out);
+    if (affects_existing_keys(t) && has_too_few_followers(m, &t->after, none) &&
+        !has_too_few_followers(m, &t->before, none))
+        warn_about_unwritable(t->name.at, &t->after, out);
     if (t->kind == TRANSITION_ADOPT && t->before.mirror)
         buf_putf(out,
                  "keyspace default has MIRROR yes, and `sennit mirror` stops when it "
                  "receives a key that has moved to keyspace %s\n",
                  t->name.at);
-    return ends_locks(t) || tightens_limit(t) || splits_slots(t) || takes_prefix(t);
+    return disables_locks(t) || lowers_maxmemory(t) || repartitions_slots(t) ||
+           claims_key_prefix(t);
 }

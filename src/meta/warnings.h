@@ -34,11 +34,11 @@ struct keyspace_activity {
 };
 
 /* Appends the warnings that follow from the metadata alone, for any KEYSPACE or SERVER
- * command. Returns true and fills `transition` if warnings_of_activity() may find more. */
-bool warnings_of_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
-                         struct keyspace_transition *transition, struct buf *out);
+ * command. Returns true and fills `transition` if warnings_for_activity() may find more. */
+bool warnings_for_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                          struct keyspace_transition *transition, struct buf *out);
 /* Appends the warnings that depend on the keys, locks and requests of the source. */
-void warnings_of_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
-                          struct buf *out);
+void warnings_for_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                           struct buf *out);
 /* Appends the warnings for a SWAPDB. */
-void warnings_of_swap(const struct meta *m, const uint32_t databases[2], struct buf *out);
+void warnings_for_swapdb(const struct meta *m, const uint32_t databases[2], struct buf *out);

@@ -7,34 +7,34 @@
 #include "meta/record.h"
 
 /* Removes `id` from a list of `*n` servers, if present. */
-static void remove_id(struct server_id *ids, uint8_t *n, struct server_id id)
+static void remove_server_id(struct server_id *ids, uint8_t *n, struct server_id id)
 {
-    uint8_t kept = 0;
+    uint8_t n_remaining = 0;
 
     for (uint8_t i = 0; i < *n; i++)
-        if (ids[i].v != id.v) ids[kept++] = ids[i];
-    *n = kept;
+        if (ids[i].v != id.v) ids[n_remaining++] = ids[i];
+    *n = n_remaining;
 }
 
 /* Moves `id` from the withdrawn servers to the voters, which are sorted by id. */
-static void make_voter(struct meta_shard *s, struct server_id id)
+static void add_voter_sorted(struct meta_shard *s, struct server_id id)
 {
     uint8_t at = s->n_voters++;
 
     for (; at > 0 && s->voters[at - 1].v > id.v; at--)
         s->voters[at] = s->voters[at - 1];
     s->voters[at] = id;
-    remove_id(s->withdrawn, &s->n_withdrawn, id);
+    remove_server_id(s->withdrawn, &s->n_withdrawn, id);
 }
 
 /* In MODE paxos, `old` lists all members from before a change. */
-static void remember_members(struct meta_shard *s)
+static void save_voters_as_old(struct meta_shard *s)
 {
     s->n_old = s->n_voters;
     memcpy(s->old, s->voters, sizeof s->old);
 }
 
-static bool put_next(struct meta_shard *next, bool settled, struct meta_change *out)
+static bool put_next_shard_version(struct meta_shard *next, bool settled, struct meta_change *out)
 {
     next->version++;
     next->settled = settled;
@@ -42,7 +42,7 @@ static bool put_next(struct meta_shard *next, bool settled, struct meta_change *
     return true;
 }
 
-bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id)
+bool meta_is_replica_withdrawn(const struct meta_shard *s, struct server_id id)
 {
     for (uint8_t i = 0; i < s->n_withdrawn; i++)
         if (s->withdrawn[i].v == id.v) return true;
@@ -50,9 +50,9 @@ bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id)
 }
 
 /* Returns whether the shard's membership change in progress is a withdrawal. */
-static bool are_leaving(const struct meta_shard *s)
+static bool is_withdrawal_in_progress(const struct meta_shard *s)
 {
-    return !s->settled && s->n_withdrawn > 0 && meta_server_may_have(s, s->withdrawn[0]);
+    return !s->settled && s->n_withdrawn > 0 && meta_shard_may_have_replica(s, s->withdrawn[0]);
 }
 
 struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
@@ -60,24 +60,25 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
 {
     const struct server_id none = {0}, *ids = s->settled ? s->voters : s->old;
 
-    if (!meta_has_acceptors(m, s) || are_leaving(s)) return none;
+    if (!meta_shard_is_paxos(m, s) || is_withdrawal_in_progress(s)) return none;
     if ((s->settled ? s->n_voters : s->n_old) != 2) return none;
     return ids[0].v == id.v ? ids[1] : ids[1].v == id.v ? ids[0] : none;
 }
 
-bool meta_keeps_data(const struct meta *m, const struct meta_shard *s, struct server_id id)
+bool meta_server_will_have_data(const struct meta *m, const struct meta_shard *s,
+                                struct server_id id)
 {
     for (uint8_t i = 0; i < s->n_voters; i++)
         if (s->voters[i].v == id.v) return true;
-    return meta_server_has(s, id) && !meta_has_acceptors(m, s);
+    return meta_shard_has_member(s, id) && !meta_shard_is_paxos(m, s);
 }
 
-bool meta_leaves_few(const struct meta *m, const struct meta_shard *s)
+bool meta_is_shrinking_below_three(const struct meta *m, const struct meta_shard *s)
 {
     if (s->settled || s->n_withdrawn > 0) return false;
-    if (s->n_voters + (meta_has_acceptors(m, s) ? 0 : s->n_learners) > 2) return false;
+    if (s->n_voters + (meta_shard_is_paxos(m, s) ? 0 : s->n_learners) > 2) return false;
     for (uint8_t i = 0; i < s->n_old; i++)
-        if (!meta_keeps_data(m, s, s->old[i])) return true;
+        if (!meta_server_will_have_data(m, s, s->old[i])) return true;
     return false;
 }
 
@@ -88,78 +89,82 @@ static struct meta_shard with_change_cancelled(const struct meta *m, const struc
 {
     struct meta_shard before = *s;
 
-    if (meta_has_acceptors(m, s)) before.n_voters = before.n_learners = 0;
+    if (meta_shard_is_paxos(m, s)) before.n_voters = before.n_learners = 0;
     for (uint8_t i = 0; i < s->n_old && before.n_voters < META_REPLICAS_MAX; i++)
-        if (!meta_server_has(&before, s->old[i])) make_voter(&before, s->old[i]);
+        if (!meta_shard_has_member(&before, s->old[i])) add_voter_sorted(&before, s->old[i]);
     before.n_old = 0;
     before.settled = true;
     return before;
 }
 
-bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, bool bug_no_partner, struct meta_change *out)
+bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct server_id id,
+                           uint64_t version, bool bug_no_partner, struct meta_change *out)
 {
-    const struct meta_shard *now = meta_shard(m, group);
+    const struct meta_shard *current = meta_shard(m, group);
 
-    if (now == NULL || now->version != version || !meta_has_sites(m, now)) return false;
-    if (!meta_server_has(now, id) || now->n_withdrawn == META_WITHDRAWN_MAX) return false;
+    if (current == NULL || current->version != version || !meta_shard_is_leaderless(m, current))
+        return false;
+    if (!meta_shard_has_member(current, id) || current->n_withdrawn == META_WITHDRAWN_MAX)
+        return false;
     /* An older meta leader may have listed MODE paxos learners, which have no data, as old
      * members. */
-    const bool cancels = meta_leaves_few(m, now) && meta_keeps_data(m, now, id) &&
-                         m->cluster.feature >= META_FEATURE_SURVIVORS;
-    const struct meta_shard before = cancels ? with_change_cancelled(m, now) : *now;
-    now = &before;
+    const bool cancels = meta_is_shrinking_below_three(m, current) &&
+                         meta_server_will_have_data(m, current, id) &&
+                         m->cluster.feature_level >= META_FEATURE_SURVIVORS;
+    const struct meta_shard before = cancels ? with_change_cancelled(m, current) : *current;
+    current = &before;
     const struct server_id partner = bug_no_partner ? (struct server_id){0}
-                                                    : meta_withdrawal_partner(m, now, id);
-    const bool is_changing = !now->settled || now->n_withdrawn > 0;
-    if (partner.v == 0 && is_changing && !are_leaving(now)) return false;
-    struct meta_shard next = *now;
+                                                    : meta_withdrawal_partner(m, current, id);
+    const bool is_changing = !current->settled || current->n_withdrawn > 0;
+    if (partner.v == 0 && is_changing && !is_withdrawal_in_progress(current)) return false;
+    struct meta_shard next = *current;
     if (partner.v != 0) {
         next.old[0] = partner;
         next.n_old = 1;
-    } else if (!meta_has_acceptors(m, now)) {
+    } else if (!meta_shard_is_paxos(m, current)) {
         next.old[next.n_old++] = id;
-    } else if (now->settled) {
-        remember_members(&next);
+    } else if (current->settled) {
+        save_voters_as_old(&next);
     }
-    remove_id(next.voters, &next.n_voters, id);
-    remove_id(next.learners, &next.n_learners, id);
+    remove_server_id(next.voters, &next.n_voters, id);
+    remove_server_id(next.learners, &next.n_learners, id);
     next.withdrawn[next.n_withdrawn++] = id;
-    return next.n_voters > 0 && put_next(&next, false, out);
+    return next.n_voters > 0 && put_next_shard_version(&next, false, out);
 }
 
-bool meta_readmit(const struct meta *m, struct group_id group, struct server_id id,
-                  uint64_t version, struct meta_change *out)
+bool meta_readmit_replica(const struct meta *m, struct group_id group, struct server_id id,
+                          uint64_t version, struct meta_change *out)
 {
-    const struct meta_shard *now = meta_shard(m, group);
+    const struct meta_shard *current = meta_shard(m, group);
 
-    if (now == NULL || now->version != version || !meta_is_withdrawn(now, id)) return false;
-    const bool has_acceptors = meta_has_acceptors(m, now);
-    struct meta_shard next = *now;
-    if (are_leaving(now)) {
+    if (current == NULL || current->version != version || !meta_is_replica_withdrawn(current, id))
+        return false;
+    const bool has_acceptors = meta_shard_is_paxos(m, current);
+    struct meta_shard next = *current;
+    if (is_withdrawal_in_progress(current)) {
         while (next.n_withdrawn > 0)
-            make_voter(&next, next.withdrawn[0]);
+            add_voter_sorted(&next, next.withdrawn[0]);
         next.n_old = 0;
         /* Every Paxos quorum during the change included a majority of the old members, so
          * the shard can return to those members immediately. */
-        return put_next(&next, has_acceptors, out);
+        return put_next_shard_version(&next, has_acceptors, out);
     }
-    if (!now->settled) return false;
-    if (has_acceptors) remember_members(&next);
-    make_voter(&next, id);
-    return put_next(&next, false, out);
+    if (!current->settled) return false;
+    if (has_acceptors) save_voters_as_old(&next);
+    add_voter_sorted(&next, id);
+    return put_next_shard_version(&next, false, out);
 }
 
-bool withdrawal_drop_lost(const struct meta *m, const struct meta_judge *judge,
-                          struct meta_shard *s)
+bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *observer,
+                              struct meta_shard *s)
 {
     for (uint8_t i = 0; s->settled && i < s->n_withdrawn; i++) {
         const struct server_id id = s->withdrawn[i];
         const struct meta_server *server = meta_server(m, id);
         if (server != NULL && server->state == SERVER_ACTIVE &&
-            (judge == NULL || judge->health(judge->ctx, id) != HEALTH_LOST))
+            (observer == NULL || observer->health(observer->ctx, id) != HEALTH_LOST))
             continue;
-        remove_id(s->withdrawn, &s->n_withdrawn, id);
+        remove_server_id(s->withdrawn, &s->n_withdrawn, id);
         return true;
     }
     return false;

@@ -27,29 +27,31 @@
 #include "meta/meta.h"
 
 /* Returns whether server `id` is leaving the shard for a rebuild or has left it. */
-bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id);
+bool meta_is_replica_withdrawn(const struct meta_shard *s, struct server_id id);
 /* Returns the other member if server `id` is one of exactly two members that make up every
  * majority of a MODE paxos shard. Otherwise returns 0. */
 struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
                                          struct server_id id);
 /* Returns whether server `id` is to have the shard's data after the current membership change.
  * A MODE paxos learner receives no writes. */
-bool meta_keeps_data(const struct meta *m, const struct meta_shard *s, struct server_id id);
+bool meta_server_will_have_data(const struct meta *m, const struct meta_shard *s,
+                                struct server_id id);
 /* Returns whether the shard is in a membership change that removes a replica and leaves at
  * most two, and that is not part of a rebuild. */
-bool meta_leaves_few(const struct meta *m, const struct meta_shard *s);
+bool meta_is_shrinking_below_three(const struct meta *m, const struct meta_shard *s);
 /* Starts to drain the replica on server `id`. Returns true if an update was appended to
- * `out`. The last member cannot withdraw. A membership change for which meta_leaves_few() is
- * true is cancelled, from feature level 5. Any other must end first, unless the server has a partner.
- * `bug_no_partner` is a deliberate bug for the simulator, which ignores the partner. */
-bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, bool bug_no_partner, struct meta_change *out);
+ * `out`. The last member cannot withdraw. A membership change for which
+ * meta_is_shrinking_below_three() is true is cancelled, from feature level 5. Any other must end
+ * first, unless the server has a partner. `bug_no_partner` is a deliberate bug for the simulator,
+ * which ignores the partner. */
+bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct server_id id,
+                           uint64_t version, bool bug_no_partner, struct meta_change *out);
 /* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels
  * the withdrawal of all leaving servers instead. Returns true if an update was appended to
  * `out`. */
-bool meta_readmit(const struct meta *m, struct group_id group, struct server_id id,
-                  uint64_t version, struct meta_change *out);
+bool meta_readmit_replica(const struct meta *m, struct group_id group, struct server_id id,
+                          uint64_t version, struct meta_change *out);
 /* Removes from s->withdrawn the servers that are lost, drained or removed, so that the
  * planner can replace them. Returns true if `s` changed. */
-bool withdrawal_drop_lost(const struct meta *m, const struct meta_judge *judge,
-                          struct meta_shard *s);
+bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *observer,
+                              struct meta_shard *s);

@@ -50,14 +50,14 @@ bool backlog_message(struct server *s, struct bytes body)
 static bool delays_requests(const struct server *s, const struct send_queue *q, struct server_id to)
 {
     const struct shard *shard = group_state_replica(server_group_state_find(s, q->group));
-    struct raft_peer follower;
+    struct raft_peer_status follower;
 
     if (q->kind != MESSAGE_RAFT) return q->kind == MESSAGE_FORWARD;
     if (shard == NULL) return false;
-    if (shard_is_site(shard)) return shard_is_acceptor(shard);
+    if (shard_is_leaderless(shard)) return shard_is_acceptor(shard);
     const struct raft *raft = shard_raft(shard);
-    return raft_peer_of(raft, to, &follower) &&
-           (follower.voter || (raft_answers_early(raft) && !raft_answers_at_once(raft)));
+    return raft_find_peer_status(raft, to, &follower) &&
+           (follower.voter || (raft_replies_before_commit(raft) && !raft_is_ack_async(raft)));
 }
 
 static void add_backlogs(const struct server *s, const struct peer_conn *c, struct buf *groups)

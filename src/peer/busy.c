@@ -54,7 +54,7 @@ static void excuse_groups(struct server *s, struct server_id id, uint64_t ns, ui
     if (until.ns > s->patient_until.ns) s->patient_until = until;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL) shard_excuse(gs->shard, id, ns, s->now);
+        if (gs->shard != NULL) shard_postpone_timers(gs->shard, id, ns, s->now);
         if (until.ns > gs->patient_until.ns && depends_on(s, gs->group, id))
             gs->patient_until = until;
     }
@@ -98,7 +98,7 @@ static void put_notice(const struct server *s, const struct peer_conn *c, struct
 static bool takes_notices(const struct server *s, const struct peer_conn *c)
 {
     return c->state == PEER_UP && c->id.v != 0 && c != s->peer->join_conn &&
-           !peer_conn_is_tunnel(c) && s->meta.cluster.feature >= META_FEATURE_BUSY &&
+           !peer_conn_is_tunnel(c) && s->meta.cluster.feature_level >= META_FEATURE_BUSY &&
            c->feature >= META_FEATURE_BUSY;
 }
 

@@ -41,7 +41,7 @@ struct clock_job {
 
 static bool are_told(const struct server *s)
 {
-    return s->meta.cluster.feature >= CLOCK_FEATURE;
+    return s->meta.cluster.feature_level >= CLOCK_FEATURE;
 }
 
 static bool get_ms(struct cursor *in, int64_t *out)

@@ -132,7 +132,8 @@ void peer_notify_lost(struct server *s, struct server_id id)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_peer_lost(gs->shard, id, s->now)) group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_on_peer_lost(gs->shard, id, s->now))
+            group_state_touch(s, gs);
     }
 }
 
@@ -159,8 +160,8 @@ void peer_notify_fallback(struct server *s, struct peer_conn *c)
     c->awaits_fallback = false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_is_site(gs->shard) &&
-            shard_peer_up(gs->shard, c->id, s->now))
+        if (gs->shard != NULL && shard_is_leaderless(gs->shard) &&
+            shard_on_peer_up(gs->shard, c->id, s->now))
             group_state_touch(s, gs);
     }
 }
@@ -171,7 +172,8 @@ static void unsent(struct server *s, struct server_id to)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_unsent(gs->shard, to, s->now)) group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_on_messages_dropped(gs->shard, to, s->now))
+            group_state_touch(s, gs);
     }
 }
 
@@ -180,7 +182,7 @@ void peer_notify_up(struct server *s, struct server_id id)
     s->peer->events->up(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_peer_up(gs->shard, id, s->now)) group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_on_peer_up(gs->shard, id, s->now)) group_state_touch(s, gs);
         s->peer->events->way(s, gs);
     }
 }
@@ -192,7 +194,7 @@ void peers_tell(struct server *s, struct shard *shard)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        if (c->state == PEER_UP && c->id.v != 0) (void)shard_peer_up(shard, c->id, s->now);
+        if (c->state == PEER_UP && c->id.v != 0) (void)shard_on_peer_up(shard, c->id, s->now);
     }
 }
 

@@ -108,7 +108,7 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
     if (what != REFUSED_OTHER || c->said < 2 || why.len < len) return false;
     if (memcmp(why.at, too_new, len) != 0) return false;
     /* The refusal is not authenticated, and a lower level would weaken the proofs. */
-    if (s->meta.founded && c->said <= s->meta.cluster.feature) return false;
+    if (s->meta.has_cluster && c->said <= s->meta.cluster.feature_level) return false;
     s->peer->says = c->said - 1;
     return true;
 }
@@ -204,7 +204,7 @@ static bool has_twin(const struct server *s, const struct peer_conn *c)
 
 bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c)
 {
-    return s->meta.founded && c->feature < s->meta.cluster.feature;
+    return s->meta.has_cluster && c->feature < s->meta.cluster.feature_level;
 }
 
 void peer_outdated_text(const struct server *s, const struct peer_conn *c, char out[160])
@@ -212,7 +212,7 @@ void peer_outdated_text(const struct server *s, const struct peer_conn *c, char 
     snprintf(out, 160,
              "the refused server supports feature level %u, but the cluster is at level "
              "%u: start a newer version of sennit on its data directory",
-             c->feature, s->meta.cluster.feature);
+             c->feature, s->meta.cluster.feature_level);
 }
 
 static void refuse_old(struct server *s, struct peer_conn *c)
@@ -230,7 +230,7 @@ static bool let_in(struct server *s, struct peer_conn *c)
         refuse_old(s, c);
     else if (c->dialed)
         return true;
-    else if (meta_was_removed(&s->meta, c->id))
+    else if (meta_server_was_removed(&s->meta, c->id))
         peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
     else if (has_twin(s, c))
         peer_refuse_for(s, c, REFUSED_DUPLICATE_ID,
@@ -302,7 +302,7 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
  * whose first entry is not committed yet. */
 static bool is_alone(const struct server *s)
 {
-    if (s->meta.founded) return s->meta.n_servers == 1;
+    if (s->meta.has_cluster) return s->meta.n_servers == 1;
     return s->wal_open && s->now.ns < s->keys_at.ns;
 }
 
@@ -355,7 +355,7 @@ static void refuse_foreign(struct server *s, struct peer_conn *c, const char *wh
 {
     char address[META_ADDRESS_MAX + 1];
 
-    if (s->meta.cluster.feature < 2) {
+    if (s->meta.cluster.feature_level < 2) {
         peer_refuse_for(s, c, REFUSED_OTHER, why);
         return;
     }

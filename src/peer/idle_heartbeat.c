@@ -181,7 +181,7 @@ static void silent(struct server *s, struct group_id group, struct server_id pee
     struct group_state *gs;
     struct shard *shard = shard_at(s, group, &gs);
 
-    if (shard != NULL && shard_peer_silent(shard, peer, s->now)) group_state_touch(s, gs);
+    if (shard != NULL && shard_on_peer_unreachable(shard, peer, s->now)) group_state_touch(s, gs);
 }
 
 void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
@@ -205,7 +205,7 @@ static void wake(struct server *s, struct peer_conn *c, struct group_id group)
     struct shard *shard = shard_at(s, group, &gs);
 
     take_out(&c->in_vouches, group);
-    if (shard != NULL && shard_wake(shard, c->id, s->now)) group_state_touch(s, gs);
+    if (shard != NULL && shard_on_leader_wake(shard, c->id, s->now)) group_state_touch(s, gs);
 }
 
 /* Wakes all idle groups that this server leads and covers with heartbeats on connection
@@ -364,8 +364,8 @@ void vouch_verify(const struct server *s, const struct group_state *gs)
     bool found = false;
 
     if (gs->vouched) verify_leader(s);
-    const struct raft_info info = shard_status(gs->shard);
-    if (!info.quiet || info.role == RAFT_LEADER || group_state_replica(gs) == NULL) return;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    if (!info.is_idle || info.role == RAFT_LEADER || group_state_replica(gs) == NULL) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
         const void *term = hmap_find(&c->in_vouches.terms, gs->group.v);

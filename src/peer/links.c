@@ -69,7 +69,7 @@ static void log_link(struct server *s, const struct meta_server *other, struct s
         notice_state(s, NOTICE_LINK, other->id.v, LOG_WARNING,
                      "broken link to server '%s' at %s: traffic goes through server "
                      "'%s'; check the network between this server and that address",
-                     other->name.at, other->peer.at, meta_server_name(&s->meta, relay));
+                     other->name.at, other->peer_address.at, meta_server_name(&s->meta, relay));
     else if (peer_reachable(s, other->id))
         notice_end(s, NOTICE_LINK, other->id.v, "direct link to server '%s' restored",
                    other->name.at);

@@ -12,7 +12,7 @@ static void refuse_removed(struct server *s)
     void *value;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->dialed || c->state != PEER_UP || !meta_was_removed(&s->meta, c->id)) continue;
+        if (c->dialed || c->state != PEER_UP || !meta_server_was_removed(&s->meta, c->id)) continue;
         peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
         /* Closing the connection has modified the hash table, so restart the
          * iteration. */
@@ -28,7 +28,7 @@ void peers_forget_strangers(struct server *s)
     void *value;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         const struct peer *p = value;
-        const bool known = p->address.len > 0 || meta_was_removed(&s->meta, p->id);
+        const bool known = p->address.len > 0 || meta_server_was_removed(&s->meta, p->id);
         if (!known || meta_server(&s->meta, p->id) != NULL) continue;
         peer_forget(s, p->id);
         /* Removing the peer has modified the hash table, so restart the iteration. */

@@ -55,8 +55,8 @@ static bool has_moved(const struct server *s)
 {
     const struct meta_server *self = meta_server(&s->meta, s->identity.server);
 
-    return self != NULL && self->peer.len > 0 &&
-           !bytes_equal(meta_text_bytes(&self->peer), s->config.advertise_peer);
+    return self != NULL && self->peer_address.len > 0 &&
+           !bytes_equal(meta_text_bytes(&self->peer_address), s->config.advertise_peer);
 }
 
 static void pass_on(struct server *s, const struct peer *moved)
@@ -126,8 +126,8 @@ static const struct meta_server *who_shares(const struct server *s)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *other = s->meta.servers[i];
         if (other->id.v == s->identity.server.v) continue;
-        if (bytes_equal(meta_text_bytes(&other->client), s->config.advertise_client) ||
-            bytes_equal(meta_text_bytes(&other->peer), s->config.advertise_peer))
+        if (bytes_equal(meta_text_bytes(&other->client_address), s->config.advertise_client) ||
+            bytes_equal(meta_text_bytes(&other->peer_address), s->config.advertise_peer))
             return other;
     }
     return NULL;
@@ -147,7 +147,7 @@ static void tell_shared(struct server *s)
                "address conflict: server '%s' advertises %s (clients) and %s (peers), and this "
                "server advertises %.*s and %.*s; give each server its own --advertise-client "
                "and --advertise-peer",
-               other->name.at, other->client.at, other->peer.at,
+               other->name.at, other->client_address.at, other->peer_address.at,
                (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
                (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
 }

@@ -248,7 +248,7 @@ bool proof_of_refusal_is_valid(const struct server *s, const struct peer_conn *c
 
     if (match(s, &bound, proof) != MATCHES_NONE) return true;
     /* Every server gives a simple proof in the acceptor's role to anybody. */
-    return !c->proofs.has_tls && s->meta.cluster.feature < META_FEATURE_BOUND_PROOF &&
+    return !c->proofs.has_tls && s->meta.cluster.feature_level < META_FEATURE_BOUND_PROOF &&
            match(s, &simple, proof) != MATCHES_NONE;
 }
 

@@ -28,7 +28,7 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
     if (msg.from.v != c->id.v || msg.to.v != s->identity.server.v) return false;
     struct group_state *gs = server_group_state_find(s, m->group);
     if (group_state_replica(gs) == NULL) return true; /* The shard has no replica here. */
-    if (!shard_receive(gs->shard, &msg, s->now)) return false;
+    if (!shard_receive_raft(gs->shard, &msg, s->now)) return false;
     vouch_heard(s, c, gs, &msg);
     group_state_touch(s, gs);
     return true;

@@ -22,7 +22,7 @@ static bool notes_itself(const struct server *s, const struct other *o,
 {
     const struct meta_shard *shard = c->site.v != 0 ? meta_shard(&s->meta, c->site) : NULL;
 
-    return shard != NULL && shard->settled && meta_server_has(shard, o->id);
+    return shard != NULL && shard->settled && meta_shard_has_member(shard, o->id);
 }
 
 static void feed(struct server *s, struct other *o, bool all, struct bytes changed)
@@ -37,7 +37,7 @@ static void feed(struct server *s, struct other *o, bool all, struct bytes chang
         if (body == NULL) return;
         buf_put_u64(body, o->feed_sent);
         buf_put_u8(body, all);
-        while (body->len - start < MESSAGE_BYTES && notifications_next(&in, &c)) {
+        while (body->len - start < MESSAGE_BYTES && notifications_next_change(&in, &c)) {
             if (notes_itself(s, o, &c)) continue;
             buf_put_varint(body, c.writer.server.v == o->id.v ? c.writer.client : 0);
             buf_put_blob(body, c.key);
@@ -71,7 +71,7 @@ void feeds_flush(struct server *s)
 
     feed_others(s, all, changed);
     if (all) tracking_all_changed(s);
-    while (notifications_next(&in, &c))
+    while (notifications_next_change(&in, &c))
         tracking_changed(s, c.key, c.writer.server.v == 0 ? c.writer.client : 0);
     *version = s->meta.version;
     n->all_changed = false;
@@ -96,8 +96,8 @@ void feeds_expect(struct server *s)
  * release 0.1.0, it happens every second. */
 void feeds_sweep(struct server *s)
 {
-    notifications_sweep(&s->notifications, s->wall);
-    if (!s->notifications.tracked) return;
+    notifications_expire_keys(&s->notifications, s->wall);
+    if (!s->notifications.is_tracking) return;
     feed_others(s, false, BYTES_OF(""));
     for (uint32_t i = 0; s->channel->interests.tracks && i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;

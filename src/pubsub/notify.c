@@ -21,7 +21,7 @@ void notify_follow(struct server *s)
     }
     s->notifications.events.flags =
         (all.events & (EVENT_KEYSPACE_CHANNEL | EVENT_KEYEVENT_CHANNEL)) != 0 ? all.events : 0;
-    s->notifications.tracked = all.tracks;
+    s->notifications.is_tracking = all.tracks;
     /* In a cluster with older servers (feature level below META_FEATURE_MONITOR), no
      * server requests script commands, so all.monitors is false. This server's own
      * MONITOR clients must still see the scripts that run here. */
@@ -42,7 +42,7 @@ void notify_shard(struct server *s, struct shard *shard)
 {
     struct bytes events;
 
-    if (LIKELY(!shard_events(shard, &events))) return;
+    if (LIKELY(!shard_next_events(shard, &events))) return;
     const uint32_t flags = s->notifications.events.flags;
     const unsigned database = meta_group_database(&s->meta, shard_group(shard));
     struct buf by_key = buf_new(s->mem), by_name = buf_new(s->mem);
@@ -56,7 +56,7 @@ void notify_shard(struct server *s, struct shard *shard)
             if ((flags & EVENT_KEYSPACE_CHANNEL) != 0) publish(s, &by_key, e.key, e.name);
             if ((flags & EVENT_KEYEVENT_CHANNEL) != 0) publish(s, &by_name, e.name, e.key);
         }
-    } while (shard_events(shard, &events));
+    } while (shard_next_events(shard, &events));
     buf_free(&by_key);
     buf_free(&by_name);
 }

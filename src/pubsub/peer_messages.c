@@ -62,7 +62,7 @@ struct buf *channel_say(struct server *s, struct server_id to, enum channel_what
                         size_t *start)
 {
     const struct group_id none = {0};
-    struct buf *body = s->meta.cluster.feature < CHANNEL_FEATURE
+    struct buf *body = s->meta.cluster.feature_level < CHANNEL_FEATURE
                            ? NULL
                            : peer_say(s, to, none, MESSAGE_CHANNEL, start);
 
@@ -97,7 +97,7 @@ void pubsub_update_interests(struct server *s)
     struct channels *all = s->channel;
     const struct interests now = {s->config.limits.events, all->tracking.trackers.count > 0,
                                   monitor_exists(s) &&
-                                      s->meta.cluster.feature >= META_FEATURE_MONITOR};
+                                      s->meta.cluster.feature_level >= META_FEATURE_MONITOR};
 
     if (now.events != all->interests.events || now.tracks != all->interests.tracks ||
         now.monitors != all->interests.monitors) {
@@ -193,7 +193,8 @@ void pubsub_end_iteration(struct server *s)
  * connection may return in a moment. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 {
-    if (s->meta.cluster.feature < CHANNEL_FEATURE || s->config.mutant == MUTANT_channel_unheard)
+    if (s->meta.cluster.feature_level < CHANNEL_FEATURE ||
+        s->config.mutant == MUTANT_channel_unheard)
         return true;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
@@ -259,7 +260,7 @@ static void free_removed_server(struct server *s)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (!meta_was_removed(&s->meta, o->id) || peer_way(s, o->id).v != 0) continue;
+        if (!meta_server_was_removed(&s->meta, o->id) || peer_way(s, o->id).v != 0) continue;
         if (o->early.len > 0) (void)deliver_early(s, o, true);
         forget_subscriptions(s, o);
         hmap_remove(&s->channel->others, key);

@@ -25,7 +25,7 @@ enum {
 
 static bool has_sync(const struct server *s)
 {
-    return s->meta.cluster.feature >= META_FEATURE_DEPARTURE;
+    return s->meta.cluster.feature_level >= META_FEATURE_DEPARTURE;
 }
 
 void pubsub_sync_begin(struct server *s)
@@ -80,7 +80,7 @@ bool sync_take_request(struct server *s, struct other *o, struct cursor *in)
     if (body == NULL) return true;
     buf_put_u64(body, round);
     buf_put_u64(body, s->channel->changes);
-    buf_put_u32(body, s->meta.cluster.next_server);
+    buf_put_u32(body, s->meta.cluster.next_server_id);
     peer_said(s, o->id, start);
     return true;
 }
@@ -98,7 +98,7 @@ static bool knows_subscriptions(struct server *s, const struct meta_server *memb
 {
     const struct peer *p = peer_find(s, member->id);
 
-    if (member->id.v == s->identity.server.v || member->peer.len == 0) return true;
+    if (member->id.v == s->identity.server.v || member->peer_address.len == 0) return true;
     if (p == NULL) return false;
     /* A member that has replied may refuse this server until it notices that the previous
      * process has ended. */
@@ -106,7 +106,7 @@ static bool knows_subscriptions(struct server *s, const struct meta_server *memb
     struct other *o = channel_other(s, member->id);
     /* Requests on a connection that a newer one replaces would end as UNCERTAIN. */
     return has_replied(s, o) && !links_is_connecting(s, member->id) &&
-           o->theirs >= o->sync.changes && o->sync.next_server <= s->meta.cluster.next_server;
+           o->theirs >= o->sync.changes && o->sync.next_server <= s->meta.cluster.next_server_id;
 }
 
 void sync_on_starting(struct server *s)

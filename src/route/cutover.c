@@ -28,7 +28,7 @@ static bool has_all_keys(struct server *s, const struct request *r, struct forwa
 bool cutover_has_moved(struct server *s, const struct request *r, struct forward f)
 {
     if (r->group.v == META_GROUP) return false;
-    const bool is_replaced = meta_reshard_successor(&s->meta, r->group) != 0;
+    const bool is_replaced = meta_reshard_successor_keyspace(&s->meta, r->group) != 0;
 
     switch (r->kind) {
     case FORWARD_COMMANDS:
@@ -69,9 +69,9 @@ enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct f
         r->deadline.ns = end_ns;
         heap_set(&s->route->timers, &r->timer, end_ns);
     }
-    if (r->kind == FORWARD_PREPARE) return SHARD_CLOSED;
+    if (r->kind == FORWARD_PREPARE) return SHARD_PREFIX_CLOSED;
     if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION) return SHARD_SEALED;
-    return cutover_has_moved(s, r, f) ? SHARD_CLOSED : SHARD_SEALED;
+    return cutover_has_moved(s, r, f) ? SHARD_PREFIX_CLOSED : SHARD_SEALED;
 }
 
 bool cutover_is_overdue(const struct server *s, const struct request *r)

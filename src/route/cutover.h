@@ -23,8 +23,8 @@
 uint64_t cutover_adoption_round(const struct meta *m);
 /* Returns whether this server's metadata no longer routes the request `f` to r->group. */
 bool cutover_has_moved(struct server *s, const struct request *r, struct forward f);
-/* Handles a request that its shard has refused with SHARD_CLOSED or SHARD_SEALED. Returns
- * SHARD_SEALED if the request is held (K1), and otherwise SHARD_CLOSED. */
+/* Handles a request that its shard has refused with SHARD_PREFIX_CLOSED or SHARD_SEALED. Returns
+ * SHARD_SEALED if the request is held (K1), and otherwise SHARD_PREFIX_CLOSED. */
 enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct forward f);
 /* Returns whether another server's request has exceeded the time limit for holding.
  * The request then fails, so the sender learns before its own timeout that nothing was

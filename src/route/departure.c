@@ -29,7 +29,7 @@ static void send_notice(struct server *s, struct server_id to, enum departure_ki
 
 static bool has_notices(const struct server *s)
 {
-    return s->meta.cluster.feature >= META_FEATURE_DEPARTURE;
+    return s->meta.cluster.feature_level >= META_FEATURE_DEPARTURE;
 }
 
 static uint64_t delay_ns_max(const struct server *s)

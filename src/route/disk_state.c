@@ -7,7 +7,7 @@
 
 enum {
     /* A disk hangs after this many election timeouts without progress. That is less than
-     * RAFT_STUCK_TIMEOUTS, so leadership is transferred before the leader must step down. */
+     * RAFT_DISK_STALL_TIMEOUTS, so leadership is transferred before the leader must step down. */
     HUNG_TIMEOUTS = 3,
     RECOVERING_MS = 5000,
     /* A longer gap between two updates counts as this long, because the process did not run
@@ -86,7 +86,7 @@ void disk_state_update(struct server *s)
 
 enum disk_state disk_state_of(const struct server *s, struct server_id id)
 {
-    if (s->meta.cluster.feature < META_FEATURE_DISK_STATE) return DISK_OK;
+    if (s->meta.cluster.feature_level < META_FEATURE_DISK_STATE) return DISK_OK;
     if (id.v == s->identity.server.v) return s->route->disks.own;
     return s->route->disks.n_failing_peers == 0 ? DISK_OK : throttle_peer_disk(s, id);
 }

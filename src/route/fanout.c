@@ -140,7 +140,7 @@ static struct reply reply_of(struct fanout *f)
 
 static uint32_t ordinal_of(const struct meta *m, uint32_t i)
 {
-    return m->cluster.next_keyspace <= CURSOR_KEYSPACES ? m->keyspaces[i]->id : i;
+    return m->cluster.next_keyspace_id <= CURSOR_KEYSPACES ? m->keyspaces[i]->id : i;
 }
 
 static uint64_t place_of_slot(uint32_t slot)
@@ -187,11 +187,11 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
         const bool spills = s->config.mutant == MUTANT_flush_spills &&
-                            meta_database_of(m, keyspace) != 0;
+                            meta_keyspace_database(m, keyspace) != 0;
         if (only != NULL && keyspace != only && !spills) continue;
-        if (tells_keys && meta_database_of(m, keyspace) != f->database) continue;
+        if (tells_keys && meta_keyspace_database(m, keyspace) != f->database) continue;
         if (f->kind == FAN_LOCKS && keyspace->policy.mode != MODE_RAFT) continue;
-        for (uint32_t i = 0; (shard = meta_shard_of(m, keyspace->id, i)) != NULL; i++)
+        for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace->id, i)) != NULL; i++)
             shard_add(f, shard, &keyspace->policy, ordinal_of(m, k), &list);
     }
     f->shards = mem_alloc(s->mem, list.len);
@@ -673,7 +673,7 @@ static bool flush_begin(struct server *s, struct fanout *f)
                               !bytes_equal_nocase(f->args[n], "sync")))
         return task_fail(&f->task, ERROR_SYNTAX);
     if (f->command != COMMAND_FLUSHALL) {
-        only = named ? meta_keyspace_named(&s->meta, f->args[2]) : s->meta.databases[f->database];
+        only = named ? meta_keyspace_by_name(&s->meta, f->args[2]) : s->meta.databases[f->database];
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
@@ -688,9 +688,9 @@ static bool flush_begin(struct server *s, struct fanout *f)
 /* Prepares MIRROR WRITTEN, MIRROR RESET or MIRROR STATUS. */
 static bool mirror_begin(struct server *s, struct fanout *f)
 {
-    const struct meta_keyspace *only = meta_keyspace_named(&s->meta, f->args[2]);
+    const struct meta_keyspace *only = meta_keyspace_by_name(&s->meta, f->args[2]);
 
-    if (s->meta.cluster.feature < META_FEATURE_MIRROR)
+    if (s->meta.cluster.feature_level < META_FEATURE_MIRROR)
         return task_fail(&f->task, ERROR_IMPORT_VERSION);
     if (only == NULL || only->state != KEYSPACE_ACTIVE)
         return task_fail(&f->task, ERROR_NOKEYSPACE);
@@ -707,13 +707,13 @@ static bool locks_begin(struct server *s, struct fanout *f)
 
     if (f->n_args > 3) return task_fail(&f->task, ERROR_SYNTAX);
     if (f->n_args == 3) {
-        only = meta_keyspace_named(&s->meta, f->args[2]);
+        only = meta_keyspace_by_name(&s->meta, f->args[2]);
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, ERROR_NOKEYSPACE);
         if (only->policy.mode != MODE_RAFT) {
             char text[ERROR_FORMAT_MAX];
             struct reply r = reply_of(f);
-            reply_error(&r, keyspace_error(ERROR_NEEDS_RAFT, "lock", only, text));
+            reply_error(&r, keyspace_error_format(ERROR_NEEDS_RAFT, "lock", only, text));
             return true;
         }
     }

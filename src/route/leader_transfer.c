@@ -18,7 +18,7 @@ bool lead_read(struct forward f, struct server_id *to)
 enum lead_state lead_look(struct server *s, const struct group_state *gs, struct server_id to,
                           struct term since, struct reply *reply)
 {
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const struct server_id self = s->identity.server;
     if (info.leader.v == self.v && info.term.v == since.v && to.v != self.v) {
         if (info.transferring) return LEAD_WAITS;

@@ -53,7 +53,7 @@ uint32_t nearby_first_voter(const struct server *s, const struct meta_shard *sha
 {
     uint32_t first = 0;
 
-    if (!meta_has_sites(&s->meta, shard)) return 0;
+    if (!meta_shard_is_leaderless(&s->meta, shard)) return 0;
     for (uint32_t i = 1; i < shard->n_voters; i++)
         if (nearby_is_closer(s, shard->voters[i], shard->voters[first])) first = i;
     return first;
@@ -65,7 +65,7 @@ static bool has_sites(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
-    return shard != NULL && meta_has_sites(&s->meta, shard);
+    return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
 }
 
 static bool is_read_any(const struct request *r)
@@ -84,9 +84,9 @@ static struct server_id closer_replica(const struct server *s, const struct grou
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     const struct server_id none = {0}, self = s->identity.server;
 
-    if (shard == NULL || s->meta.cluster.feature < META_FEATURE_NEARBY) return none;
+    if (shard == NULL || s->meta.cluster.feature_level < META_FEATURE_NEARBY) return none;
     if (!outage_may_ask(s, usual)) usual = none;
-    if (meta_has_sites(&s->meta, shard)) {
+    if (meta_shard_is_leaderless(&s->meta, shard)) {
         /* The other kinds of request refer to state at one replica, such as a WATCH. */
         const bool is_free = r->kind == FORWARD_COMMANDS ||
                              (r->kind == FORWARD_EXEC && r->position.index.v == 0);
@@ -188,14 +188,14 @@ static bool serve_read(struct server *s, struct group_state *gs, struct request 
 
     if (r->kind != FORWARD_COMMANDS || policy == NULL || policy->read != READ_ANY) return false;
     if (!request_has_local_replica(s, gs) || request_leader_term_here(gs).v != 0 ||
-        shard_applied(gs->shard).v == 0 || shard_is_applying(gs->shard))
+        shard_applied_index(gs->shard).v == 0 || shard_has_partial_entry(gs->shard))
         return false;
     r->read = READ_ANY;
     r->maxlag_ms = policy->maxlag_ms;
     r->writes = false;
     r->reads_only = true;
-    shard_show(gs->shard, READ_ANY);
-    if (shard_position(gs->shard, &r->position) != POSITION_HERE &&
+    shard_set_read_visibility(gs->shard, READ_ANY);
+    if (shard_check_position(gs->shard, &r->position) != POSITION_REACHED &&
         s->config.mutant != MUTANT_nearby_ignores_position)
         return false;
     if (request_replica_lags(s, gs, r) || !reads_keys_here(s, r, *f)) return false;
@@ -207,11 +207,11 @@ static bool serve_read(struct server *s, struct group_state *gs, struct request 
 static bool site_accepts(struct server *s, const struct group_state *gs, struct request *r)
 {
     if (!group_state_leads(gs)) return false;
-    if (!shard_is_site(gs->shard)) return true;
-    switch (shard_position(gs->shard, &r->position)) {
-    case POSITION_HERE: return true;
+    if (!shard_is_leaderless(gs->shard)) return true;
+    switch (shard_check_position(gs->shard, &r->position)) {
+    case POSITION_REACHED: return true;
     case POSITION_LOST: return false;
-    case POSITION_AHEAD: break;
+    case POSITION_NOT_REACHED: break;
     }
     r->deadline.ns = s->now.ns + server_timeout_ns(s, REPLICATION_MS, 1);
     return true;

@@ -82,7 +82,8 @@ static bool has_quorum(const struct server *s, const struct meta_shard *shard,
         n += counts(s, shard->voters[i]);
     if (n > shard->n_voters / 2u) return true;
     /* In MODE multi, one replica is enough. */
-    return n > 0 && meta_has_sites(&s->meta, shard) && !meta_has_acceptors(&s->meta, shard);
+    return n > 0 && meta_shard_is_leaderless(&s->meta, shard) &&
+           !meta_shard_is_paxos(&s->meta, shard);
 }
 
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
@@ -97,7 +98,7 @@ static bool is_led(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (shard != NULL && meta_has_acceptors(&s->meta, shard)) return outage_has_majority(s, shard);
+    if (shard != NULL && meta_shard_is_paxos(&s->meta, shard)) return outage_has_majority(s, shard);
     if (group_state_replica(gs) != NULL) {
         if (shard_leader(gs->shard).v != 0) return true;
         if (shard_term(gs->shard).v >= gs->route->hint_term.v) return false;
@@ -114,7 +115,7 @@ bool outage_is_cut_off(const struct server *s, struct group_id group)
     if (s->config.mutant == MUTANT_cut_off_unnoticed) return false;
     /* A majority of the voters is unreachable. A known leader may still serve the shard,
      * because MODE primary may need fewer replicas than a majority. */
-    return gs == NULL || meta_has_acceptors(&s->meta, shard) || !is_led(s, gs);
+    return gs == NULL || meta_shard_is_paxos(&s->meta, shard) || !is_led(s, gs);
 }
 
 static bool is_long(const struct server *s, const struct group_state *gs)
@@ -218,14 +219,14 @@ static bool note_servers(struct server *s)
         all = all && heard;
         if (p != NULL && p->heard.ns == 0 && p->dial_tries < DIALS_MIN) continue;
         /* A member without an address was replaced, and cannot be started again. */
-        if (!heard && server->peer.len == 0) continue;
+        if (!heard && server->peer_address.len == 0) continue;
         if (heard)
             notice_end(s, NOTICE_SERVER, server->id.v, "server '%s' is reachable again",
                        server->name.at);
         else
             notice_state(s, NOTICE_SERVER, server->id.v, LOG_WARNING,
                          "server '%s' at %s is unreachable: start it, or " SEE, server->name.at,
-                         server->peer.at);
+                         server->peer_address.at);
     }
     return all;
 }
@@ -292,6 +293,6 @@ void outage_on_iteration(struct server *s)
     /* Shortly after this process has started or resumed from a suspension, it cannot know
      * yet which servers are unreachable, so it logs nothing. */
     const bool knows = s->now.ns >= s->route->awake.ns + silent_ns(s);
-    if (s->meta.founded && knows) note_majority(s, note_servers(s));
+    if (s->meta.has_cluster && knows) note_majority(s, note_servers(s));
     notices_on_iteration(s);
 }

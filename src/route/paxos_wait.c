@@ -12,7 +12,7 @@ bool paxos_wait_extends(struct server *s, struct request *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
-    if (shard == NULL || !meta_has_acceptors(&s->meta, shard) || r->queue == NULL ||
+    if (shard == NULL || !meta_shard_is_paxos(&s->meta, shard) || r->queue == NULL ||
         s->now.ns < r->deadline.ns || s->config.mutant == MUTANT_paxos_fixed_deadline)
         return false;
     if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT && r->state != REQUEST_ASKS)

@@ -371,7 +371,7 @@ static enum shard_condition_state condition_state(const struct group_state *gs,
                                                   const struct shard_reply_condition *condition)
 {
     if (condition->term.v == 0) return CONDITION_MET;
-    return gs->shard == NULL ? CONDITION_LOST : shard_reply_condition(gs->shard, condition);
+    return gs->shard == NULL ? CONDITION_LOST : shard_check_reply_condition(gs->shard, condition);
 }
 
 /* Fails a pending reply whose condition will not be met. A write gets the error `unsure`,
@@ -394,8 +394,8 @@ static void lost(struct server *s, struct pending_reply *a)
 static void note(struct pending_reply *a, const struct group_state *gs,
                  const struct shard_reply_condition *condition)
 {
-    if (a->client_ctx == NULL || condition->saw.v == 0 || gs->shard == NULL) return;
-    const struct shard_position seen = shard_position_at(gs->shard, condition->saw);
+    if (a->client_ctx == NULL || condition->reply_index.v == 0 || gs->shard == NULL) return;
+    const struct shard_position seen = shard_position_at(gs->shard, condition->reply_index);
     client_ctx_note(a->client_ctx, gs->group, &seen, condition->wrote);
 }
 
@@ -418,8 +418,8 @@ static void condition_begin(struct server *s, struct pending_reply *a, struct gr
     a->state = PENDING_REPLY_AWAITING;
     a->gs = gs;
     a->awaiting_at = s->now;
-    a->deadline = server_deadline(s, condition->ahead_bytes);
-    if (condition->agreed) a->deadline.ns += paxos_wait_turns_ns(s);
+    a->deadline = server_deadline(s, condition->uncommitted_bytes);
+    if (condition->is_paxos) a->deadline.ns += paxos_wait_turns_ns(s);
     a->condition_next = NULL;
     group_state_watch(s, gs);
     if (gs->route->awaiting == NULL) gs->route->awaiting_end = &gs->route->awaiting;
@@ -458,7 +458,8 @@ void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_
     if (state == CONDITION_MET) route_publish(s);
     if (state == CONDITION_LOST) s->route->said.len = 0;
 
-    if (condition->agreed && state != CONDITION_PENDING) shard_condition_end(gs->shard, condition);
+    if (condition->is_paxos && state != CONDITION_PENDING)
+        shard_release_reply_condition(gs->shard, condition);
     if (a->state == PENDING_REPLY_READY && state == CONDITION_MET) {
         a->replies++;
         count(a);
@@ -466,15 +467,16 @@ void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_
         note(a, gs, condition);
         return;
     }
-    if (a->state == PENDING_REPLY_AWAITING && state != CONDITION_LOST && !condition->agreed &&
-        !a->condition.agreed &&
+    if (a->state == PENDING_REPLY_AWAITING && state != CONDITION_LOST && !condition->is_paxos &&
+        !a->condition.is_paxos &&
         (condition->term.v == 0 || condition->term.v == a->condition.term.v)) {
         if (condition->index.v > a->condition.index.v) a->condition.index = condition->index;
         if (condition->round > a->condition.round) a->condition.round = condition->round;
-        if (condition->saw.v > a->condition.saw.v) a->condition.saw = condition->saw;
+        if (condition->reply_index.v > a->condition.reply_index.v)
+            a->condition.reply_index = condition->reply_index;
         a->condition.wrote |= condition->wrote;
-        if (condition->ahead_bytes >= BLOCK_BYTES_MIN)
-            a->deadline = server_deadline(s, condition->ahead_bytes);
+        if (condition->uncommitted_bytes >= BLOCK_BYTES_MIN)
+            a->deadline = server_deadline(s, condition->uncommitted_bytes);
         if (state == CONDITION_PENDING) hold_said(s, a);
         a->replies++;
         count(a);
@@ -494,7 +496,8 @@ static struct pending_reply *condition_take(struct group_state *gs, struct pendi
     *at = a->condition_next;
     if (*at == NULL) gs->route->awaiting_end = at;
     a->condition_next = NULL;
-    if (a->condition.agreed && gs->shard != NULL) shard_condition_end(gs->shard, &a->condition);
+    if (a->condition.is_paxos && gs->shard != NULL)
+        shard_release_reply_condition(gs->shard, &a->condition);
     return a;
 }
 

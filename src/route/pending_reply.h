@@ -305,12 +305,12 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a);
 /* Returns the number of the client's first command whose reply is not ready, or
  * UINT64_MAX if all are ready. */
 uint64_t pending_replies_first_open(const struct client_ctx *c);
-/* Returns the pending reply into which shard_run() should write the reply to the client's
+/* Returns the pending reply into which shard_run_request() should write the reply to the client's
  * command for group `gs`. The client's last pending reply is reused if it is ready to
  * send, or if it began to wait on `gs` in this event loop iteration. Otherwise a new,
  * empty pending reply (state PENDING_REPLY_FILLING) is returned.
  *
- * After writing, call pending_reply_hold(). If shard_run() wrote nothing, the caller must
+ * After writing, call pending_reply_hold(). If shard_run_request() wrote nothing, the caller must
  * still fill a new pending reply later, and must not touch a reused one. */
 struct pending_reply *pending_reply_for_condition(struct client_ctx *c, struct group_state *gs);
 /* Holds the reply that was just written into `a` until `condition` is met. If the
@@ -397,7 +397,7 @@ static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
 /* Returns the value of forward.no_touch for the client's requests. */
 static inline bool client_ctx_no_touch(const struct client_ctx *c)
 {
-    return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature >= META_FEATURE_EVICT;
+    return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature_level >= META_FEATURE_EVICT;
 }
 
 /* Pushes back the elements in `reply`, which a blocking pop took for a client that has

@@ -39,7 +39,7 @@ static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
 {
     if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
     group_state_touch(s, gs);
-    return shard_prefetch(gs->shard, key, s->now);
+    return shard_acquire_slot_early(gs->shard, key, s->now);
 }
 
 /* Marks the waiting requests that precede `write` in its queue, back to and including the

@@ -49,10 +49,10 @@ static struct replica_report own_report(const struct server *s, struct group_id 
     struct replica_report report = {.synced = wal_durable_lsn(s->wal)};
 
     if (gs == NULL || gs->shard == NULL) return report;
-    const enum shard_position_state state = shard_logged(gs->shard, position, &report.end);
-    if (state == POSITION_HERE) report.flags |= HAS_WRITE;
-    if (shard_leads(gs->shard)) report.flags |= LEADS;
-    if (shard_leads(gs->shard) && state == POSITION_LOST) report.flags |= LOST_WRITE;
+    const enum shard_position_state state = shard_position_in_wal(gs->shard, position, &report.end);
+    if (state == POSITION_REACHED) report.flags |= HAS_WRITE;
+    if (shard_is_ready_leader(gs->shard)) report.flags |= LEADS;
+    if (shard_is_ready_leader(gs->shard) && state == POSITION_LOST) report.flags |= LOST_WRITE;
     return report;
 }
 
@@ -65,7 +65,7 @@ static bool on_request(struct server *s, const struct heard *heard, uint64_t id,
     if (!get_varint(&in, &position.index.v) || !get_varint(&in, &position.term.v) ||
         !get_u8(&in, &settled) || cursor_remaining(&in) > 0)
         return false;
-    position.settled = settled != 0;
+    position.is_committed = settled != 0;
     const struct replica_report report = own_report(s, heard->group, &position);
     struct buf *body = peer_say(s, heard->from, heard->group, MESSAGE_COPIES, &start);
     if (body == NULL) return true;
@@ -132,7 +132,7 @@ static void send_request(struct server *s, const struct copies_poll *poll, struc
     buf_put_u64(body, poll->id);
     buf_put_varint(body, poll->position.index.v);
     buf_put_varint(body, poll->position.term.v);
-    buf_put_u8(body, poll->position.settled);
+    buf_put_u8(body, poll->position.is_committed);
     peer_said(s, to, start);
 }
 

@@ -124,7 +124,7 @@ static uint64_t newest_bytes(const struct server *s, const struct pending_reply 
 static void newest_discard(struct server *s, struct group_state *gs, struct pending_reply *a,
                            const struct shard_reply_condition *condition)
 {
-    if (condition->agreed) shard_condition_end(gs->shard, condition);
+    if (condition->is_paxos) shard_release_reply_condition(gs->shard, condition);
     group_state_touch(s, gs);
     if (a->request != NULL) {
         a->request = NULL;
@@ -239,7 +239,8 @@ bool reply_flow_may_forward(struct server *s, struct request *r, const struct re
      * usually saves a very large read from being evaluated twice. */
     if (m->reserved == 0 && m->bytes < m->limit / 4) r->flow.limit = FORWARD_UNLIMITED;
     r->flow.follows = follows;
-    if (s->meta.cluster.feature < META_FEATURE_REPLY_LIMIT) r->flow = (struct forward_flow){0};
+    if (s->meta.cluster.feature_level < META_FEATURE_REPLY_LIMIT)
+        r->flow = (struct forward_flow){0};
     return true;
 }
 

@@ -49,7 +49,7 @@ static struct pending_reply *pending_reply_for(struct server *s, struct request 
 static enum shard_refusal run_wait(struct server *s, struct group_state *gs, struct request *r,
                                    struct forward f)
 {
-    if (!shard_leads(gs->shard)) return SHARD_NOT_LEADER;
+    if (!shard_is_ready_leader(gs->shard)) return SHARD_NOT_LEADER;
     const struct shard_position wrote = position_of(r);
     struct forward_watch w;
     struct bytes args[3];
@@ -62,10 +62,10 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs, str
 
     /* After a failover, the log may have a different entry at the write's index. Replicas
      * of that entry must not be counted, so check that the write is still in the log. */
-    switch (shard_position(gs->shard, &wrote)) {
-    case POSITION_LOST: return SHARD_LOST;
-    case POSITION_AHEAD: return SHARD_BEHIND;
-    case POSITION_HERE: break;
+    switch (shard_check_position(gs->shard, &wrote)) {
+    case POSITION_LOST: return SHARD_POSITION_LOST;
+    case POSITION_NOT_REACHED: return SHARD_BEHIND;
+    case POSITION_REACHED: break;
     }
 
     r->position = wrote;
@@ -76,10 +76,11 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs, str
     heap_remove(&s->route->timers, &r->timer);
     r->target = s->identity.server;
     r->term = shard_term(gs->shard);
-    if (shard_copies(gs->shard, &wrote) < r->copies) shard_hurry(gs->shard);
+    if (shard_count_acked_replicas(gs->shard, &wrote) < r->copies)
+        shard_request_immediate_acks(gs->shard);
     request_enter(s, r, REQUEST_COPIES);
     group_state_touch(s, gs);
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
 bool request_check_transfer(struct server *s, const struct group_state *gs, struct request *r)
@@ -99,41 +100,41 @@ static enum shard_refusal run_transfer(struct server *s, struct group_state *gs,
 {
     struct server_id to;
 
-    if (!shard_leads(gs->shard) || !lead_read(f, &to)) return SHARD_NOT_LEADER;
-    if (to.v != s->identity.server.v) shard_transfer(gs->shard, to, s->now);
+    if (!shard_is_ready_leader(gs->shard) || !lead_read(f, &to)) return SHARD_NOT_LEADER;
+    if (to.v != s->identity.server.v) shard_transfer_leadership(gs->shard, to, s->now);
     group_state_touch(s, gs);
     r->target = to;
     r->term = shard_term(gs->shard);
     request_enter(s, r, REQUEST_LEAD);
     (void)request_check_transfer(s, gs, r);
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
 enum error_code request_refusal_error(const struct server *s, enum shard_refusal refusal)
 {
     switch (refusal) {
-    case SHARD_FULL:
-    case SHARD_LONELY: return ERROR_NOQUORUM;
-    case SHARD_NO_ROOM:
+    case SHARD_BACKLOG_FULL:
+    case SHARD_TOO_FEW_REPLICAS: return ERROR_NOQUORUM;
+    case SHARD_DISK_FULL:
         return s->route->disks.own == DISK_OK && s->route->disks.n_failing_peers > 0
                    ? ERROR_FULL_REPLICAS
                    : out_of_space_error(s);
     case SHARD_NO_MEMORY: return ERROR_FULL_MEMORY;
     case SHARD_OVER_LIMIT: return ERROR_OOM;
     case SHARD_VALUE_OVER_LIMIT: return ERROR_OOM_VALUE;
-    case SHARD_DAMAGED: return ERROR_READONLY;
+    case SHARD_LOG_CORRUPT: return ERROR_READONLY;
     case SHARD_CORRUPT: return ERROR_CORRUPT;
     case SHARD_DEDUP_FULL: return ERROR_REQUEST_FULL;
-    case SHARD_LOST: return ERROR_LOST;
-    case SHARD_CLOCK_OFF: return ERROR_CLOCKSKEW;
-    case SHARD_TAKEN:
+    case SHARD_POSITION_LOST: return ERROR_LOST;
+    case SHARD_CLOCK_SKEWED: return ERROR_CLOCKSKEW;
+    case SHARD_ACCEPTED:
     case SHARD_NOT_LEADER:
     case SHARD_NOT_READY:
     case SHARD_SEALED:
-    case SHARD_CLOSED:
+    case SHARD_PREFIX_CLOSED:
     case SHARD_BEHIND:
-    case SHARD_CLAIMED:
-    case SHARD_PARKED:
+    case SHARD_KEYS_LOCKED:
+    case SHARD_AWAITS_LOCK:
     case SHARD_FETCHING:
     case SHARD_THROTTLED:
     case SHARD_AWAITS_MEMORY:
@@ -198,7 +199,7 @@ static bool awaits_disk_failover(struct server *s, const struct request *r)
  * was finished. Returns false if the request should wait and be retried. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
-    if (refusal == SHARD_NO_ROOM && awaits_disk_failover(s, r)) return false;
+    if (refusal == SHARD_DISK_FULL && awaits_disk_failover(s, r)) return false;
     refusal = limit_eviction_wait(s, r, refusal);
     if (refusal == SHARD_OVER_LIMIT || refusal == SHARD_VALUE_OVER_LIMIT)
         keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
@@ -209,7 +210,7 @@ static bool is_refused(struct server *s, struct request *r, enum shard_refusal r
 
     r->stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
-    if (refusal == SHARD_CLAIMED) wait_for_key_locks(s, r);
+    if (refusal == SHARD_KEYS_LOCKED) wait_for_key_locks(s, r);
     if (o == ERROR_NONE) return false;
     request_finish(s, r, NULL, o);
     return true;
@@ -219,9 +220,9 @@ static bool is_refused(struct server *s, struct request *r, enum shard_refusal r
  * request is retried when the resource is released or the wait times out. */
 static void park(struct server *s, const struct group_state *gs, struct request *r)
 {
-    const struct shard_parking parking = shard_parking(gs->shard);
+    const struct shard_lock_wait parking = shard_last_lock_wait(gs->shard);
 
-    r->parked = parking.what;
+    r->parked = parking.wakeup_id;
     r->flow.follows = false; /* The request keeps its place even if its run ends. */
     r->deadline = r->parked_until = parking.until;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
@@ -241,7 +242,7 @@ static bool on_closed(struct server *s, struct group_state *gs, struct request *
 {
     *refusal = cutover_refusal(s, r, f);
     r->closed = true;
-    if (*refusal == SHARD_CLOSED && r->origin == FROM_PEER)
+    if (*refusal == SHARD_PREFIX_CLOSED && r->origin == FROM_PEER)
         cutover_return(s, gs, r);
     else if (cutover_is_overdue(s, r))
         request_finish(s, r, NULL, ERROR_CLOSED);
@@ -262,7 +263,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     }
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_TRANSFER_LEADER) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f) : run_transfer(s, gs, r, f);
-        return *refusal == SHARD_TAKEN || is_refused(s, r, *refusal);
+        return *refusal == SHARD_ACCEPTED || is_refused(s, r, *refusal);
     }
     struct pending_reply *a = pending_reply_for(s, r);
     struct shard_reply_condition condition = {0};
@@ -281,19 +282,20 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case FORWARD_TRANSFER_LEADER:
     case FORWARD_KIND_END: check(false);
     }
-    if (*refusal != SHARD_TAKEN) {
+    if (*refusal != SHARD_ACCEPTED) {
         if (a->request == r) {
             a->request = NULL;
             pending_reply_free(s, a);
         }
-        if (*refusal == SHARD_CLOSED || *refusal == SHARD_SEALED)
+        if (*refusal == SHARD_PREFIX_CLOSED || *refusal == SHARD_SEALED)
             return on_closed(s, gs, r, f, refusal);
-        if (*refusal == SHARD_PARKED && r->origin == FROM_PEER && s->route->departure.number != 0) {
+        if (*refusal == SHARD_AWAITS_LOCK && r->origin == FROM_PEER &&
+            s->route->departure.number != 0) {
             reply_flow_end_run(s, r);
             request_refuse(s, gs, r, FORWARD_REFUSED);
             return true;
         }
-        if (*refusal == SHARD_PARKED) park(s, gs, r);
+        if (*refusal == SHARD_AWAITS_LOCK) park(s, gs, r);
         if (*refusal == SHARD_FETCHING) fetch_wait_begin(s, gs, r);
         if (value_wait_is_pending(r)) group_state_touch(s, gs);
         if (r->logged && r->reads_only &&
@@ -312,14 +314,14 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case REPLY_DEFERRED: return true;
     }
     if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
-        shard_cover_reply(gs->shard, &r->position, s->wal_full != 0, &condition);
+        shard_cover_reply_position(gs->shard, &r->position, s->wal_full != 0, &condition);
     if (r->throttled) gs->route->throttle.since.ns = 0;
     group_state_touch(s, gs);
     if (r->state != 0) request_leave(s, r);
     if (a->request == NULL) {
         a->pending = NULL;
         request_free(s, r);
-    } else if (condition.agreed && !r->logged && !condition.wrote) {
+    } else if (condition.is_paxos && !r->logged && !condition.wrote) {
         r->target = s->identity.server;
         r->term = shard_term(gs->shard);
         r->way.v = WAY_ASKS;
@@ -339,7 +341,7 @@ bool request_has_local_replica(const struct server *s, const struct group_state 
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     return group_state_replica(gs) != NULL &&
-           (target == NULL || meta_server_has(target, s->identity.server));
+           (target == NULL || meta_shard_has_member(target, s->identity.server));
 }
 
 bool request_hint_is_usable(const struct server *s, const struct group_state *gs)
@@ -348,7 +350,8 @@ bool request_hint_is_usable(const struct server *s, const struct group_state *gs
     const struct server_id hint = gs->route->hint;
 
     if (hint.v == 0 || !outage_may_ask(s, hint)) return false;
-    return shard == NULL || !meta_has_sites(&s->meta, shard) || meta_server_has(shard, hint);
+    return shard == NULL || !meta_shard_is_leaderless(&s->meta, shard) ||
+           meta_shard_has_member(shard, hint);
 }
 
 /* Returns the next reachable voter to try when the leader is unknown, or 0. Any replica
@@ -380,7 +383,7 @@ static void retry_at(struct server *s, struct instant at)
 static struct server_id leader_of(struct server *s, struct group_state *gs, struct term *term)
 {
     if (request_has_local_replica(s, gs)) {
-        const struct raft_info info = shard_status(gs->shard);
+        const struct raft_info info = shard_raft_status(gs->shard);
         *term = info.term;
         if (info.term.v >= gs->route->hint_term.v &&
             (info.leader.v != 0 || info.config.n_voters > 0))
@@ -480,12 +483,12 @@ static struct server_id target_of(struct server *s, struct group_state *gs, cons
 {
     const struct server_id leader = leader_of(s, gs, term);
     const struct shard_position seen = position_of(r);
-    const struct server_id site = position_site(&seen);
+    const struct server_id site = position_origin_server(&seen);
 
     if (site.v == 0 || site.v == leader.v || r->target.v != 0) return leader;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    if (shard == NULL || !meta_has_sites(&s->meta, shard) || !meta_server_has(shard, site) ||
-        !outage_may_ask(s, site))
+    if (shard == NULL || !meta_shard_is_leaderless(&s->meta, shard) ||
+        !meta_shard_has_member(shard, site) || !outage_may_ask(s, site))
         return leader;
     *term = (struct term){0};
     return site;
@@ -544,7 +547,8 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
 
 static bool replica_can_read(const struct group_state *gs)
 {
-    return gs->shard != NULL && shard_applied(gs->shard).v > 0 && shard_leader(gs->shard).v != 0;
+    return gs->shard != NULL && shard_applied_index(gs->shard).v > 0 &&
+           shard_leader(gs->shard).v != 0;
 }
 
 bool request_reads_expired_key(struct server *s, struct group_state *gs, const struct request *r)
@@ -558,7 +562,7 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs, const s
     bool yes = false;
     if (decode(s, f, &d)) {
         const struct shard_request q = shard_request_of(s, &d, r);
-        yes = shard_sees_deadline(gs->shard, &q);
+        yes = shard_request_has_expired_key(gs->shard, &q);
     }
     decoded_free(s, &d);
     return yes;
@@ -570,15 +574,15 @@ enum shard_position_state request_check_position(struct server *s, const struct 
     const struct client_ctx *c = request_reader(r);
     const struct shard_position p = c != NULL ? client_ctx_position(c, r->group)
                                               : (struct shard_position){0};
-    shard_show(gs->shard, r->read);
-    const enum shard_position_state state = shard_position(gs->shard, &p);
+    shard_set_read_visibility(gs->shard, r->read);
+    const enum shard_position_state state = shard_check_position(gs->shard, &p);
 
-    r->stale = state == POSITION_AHEAD;
+    r->stale = state == POSITION_NOT_REACHED;
     if (state != POSITION_LOST) return state;
     if (c != NULL && !client_ctx_in_session(c, r->group))
         /* A failover has lost data that the client has seen. Only a session (SESSION or
          * WATCH) turns that into an error, so this client may read the older state. */
-        return POSITION_HERE;
+        return POSITION_REACHED;
     request_finish(s, r, NULL, ERROR_LOST);
     return state;
 }
@@ -596,11 +600,11 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     r->fetch = 0;
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
-        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &far;
+        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &far;
         q.verification = &r->verification;
-        q.fetch = fetch_wait_target(s, r);
+        q.fetch_tag = fetch_wait_target(s, r);
         open = !request_misses_adoption(&s->meta, r->group, &d) &&
-               shard_read_here(gs->shard, &q, &reply);
+               shard_read_locally(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
          * pending work at the end of this event loop iteration. */
         group_state_touch(s, gs);
@@ -608,7 +612,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         reply_error(&reply, "ERR cannot execute the command: this server could not decode it");
     }
     decoded_free(s, &d);
-    const struct shard_position saw = shard_position_at(gs->shard, shard_shown(gs->shard));
+    const struct shard_position saw = shard_position_at(gs->shard, shard_visible_index(gs->shard));
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
@@ -645,15 +649,16 @@ static bool has_regained(const struct server *s, const struct group_state *gs)
 {
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    return shard_regained(gs->shard) &&
-           (meta == NULL || meta->shard == NULL || shard_regained(meta->shard));
+    return shard_has_reapplied_log(gs->shard) &&
+           (meta == NULL || meta->shard == NULL || shard_has_reapplied_log(meta->shard));
 }
 
 bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r)
 {
     return !has_regained(s, gs) ||
-           (r->maxlag_ms > 0 && !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * NS_PER_MS));
+           (r->maxlag_ms > 0 &&
+            !shard_is_within_lag(gs->shard, lag_now(s), r->maxlag_ms * NS_PER_MS));
 }
 
 /* Serves a read from the local follower replica if the keyspace's READ option allows
@@ -663,7 +668,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER) return false;
     if (r->at_leader || !request_has_local_replica(s, gs)) return false;
-    if (shard_applied(gs->shard).v == 0) return false;
+    if (shard_applied_index(gs->shard).v == 0) return false;
     /* A follower that cannot log its term sends no message, and stops receiving entries. */
     if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
     struct client_ctx *c = request_client_ctx(r);
@@ -675,14 +680,15 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     if (r->read == READ_ANY) {
         /* The replica is within a large entry. The read goes to the leader, or waits
          * until the entry is applied. */
-        if (shard_is_applying(gs->shard) && s->config.mutant != MUTANT_partial_read) return false;
+        if (shard_has_partial_entry(gs->shard) && s->config.mutant != MUTANT_partial_read)
+            return false;
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
         switch (request_check_position(s, gs, r)) {
-        case POSITION_HERE: break;
+        case POSITION_REACHED: break;
         /* The client has seen newer data than this replica has, so the request is
          * forwarded to the leader or waits. */
-        case POSITION_AHEAD: return false;
+        case POSITION_NOT_REACHED: return false;
         case POSITION_LOST: return true;
         }
         r->stale = request_replica_lags(s, gs, r);
@@ -700,7 +706,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     if (!request_queue_may_go(request_queue_of_request(r), r,
                               request_way_here(s, gs, r->reads_only)))
         return false;
-    r->round = shard_read_round(gs->shard, s->now);
+    r->round = shard_request_read_index(gs->shard, s->now);
     r->target = s->identity.server;
     r->term = shard_term(gs->shard);
     request_enter(s, r, REQUEST_ROUND);
@@ -711,7 +717,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
 struct term request_leader_term_here(const struct group_state *gs)
 {
     if (group_state_replica(gs) == NULL) return (struct term){0};
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     return info.role == RAFT_LEADER ? info.term : (struct term){0};
 }
 
@@ -746,7 +752,8 @@ void request_ask_leader(struct server *s, struct group_id group)
     const bool lately = gs->route->leader_asked.ns != 0 &&
                         s->now.ns < gs->route->leader_asked.ns + NS_PER_SEC;
 
-    if (request_has_local_replica(s, gs) && shard_status(gs->shard).config.n_voters > 0) return;
+    if (request_has_local_replica(s, gs) && shard_raft_status(gs->shard).config.n_voters > 0)
+        return;
     if (lately && (gs->route->asks_leader || request_hint_is_usable(s, gs))) return;
     gs->route->leader_asked = s->now;
     gs->route->asks_leader = true;
@@ -769,9 +776,9 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs, struct 
 {
     struct term term;
 
-    if (r->only.v == 0 || refusal == SHARD_CLAIMED) return false;
-    if ((refusal == SHARD_TAKEN || refusal == SHARD_FETCHING) && request_term(s, r->group, &term) &&
-        term.v == r->only.v)
+    if (r->only.v == 0 || refusal == SHARD_KEYS_LOCKED) return false;
+    if ((refusal == SHARD_ACCEPTED || refusal == SHARD_FETCHING) &&
+        request_term(s, r->group, &term) && term.v == r->only.v)
         return false;
     if (r->origin == FROM_PEER)
         request_refuse(s, gs, r, FORWARD_REFUSED);
@@ -811,7 +818,7 @@ static enum shard_position_state check_session(struct server *s, const struct re
     if (r->origin == FROM_TASK && r->kind == FORWARD_WATCH && r->group.v != META_GROUP)
         c = r->task->answer->client_ctx;
     if (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) c = blocked_client(r);
-    if (c == NULL || !source_positions_matter(s, c)) return POSITION_HERE;
+    if (c == NULL || !source_positions_matter(s, c)) return POSITION_REACHED;
     return source_positions_check(s, c, r->group);
 }
 
@@ -833,7 +840,7 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
         return true;
     }
     if (gs->shard != NULL) {
-        const struct raft_info info = shard_status(gs->shard);
+        const struct raft_info info = shard_raft_status(gs->shard);
         /* A shard with only one replica still serves reads when that replica's log is
          * corrupt. The exception is a replica that was removed from this server and later
          * created here again. Its old Raft configuration may list one voter, although
@@ -848,9 +855,9 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
             switch (request_check_position(s, gs, r)) {
             /* The client has seen entries that the corrupt log lacks. Wait, because they
              * may still be repaired. */
-            case POSITION_AHEAD: return false;
+            case POSITION_NOT_REACHED: return false;
             case POSITION_LOST: break;
-            case POSITION_HERE:
+            case POSITION_REACHED:
                 if (!request_read_local(s, gs, r)) request_finish(s, r, NULL, ERROR_CLOSED);
                 break;
             }
@@ -862,7 +869,7 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
 
 bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
+    if (fail_if_term_ended(s, gs, r, SHARD_ACCEPTED)) return true;
     if (reply_flow_is_unwanted(r)) {
         request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE}, ERROR_NONE);
         return true;
@@ -877,8 +884,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     if (r->fetch != 0 && fetch_wait_continues(s, r)) return false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session(s, r)) {
-    case POSITION_HERE: return dispatch(s, gs, r);
-    case POSITION_AHEAD: r->stale = true; return false;
+    case POSITION_REACHED: return dispatch(s, gs, r);
+    case POSITION_NOT_REACHED: r->stale = true; return false;
     case POSITION_LOST: break;
     }
     request_finish(s, r, NULL, ERROR_LOST);

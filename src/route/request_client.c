@@ -20,7 +20,7 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
     *o = ERROR_NONE;
     while (*o == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];
-        const struct meta_shard *its = meta_route(&s->meta, database, key);
+        const struct meta_shard *its = meta_shard_for_key(&s->meta, database, key);
         if (key.len > KEY_MAX)
             *o = ERROR_KEY_LONG;
         else if (its == NULL)
@@ -31,7 +31,7 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
     }
     /* A script without keys runs in the shard of the empty key. */
     if (shard == NULL && *o == ERROR_NONE) {
-        shard = meta_route(&s->meta, database, BYTES_OF(""));
+        shard = meta_shard_for_key(&s->meta, database, BYTES_OF(""));
         if (shard == NULL) *o = ERROR_NOLEADER;
     }
     if (*o == ERROR_NONE &&
@@ -65,7 +65,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     /* OBJECT needs the leader's access history, which covers the reads of all replicas. */
     r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports ||
                    command->id == COMMAND_OBJECT_FREQ || command->id == COMMAND_OBJECT_IDLETIME;
-    const uint64_t patience_ms = shard_patience(command, args, n_args);
+    const uint64_t patience_ms = shard_lock_wait_ms(command, args, n_args);
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * NS_PER_MS;
     r->by_sha = command_is_script(command);
@@ -123,33 +123,33 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .args = &call->args,
         .n_args = &call->n_args,
         .n_commands = 1,
-        .dedup = client_ctx_dedup(c),
+        .request_id = client_ctx_dedup(c),
         .position = client_ctx_must_see(c, gs->group),
         .now = s->wall,
-        .at = s->now,
+        .monotonic_now = s->now,
         .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
         .caller = UNLIKELY(c->restricted) && command_uses_undeclared_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
-        .imports = c->imports,
+        .is_import = c->imports,
         .no_touch = c->no_touch,
         .writer.client = request_client_id(c),
-        .lent = s->route->lent,
-        .lent_at = s->route->lent_at,
-        .fetch = call->withheld_bytes != NULL ? &fetch : NULL,
-        .far = a->far.block == NULL ? &a->far : NULL,
+        .borrowed_block = s->route->lent,
+        .borrowed_offset = s->route->lent_at,
+        .fetch_tag = call->withheld_bytes != NULL ? &fetch : NULL,
+        .external = a->far.block == NULL ? &a->far : NULL,
         .pressure = request_pressure(s, gs),
         .log_full = request_lacks_space(s, gs),
         .log_low = request_may_still_delete(s),
         .log_behind = !wal_has_space(s->wal),
-        .clock_off = request_clock_off(s, call->policy),
-        .read = policy_read_at_leader(call->policy),
-        .no_locks = request_no_locks(s, call->policy),
-        .lines = &gs->route->lines,
+        .is_clock_skewed = request_clock_off(s, call->policy),
+        .read = policy_leader_read_level(call->policy),
+        .lock_error = request_no_locks(s, call->policy),
+        .lock_queues = &gs->route->lines,
     };
-    const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
+    const enum shard_refusal refusal = shard_run_request(gs->shard, &q, &reply, &condition);
 
-    if (refusal != SHARD_TAKEN) return refusal;
+    if (refusal != SHARD_ACCEPTED) return refusal;
     if (UNLIKELY(answer_len(a) > a->mark + CLIENT_SHARE_MIN) && call->withheld_bytes != NULL) {
         *call->withheld_bytes = reply_flow_withhold_new(s, gs, a, &condition);
         if (*call->withheld_bytes > 0) return SHARD_BUSY;
@@ -157,7 +157,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
     s->route->served = gs->group;
     group_state_touch(s, gs);
     pending_reply_hold(s, a, gs, &condition);
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
 bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
@@ -169,7 +169,7 @@ bool request_pop(struct server *s, struct pending_reply *a, struct group_state *
 
     if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop)) return false;
     a->popped = (struct pop_source){pop->is_pop ? pop->type : ITEM_NONE, pop->is_low_end};
-    if (run_here(s, &call, a) == SHARD_TAKEN) return true;
+    if (run_here(s, &call, a) == SHARD_ACCEPTED) return true;
     a->popped.type = ITEM_NONE;
     return false;
 }
@@ -187,7 +187,8 @@ bool request_command(struct server *s, struct client_ctx *c, const struct comman
         return true;
     }
     calls_target(&s->route->calls, keyspace->id, (command->flags & CF_WRITE) != 0,
-                 UNLIKELY(command->flags & CF_LOCK) && shard_patience(command, args, n_args) > 0);
+                 UNLIKELY(command->flags & CF_LOCK) &&
+                     shard_lock_wait_ms(command, args, n_args) > 0);
     if (UNLIKELY(command_is_script(command)))
         cross_slot_count(s, c->database, command, args, n_args);
     struct pending_reply *a = NULL;
@@ -202,10 +203,10 @@ bool request_command(struct server *s, struct client_ctx *c, const struct comman
                                        args, n_args, &withheld_bytes};
         a = pending_reply_for_condition(c, gs);
         const enum shard_refusal refusal = run_here(s, &call, a);
-        if (refusal == SHARD_TAKEN) return true;
+        if (refusal == SHARD_ACCEPTED) return true;
         if (a->state != PENDING_REPLY_FILLING) a = NULL;
         o = request_refusal_error(s, refusal);
-        const bool fails_over = refusal == SHARD_NO_ROOM && gs->route->disks.has_better_replicas;
+        const bool fails_over = refusal == SHARD_DISK_FULL && gs->route->disks.has_better_replicas;
         if (o != ERROR_NONE && !fails_over) {
             refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
             return true;

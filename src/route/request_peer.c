@@ -156,7 +156,7 @@ static void take_reply(struct server *s, struct server_id from, const struct for
         outage_ends(s, gs);
     }
     if (r->kind == FORWARD_META && gs->shard != NULL &&
-        shard_applied(gs->shard).v < reply->position.index.v) {
+        shard_applied_index(gs->shard).v < reply->position.index.v) {
         /* The leader has changed the cluster metadata. Delay the reply until this
          * server's replica of the metadata has applied that change too. */
         request_leave(s, r);

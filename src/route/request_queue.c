@@ -233,7 +233,7 @@ void request_queue_leave(struct server *s, struct request *r)
     struct request_queue *queue = r->queue;
 
     if (gs != NULL && gs->shard != NULL) {
-        shard_wants_no_more(gs->shard, r->serial);
+        shard_cancel_key_wait(gs->shard, r->serial);
         group_state_touch(s, gs);
     }
     if (queue == NULL) return;

@@ -23,7 +23,7 @@
  *      finished, or is a write whose connection was lost.
  *
  * Lines. A line lists the queues whose next request waits at the leader for the same
- * resource, such as a lock (see shard_parking()). A queue in a line is not in the group's
+ * resource, such as a lock (see shard_last_lock_wait()). A queue in a line is not in the group's
  * list, so it costs nothing until the resource is released. Then the queues are tried in
  * order until one must wait for the same resource again. A request that waits for keys
  * locked by a transaction has a line of its own, and the shard decides which request goes
@@ -45,8 +45,8 @@ struct way {
  * resource, such as a lock. */
 struct line {
     /* The number of waiting requests, which the shard reads. This must be the first
-     * member, because the shard treats the whole struct as a struct shard_line. */
-    struct shard_line told;
+     * member, because the shard treats the whole struct as a struct shard_lock_queue. */
+    struct shard_lock_queue told;
     /* Id of the awaited resource: the hash of a lock, or the serial number of a request
      * that waits for keys that a transaction has locked. */
     uint64_t what;

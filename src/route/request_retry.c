@@ -22,15 +22,15 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
         requeue(s, r);
         return;
     }
-    switch (shard_round_done(gs->shard, r->round)) {
+    switch (shard_check_read_index(gs->shard, r->round)) {
     case CONDITION_PENDING: return;
     case CONDITION_MET:
         switch (request_check_position(s, gs, r)) {
         case POSITION_LOST: return;
         /* The client has seen a log position that is not committed yet, so only the
          * leader can serve the read. */
-        case POSITION_AHEAD: break;
-        case POSITION_HERE:
+        case POSITION_NOT_REACHED: break;
+        case POSITION_REACHED:
             if (!request_reads_expired_key(s, gs, r) && request_read_local(s, gs, r)) return;
             break;
         }
@@ -50,14 +50,14 @@ static void check_rounds(struct server *s, struct group_state *gs)
         if (r->state == REQUEST_ROUND) {
             check_read_round(s, gs, r);
         } else if (r->state == REQUEST_COPIES) {
-            const uint32_t n = shard_copies(gs->shard, &r->position);
-            if (!shard_leads(gs->shard))
+            const uint32_t n = shard_count_acked_replicas(gs->shard, &r->position);
+            if (!shard_is_ready_leader(gs->shard))
                 request_finish(s, r, NULL, ERROR_UNCERTAIN);
             else if (n >= r->copies)
                 request_count_reply(s, r, n);
         } else if (r->state == REQUEST_LEAD) {
             (void)request_check_transfer(s, gs, r);
-        } else if (shard_applied(gs->shard).v >= r->index.v) {
+        } else if (shard_applied_index(gs->shard).v >= r->index.v) {
             struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
             request_finish(s, r, &done, ERROR_NONE);
         }
@@ -68,7 +68,7 @@ void requests_freed(struct server *s, struct group_state *gs)
 {
     uint64_t what;
 
-    while (shard_freed(gs->shard, &what))
+    while (shard_next_wakeup(gs->shard, &what))
         request_queues_freed(s, gs, what);
 }
 

@@ -15,7 +15,7 @@
  * executed as a write that changes nothing. */
 enum { SETTLES_AFTER = 3 };
 
-static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX,
+static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_REQUEST_ID_MAX,
               "a forwarded request id must not be truncated");
 
 void decoded_free(struct server *s, struct decoded *d)
@@ -95,11 +95,11 @@ bool request_misses_adoption(const struct meta *m, struct group_id group, const 
 bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d)
 {
     for (uint32_t i = 0; i < d->n_watches; i++)
-        if (!meta_group_has(&s->meta, group, d->watches[i].key)) return false;
+        if (!meta_group_owns_key(&s->meta, group, d->watches[i].key)) return false;
     for (uint32_t i = 0; i < d->n; i++) {
         uint32_t at = 0;
         while ((at = decoded_next_key(d, i, at)) != 0)
-            if (!meta_group_has(&s->meta, group, d->args[i][at])) return false;
+            if (!meta_group_owns_key(&s->meta, group, d->args[i][at])) return false;
     }
     return !request_misses_adoption(&s->meta, group, d);
 }
@@ -109,7 +109,7 @@ bool request_belongs_here(struct server *s, struct group_id group, const struct 
 static bool key_joins(const struct server *s, uint8_t database, struct bytes key, bool *any,
                       struct group_id *group)
 {
-    const struct meta_shard *shard = meta_route(&s->meta, database, key);
+    const struct meta_shard *shard = meta_shard_for_key(&s->meta, database, key);
     if (shard == NULL) return true;
     if (*any && shard->group.v != group->v) return false;
     *any = true;
@@ -129,7 +129,7 @@ bool keys_group(const struct server *s, uint8_t database, const struct decoded *
             together = key_joins(s, database, d->args[i][at], &any, group);
     }
     if (!any && (meta_group_database(&s->meta, *group) != database ||
-                 meta_reshard_successor(&s->meta, *group) != 0))
+                 meta_reshard_successor_keyspace(&s->meta, *group) != 0))
         return key_joins(s, database, BYTES_OF(""), &any, group);
     return together;
 }
@@ -187,26 +187,26 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .watches = d->watches,
         .n_watches = d->n_watches,
         .now = s->wall,
-        .at = s->now,
-        .exec = r->kind == FORWARD_EXEC,
+        .monotonic_now = s->now,
+        .is_exec = r->kind == FORWARD_EXEC,
         .outbox = route_outbox(s),
         .caller = caller_of(s, d, r),
-        .imports = d->imports,
+        .is_import = d->imports,
         .no_touch = d->no_touch,
         .writer = writer_of(r),
-        .lent = s->route->lent,
-        .lent_at = s->route->lent_at,
+        .borrowed_block = s->route->lent,
+        .borrowed_offset = s->route->lent_at,
         .pressure = request_pressure(s, gs),
         .log_full = request_lacks_space(s, gs),
         .log_low = request_may_still_delete(s),
         .log_behind = !wal_has_space(s->wal),
         .ticket = r->serial,
-        .settles = r->logged || r->tries >= SETTLES_AFTER,
-        .clock_off = request_clock_off(s, policy),
-        .read = policy == NULL ? READ_LINEARIZABLE : policy_read_at_leader(policy),
-        .no_locks = request_no_locks(s, policy),
-        .since = r->born,
-        .lines = request_queue_in_line(r) ? NULL : &gs->route->lines,
+        .read_as_write = r->logged || r->tries >= SETTLES_AFTER,
+        .is_clock_skewed = request_clock_off(s, policy),
+        .read = policy == NULL ? READ_LINEARIZABLE : policy_leader_read_level(policy),
+        .lock_error = request_no_locks(s, policy),
+        .arrived_at = r->born,
+        .lock_queues = request_queue_in_line(r) ? NULL : &gs->route->lines,
     };
 }
 
@@ -215,18 +215,18 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct
                                 struct pending_reply *a, struct shard_reply_condition *condition)
 {
     struct decoded d;
-    enum shard_refusal refusal = SHARD_TAKEN;
+    enum shard_refusal refusal = SHARD_ACCEPTED;
     struct reply reply = {&a->bytes, r->resp};
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
-        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &a->far;
+        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &a->far;
         q.verification = &r->verification;
-        q.fetch = fetch_wait_target(s, r);
-        q.dedup = f.dedup_id;
+        q.fetch_tag = fetch_wait_target(s, r);
+        q.request_id = f.dedup_id;
         q.position = position;
         refusal = request_belongs_here(s, r->group, &d)
-                      ? shard_run(gs->shard, &q, &reply, condition)
-                      : SHARD_CLOSED;
+                      ? shard_run_request(gs->shard, &q, &reply, condition)
+                      : SHARD_PREFIX_CLOSED;
     } else {
         *condition = (struct shard_reply_condition){0};
         reply_error(&reply, "ERR the server that received the forwarded command does not "
@@ -241,22 +241,22 @@ enum shard_refusal run_watch(struct server *s, struct group_state *gs, const str
                              struct pending_reply *a, struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_watches;
-    enum shard_refusal refusal = SHARD_TAKEN;
+    enum shard_refusal refusal = SHARD_ACCEPTED;
     struct shard_watch *watches = mem_alloc_zeroed(s->mem, n * sizeof *watches);
     struct log_index *changes = mem_alloc_zeroed(s->mem, n * sizeof *changes);
     for (uint32_t i = 0; i < n; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
         watches[i].key = w.key;
-        if (!meta_group_has(&s->meta, gs->group, w.key)) refusal = SHARD_CLOSED;
+        if (!meta_group_owns_key(&s->meta, gs->group, w.key)) refusal = SHARD_PREFIX_CLOSED;
     }
     const struct shard_request q = {.watches = watches,
                                     .n_watches = n,
                                     .position = position,
                                     .now = s->wall,
                                     .ticket = r->serial};
-    if (refusal == SHARD_TAKEN) refusal = shard_watch(gs->shard, &q, changes, condition);
-    for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {
+    if (refusal == SHARD_ACCEPTED) refusal = shard_watch(gs->shard, &q, changes, condition);
+    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
         if (changes[i].v == 0) changes[i] = absent_keys_watch(gs->shard, watches[i].key);
         buf_put_u64(&a->bytes, changes[i].v);
     }
@@ -271,12 +271,12 @@ enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct req
                             struct forward f, struct pending_reply *a,
                             struct shard_reply_condition *condition)
 {
-    if (!shard_leads(gs->shard)) {
+    if (!shard_is_ready_leader(gs->shard)) {
         const struct shard_request none = {.n_commands = 0};
         struct reply unused = {&a->bytes, 2};
-        return shard_run(gs->shard, &none, &unused, condition);
+        return shard_run_request(gs->shard, &none, &unused, condition);
     }
-    if (store_has_staged(shard_store(gs->shard)) || !s->meta.founded) return SHARD_BUSY;
+    if (store_has_staged(shard_store(gs->shard)) || !s->meta.has_cluster) return SHARD_BUSY;
     if (f.n_commands != 1) return SHARD_NOT_LEADER;
 
     const uint32_t n = forward_peek_n_args(&f);
@@ -287,10 +287,10 @@ enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct req
     struct meta_change change = {&effects};
     const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
     s->route->evaluate_meta_command(s, from, args, n, &change, &reply);
-    enum shard_refusal refusal = SHARD_TAKEN;
+    enum shard_refusal refusal = SHARD_ACCEPTED;
     *condition = (struct shard_reply_condition){0};
     if (effects.len > 0) refusal = shard_propose_effects(gs->shard, buf_bytes(&effects), condition);
-    if (refusal != SHARD_TAKEN) a->bytes.len = 0;
+    if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     buf_free(&effects);
     mem_free(s->mem, args, n * sizeof *args);
     return refusal;

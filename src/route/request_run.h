@@ -66,7 +66,7 @@ static inline bool request_may_still_delete(const struct server *s)
 static inline enum error_code request_no_locks(const struct server *s, const struct policy *p)
 {
     if (p == NULL || p->mode != MODE_RAFT) return ERROR_NEEDS_RAFT;
-    return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
+    return s->meta.cluster.feature_level < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
 /* Returns the input (struct shard_request) that the shard needs to execute request `r` at
  * the current time. `d` holds the request's decoded commands. */
@@ -74,7 +74,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r);
 
 /* The run_ functions evaluate one kind of request. Each writes the reply into `a`, sets
- * the reply `condition` and returns SHARD_TAKEN, or returns a refusal without writing a
+ * the reply `condition` and returns SHARD_ACCEPTED, or returns a refusal without writing a
  * reply.
  *
  * run_commands() executes a single command or the commands of an EXEC. */

@@ -89,7 +89,7 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
     struct reservation_request reservation;
     struct decoded d;
     int64_t wait_ms;
-    enum txn_vote vote = TXN_YES;
+    enum txn_vote vote = TXN_VOTE_YES;
 
     if (!take_prepare_head(&f, head) || !txn_decode(head[0], &txn) || !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
@@ -101,38 +101,38 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
         struct shard_request q = shard_request_of(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
-        q.dedup = f.dedup_id;
-        q.asked = load_u64le(head[2].at);
-        q.expects = head[3];
+        q.request_id = f.dedup_id;
+        q.txn_fingerprint = load_u64le(head[2].at);
+        q.expected_replies = head[3];
         q.origins = head[4];
         q.reservation = reservation_decode(head[5], txn.id, &reservation);
         const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
         if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
         /* The shard stores the prepared changes until the transaction ends, so they must
          * be copies rather than references to the receive buffer. */
-        q.lent = NULL;
-        q.claims = true;
-        q.fetch = fetch_wait_target(s, r);
+        q.borrowed_block = NULL;
+        q.is_cross_shard = true;
+        q.fetch_tag = fetch_wait_target(s, r);
         q.outbox = &s->route->counts;
         if (wait_ms <= 0) q.ticket = 0;
-        buf_put_u8(&a->bytes, TXN_YES);
+        buf_put_u8(&a->bytes, TXN_VOTE_YES);
         refusal = request_belongs_here(s, r->group, &d)
-                      ? shard_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
-                      : SHARD_CLOSED;
-        if (refusal == SHARD_TAKEN)
+                      ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
+                      : SHARD_PREFIX_CLOSED;
+        if (refusal == SHARD_ACCEPTED)
             a->bytes.at[0] = (uint8_t)vote;
         else
             a->bytes.len = 0;
     }
     decoded_free(s, &d);
     /* The periodic check ends a reservation whose coordinator has failed. */
-    if (vote == TXN_RESERVED) group_state_watch(s, gs);
-    if (refusal != SHARD_CLAIMED) return refusal;
-    const bool is_held = shard_holds(gs->shard);
+    if (vote == TXN_VOTE_RESERVED) group_state_watch(s, gs);
+    if (refusal != SHARD_KEYS_LOCKED) return refusal;
+    const bool is_held = shard_is_held_for_backup(gs->shard);
     if (wait_ms > 0 && !is_held) return refusal;
-    const bool reports_hold = s->meta.cluster.feature >= META_FEATURE_VOTE_HELD;
-    buf_put_u8(&a->bytes, is_held && reports_hold ? TXN_HELD : TXN_CLAIMED);
-    return SHARD_TAKEN;
+    const bool reports_hold = s->meta.cluster.feature_level >= META_FEATURE_VOTE_HELD;
+    buf_put_u8(&a->bytes, is_held && reports_hold ? TXN_VOTE_BACKUP_HOLD : TXN_VOTE_KEYS_LOCKED);
+    return SHARD_ACCEPTED;
 }
 
 /* Writes the start of the reply to LOOK, the request with which a cross-shard transaction
@@ -146,11 +146,11 @@ static enum shard_refusal look_at_keys(struct group_state *gs, const struct shar
     uint64_t unchanged_ns = UINT64_MAX;
     const enum shard_refusal refusal = shard_watch(gs->shard, q, changes, condition);
 
-    for (uint32_t i = 0; refusal == SHARD_TAKEN && i < q->n_watches; i++) {
-        const uint64_t ns = shard_unchanged(gs->shard, &changes[i]);
+    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < q->n_watches; i++) {
+        const uint64_t ns = shard_key_unchanged_ns(gs->shard, &changes[i]);
         if (ns < unchanged_ns) unchanged_ns = ns;
     }
-    buf_put_u8(out, TXN_YES);
+    buf_put_u8(out, TXN_VOTE_YES);
     buf_put_u64(out, unchanged_ns);
     for (uint32_t i = 0; i < q->n_watches; i++)
         buf_put_u64(out, changes[i].v);
@@ -169,16 +169,17 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
         struct shard_request q = shard_request_of(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
-        q.exec = true;
-        q.fetch = fetch_wait_target(s, r);
+        q.is_exec = true;
+        q.fetch_tag = fetch_wait_target(s, r);
         refusal = request_belongs_here(s, r->group, &d) ? look_at_keys(gs, &q, &a->bytes, condition)
-                                                        : SHARD_CLOSED;
+                                                        : SHARD_PREFIX_CLOSED;
         q.n_watches = 0;
-        /* shard_run() reads the same state as look_at_keys() did. So the condition that
-         * shard_run() sets for sending the reply, such as the commit of a log entry,
+        /* shard_run_request() reads the same state as look_at_keys() did. So the condition that
+         * shard_run_request() sets for sending the reply, such as the commit of a log entry,
          * covers the output of both calls. */
-        if (refusal == SHARD_TAKEN) refusal = shard_run(gs->shard, &q, &reply, condition);
-        if (refusal != SHARD_TAKEN) a->bytes.len = 0;
+        if (refusal == SHARD_ACCEPTED)
+            refusal = shard_run_request(gs->shard, &q, &reply, condition);
+        if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     }
     decoded_free(s, &d);
     return refusal;
@@ -192,10 +193,10 @@ enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct p
 
     if (!take_head(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     int64_t end;
-    if (!parse_i64(args[1], &end) || end < TXN_ENDS || end > TXN_LEFT) return SHARD_NOT_LEADER;
-    const enum shard_refusal refusal = shard_settle(gs->shard, &txn.id, (enum txn_end)end,
-                                                    condition);
-    if (refusal == SHARD_TAKEN) buf_put_u8(&a->bytes, 1);
+    if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
+    const enum shard_refusal refusal = shard_txn_resolve(gs->shard, &txn.id, (enum txn_decision)end,
+                                                         condition);
+    if (refusal == SHARD_ACCEPTED) buf_put_u8(&a->bytes, 1);
     return refusal;
 }
 
@@ -206,7 +207,7 @@ static void condition_join(struct shard_reply_condition *all,
 
     *all = *one;
     if (all->index.v < before.index.v) all->index = before.index;
-    if (all->saw.v < before.saw.v) all->saw = before.saw;
+    if (all->reply_index.v < before.reply_index.v) all->reply_index = before.reply_index;
     if (all->round < before.round) all->round = before.round;
 }
 
@@ -215,24 +216,25 @@ enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct for
 {
     const uint32_t n = f.n_commands > 0 ? forward_peek_n_args(&f) : 0;
     struct bytes *asks = mem_alloc_zeroed(s->mem, n * sizeof *asks);
-    enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_TAKEN : SHARD_NOT_LEADER;
+    enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_ACCEPTED
+                                                                 : SHARD_NOT_LEADER;
 
-    for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {
+    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
         struct txn txn;
         struct shard_reply_condition one;
-        enum txn_state state = TXN_NOTHING;
+        enum txn_state state = TXN_NO_RECORD;
         const struct bytes id = {asks[i].at, TXN_ID_BYTES};
         if (asks[i].len != TXN_ASK_BYTES || !txn_decode(id, &txn)) {
             refusal = SHARD_NOT_LEADER;
             break;
         }
         const bool prepared = asks[i].at[TXN_ID_BYTES] != 0;
-        refusal = shard_tell(gs->shard, &txn.id, prepared, &state, &one);
-        if (refusal != SHARD_TAKEN) break;
+        refusal = shard_txn_query_state(gs->shard, &txn.id, prepared, &state, &one);
+        if (refusal != SHARD_ACCEPTED) break;
         condition_join(condition, &one);
         buf_put_u8(&a->bytes, (uint8_t)state);
     }
-    if (refusal != SHARD_TAKEN) a->bytes.len = 0;
+    if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     mem_free(s->mem, asks, n * sizeof *asks);
     return refusal;
 }

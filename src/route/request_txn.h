@@ -17,11 +17,11 @@
  *              From feature level 4, a sixth argument may name a reservation: its u64
  *              number, and the claims to reserve, if any (struct reservation_request).
  *     LOOK     Reads keys without locking them. Carries the keys, encoded as watched
- *              keys, and the commands that read them. The reply is TXN_YES, u64 minimum
+ *              keys, and the commands that read them. The reply is TXN_VOTE_YES, u64 minimum
  *              ns since any of the keys changed, u64 log index of each key's last
  *              change, and the reply that EXEC would give.
  *     SETTLE   The second phase of two-phase commit. Carries the transaction, and its
- *              outcome (enum txn_end) as a digit.
+ *              outcome (enum txn_decision) as a digit.
  *     TELL     Asks for the state of in-doubt transactions. Each argument is a
  *              transaction followed by u8: whether the sender has it in state PREPARED.
  *              The reply is one state byte per transaction.
@@ -54,7 +54,7 @@ void txn_encode(struct buf *out, const struct txn *txn);
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
 /* Evaluates PREPARE, the first phase of two-phase commit. Each run_ function in this file
- * writes its reply into `a`, sets `condition` and returns SHARD_TAKEN, or returns the
+ * writes its reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or returns the
  * reason why the shard refuses the request. */
 enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct request *r,
                                struct forward f, struct shard_position position,

@@ -32,7 +32,7 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
     /* The sender of a request for a nearby replica has another replica to try. */
     if (r->nearby == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    return shard != NULL && meta_has_sites(&s->meta, shard);
+    return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
 }
 
 /* Returns whether the client's later requests must wait for this request's reply. They
@@ -155,7 +155,7 @@ static bool is_paxos(const struct server *s, const struct request *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
-    return shard != NULL && meta_has_acceptors(&s->meta, shard);
+    return shard != NULL && meta_shard_is_paxos(&s->meta, shard);
 }
 
 /* Returns whether the request should fail early during an outage (outage.h). The server's
@@ -235,7 +235,7 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
     const struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply out = *reply;
     out.id = r->peer_id;
-    if (out.status == FORWARD_DONE && gs->shard != NULL && shard_leads(gs->shard)) {
+    if (out.status == FORWARD_DONE && gs->shard != NULL && shard_is_ready_leader(gs->shard)) {
         out.leader = s->identity.server;
         out.term = shard_term(gs->shard);
     }
@@ -248,7 +248,7 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
     far.insert_offset += body->len + FORWARD_REPLY_HEADER_BYTES;
     struct buf released = buf_new(s->mem);
     if (far.block == NULL &&
-        error_translate_for_old_peer(out.bytes, s->meta.cluster.feature, &released))
+        error_translate_for_old_peer(out.bytes, s->meta.cluster.feature_level, &released))
         out.bytes = buf_bytes(&released);
     forward_reply_encode(body, &out);
     buf_free(&released);
@@ -281,7 +281,7 @@ static bool may_have_written(const struct server *s, const struct request *r,
     if (r->answer->client_ctx->uncertain_at != 0)
         return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
     return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
-           (shard != NULL && meta_has_sites(&s->meta, shard));
+           (shard != NULL && meta_shard_is_leaderless(&s->meta, shard));
 }
 
 /* Returns whether the result is the error `wanted`, either as the local error code `o` or
@@ -405,7 +405,7 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n)
     reply_int(&reply, n);
     struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
     const struct shard *shard = server_group_state(s, r->group)->shard;
-    if (!shard_is_site(shard))
+    if (!shard_is_leaderless(shard))
         done.position = position_out(shard_position_at(shard, r->position.index));
     request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
@@ -418,12 +418,12 @@ static struct shard_position position_here(struct server *s, const struct reques
                                            struct group_state *gs,
                                            const struct shard_reply_condition *condition)
 {
-    const bool in_session = r->origin == FROM_PEER && r->position.settled;
+    const bool in_session = r->origin == FROM_PEER && r->position.is_committed;
 
-    if (!in_session || condition->wrote || !shard_is_site(gs->shard))
-        return shard_position_at(gs->shard, condition->saw);
+    if (!in_session || condition->wrote || !shard_is_leaderless(gs->shard))
+        return shard_position_at(gs->shard, condition->reply_index);
     group_state_touch(s, gs);
-    return shard_session(gs->shard);
+    return shard_session_position(gs->shard);
 }
 
 void request_condition_result(struct server *s, struct request *r, struct pending_reply *a,
@@ -453,7 +453,7 @@ void request_condition_result(struct server *s, struct request *r, struct pendin
         }
     }
     r->state = 0;
-    if (a->condition.saw.v != 0 && gs->shard != NULL)
+    if (a->condition.reply_index.v != 0 && gs->shard != NULL)
         reply.position = position_out(position_here(s, r, gs, &a->condition));
     request_finish(s, r, &reply, o);
 }
@@ -587,7 +587,7 @@ static bool restore_deadline(struct server *s, const struct group_state *gs, str
 
 static void prepare_waited(struct server *s, struct request *r)
 {
-    static const uint8_t vote = TXN_CLAIMED;
+    static const uint8_t vote = TXN_VOTE_KEYS_LOCKED;
     const struct forward_reply no = {.status = FORWARD_DONE, .bytes = {&vote, 1}};
 
     request_finish(s, r, &no, ERROR_NONE);
@@ -703,7 +703,9 @@ void request_timeout(struct server *s, struct request *r)
          * majority to confirm the read, has a separate deadline. */
         return;
     case REQUEST_ROUND: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
-    case REQUEST_COPIES: request_count_reply(s, r, shard_copies(gs->shard, &r->position)); return;
+    case REQUEST_COPIES:
+        request_count_reply(s, r, shard_count_acked_replicas(gs->shard, &r->position));
+        return;
     case REQUEST_LEAD: request_finish(s, r, NULL, ERROR_NOLEADER); return;
     case REQUEST_APPLY: {
         struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};

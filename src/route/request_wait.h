@@ -18,7 +18,7 @@ static inline struct shard_position position_in(const struct forward_position *p
 /* Converts a log position to the wire format. */
 static inline struct forward_position position_out(struct shard_position p)
 {
-    return (struct forward_position){p.index, p.term, p.settled};
+    return (struct forward_position){p.index, p.term, p.is_committed};
 }
 
 /* Returns the client of a FROM_CLIENT request. Returns NULL for other origins, or if the

@@ -58,7 +58,7 @@ void request_restart_lock_wait(struct server *s, struct request *r)
     const bool known = decode(s, f, &d);
 
     check(known);
-    uint64_t ms = shard_patience(d.commands[0], d.flat, d.n_flat);
+    uint64_t ms = shard_lock_wait_ms(d.commands[0], d.flat, d.n_flat);
     if (f.dedup_id.len == 0 && r->shared == NULL) {
         ms = ms > waited_ms ? ms - waited_ms : 1;
         for (uint32_t i = 4; i + 1 < d.n_flat; i += 2)

@@ -26,7 +26,7 @@ static void keep(struct server *s, struct bytes text)
 static struct buf *say(struct server *s, struct server_id to, uint8_t what, size_t *start)
 {
     const struct group_id none = {0};
-    struct buf *body = s->meta.cluster.feature < SCRIPT_FEATURE
+    struct buf *body = s->meta.cluster.feature_level < SCRIPT_FEATURE
                            ? NULL
                            : peer_say(s, to, none, MESSAGE_SCRIPT, start);
 

@@ -28,7 +28,7 @@ static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_i
 static bool is_later(const struct shard_position *a, const struct shard_position *b)
 {
     if (a->term.v != b->term.v) return a->term.v > b->term.v;
-    return a->index.v > b->index.v || (a->index.v == b->index.v && a->settled);
+    return a->index.v > b->index.v || (a->index.v == b->index.v && a->is_committed);
 }
 
 /* Returns whether the write at `a` replaces `b` as the client's last write. Within a
@@ -48,7 +48,7 @@ static bool is_sites(const struct client_ctx *c, struct group_id group)
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
 
-    return shard != NULL && meta_has_sites(m, shard);
+    return shard != NULL && meta_shard_is_leaderless(m, shard);
 }
 
 static bool is_paxos(const struct client_ctx *c, struct group_id group)
@@ -56,7 +56,7 @@ static bool is_paxos(const struct client_ctx *c, struct group_id group)
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
 
-    return shard != NULL && meta_has_acceptors(m, shard);
+    return shard != NULL && meta_shard_is_paxos(m, shard);
 }
 
 /* Clears c->uncertain_at if the write that is being acknowledged was sent after the
@@ -152,7 +152,7 @@ static struct shard_position after_local_site(const struct client_ctx *c, struct
     if (gs == NULL || gs->route->site_left.index.v == 0) return seen;
     const bool read_here = seen.index.v == 0
                                ? gs->shard != NULL
-                               : position_site(&seen).v == c->server->identity.server.v;
+                               : position_origin_server(&seen).v == c->server->identity.server.v;
     return read_here ? gs->route->site_left : seen;
 }
 
@@ -167,9 +167,9 @@ struct shard_position client_ctx_must_see(const struct client_ctx *c, struct gro
 
     if (UNLIKELY(c->server->route->any_site_left)) seen = after_local_site(c, group, seen);
     if (client_ctx_in_session(c, group)) return seen;
-    if (position_site(&seen).v == 0 || !is_sites(c, group) ||
+    if (position_origin_server(&seen).v == 0 || !is_sites(c, group) ||
         c->server->config.mutant == MUTANT_site_position_unsent)
         return (struct shard_position){0};
-    seen.settled = false;
+    seen.is_committed = false;
     return seen;
 }

@@ -21,7 +21,7 @@ static bool is_source(const struct reshard_origin *origin, struct group_id group
 static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
                                     const struct client_ctx_seen *p, struct group_id destination)
 {
-    return !p->seen.settled && meta_reshard_is_ancestor(m, p->group, destination) &&
+    return !p->seen.is_committed && meta_reshard_is_ancestor(m, p->group, destination) &&
            !source_position_is_covered(c, p->group);
 }
 
@@ -34,7 +34,7 @@ static uint32_t put_position(struct buf *out, struct group_id source, struct sha
     if (p.index.v == 0) return 0;
     store_u32le(key, source.v);
     store_u64le(key + 4, p.term.v);
-    key[KEY_BYTES - 1] = p.settled;
+    key[KEY_BYTES - 1] = p.is_committed;
     forward_put_watch(out, &(struct forward_watch){{key, sizeof key}, p.index});
     return 1;
 }
@@ -46,7 +46,7 @@ struct request *source_positions_request(struct server *s, const struct client_c
     struct forward f = {.kind = FORWARD_POSITIONS, .resp_version = 2};
     struct buf watches = buf_new(s->mem);
     struct reshard_origin origin;
-    const bool has_origin = meta_reshard_origin(&s->meta, destination, &origin);
+    const bool has_origin = meta_reshard_find_origin(&s->meta, destination, &origin);
 
     for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
         const struct client_ctx_seen *p = &c->positions[i];
@@ -67,17 +67,18 @@ enum shard_refusal run_positions(struct server *s, struct group_state *gs, const
                                  struct forward f, struct shard_reply_condition *condition)
 {
     const struct shard_request q = {.now = s->wall, .ticket = r->serial};
-    const enum shard_refusal refusal = shard_may_run(gs->shard, &q);
+    const enum shard_refusal refusal = shard_check_can_run(gs->shard, &q);
 
-    if (refusal != SHARD_TAKEN) return refusal;
+    if (refusal != SHARD_ACCEPTED) return refusal;
     for (uint32_t i = 0; i < f.n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
-        if (w.key.len != KEY_BYTES) return SHARD_LOST;
+        if (w.key.len != KEY_BYTES) return SHARD_POSITION_LOST;
         const struct group_id source = {load_u32le(w.key.at)};
         const struct shard_position p = {
             w.last_change, {load_u64le(w.key.at + 4)}, w.key.at[KEY_BYTES - 1] != 0};
-        if (shard_reshard_position(gs->shard, source, &p) == POSITION_LOST) return SHARD_LOST;
+        if (shard_reshard_check_position(gs->shard, source, &p) == POSITION_LOST)
+            return SHARD_POSITION_LOST;
     }
     return shard_watch(gs->shard, &q, NULL, condition);
 }
@@ -86,7 +87,7 @@ enum shard_refusal run_positions(struct server *s, struct group_state *gs, const
 
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
 {
-    const struct group_range heirs = meta_reshard_heirs(&c->server->meta, group);
+    const struct group_range heirs = meta_reshard_successor_shards(&c->server->meta, group);
 
     for (uint32_t i = 0; i < heirs.n; i++)
         if (client_ctx_position(c, (struct group_id){heirs.first.v + i}).index.v == 0) return false;
@@ -102,7 +103,7 @@ static bool awaits_metadata(const struct server *s, struct client_ctx *c)
     if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position) return false;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct group_id group = c->positions[i].group;
-        if (group.v >= m->cluster.next_group ||
+        if (group.v >= m->cluster.next_group_id ||
             meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION)
             return true;
     }
@@ -110,26 +111,26 @@ static bool awaits_metadata(const struct server *s, struct client_ctx *c)
     return false;
 }
 
-/* Returns POSITION_AHEAD if `group` must confirm some of the client's positions (P1). */
+/* Returns POSITION_NOT_REACHED if `group` must confirm some of the client's positions (P1). */
 static enum shard_position_state state_of(const struct server *s, const struct client_ctx *c,
                                           struct group_id group)
 {
-    enum shard_position_state state = POSITION_HERE;
+    enum shard_position_state state = POSITION_REACHED;
     struct reshard_origin origin;
 
     if (client_ctx_position(c, group).index.v != 0 ||
-        !meta_reshard_origin(&s->meta, group, &origin))
-        return POSITION_HERE;
+        !meta_reshard_find_origin(&s->meta, group, &origin))
+        return POSITION_REACHED;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_ctx_seen *p = &c->positions[i];
         if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
         if (p->seen.index.v == 0) continue;
         if (is_source(&origin, p->group)) {
-            state = POSITION_AHEAD;
+            state = POSITION_NOT_REACHED;
         } else if (is_unconfirmed_ancestor(&s->meta, c, p, group)) {
             /* The leader of an older version would accept any position in an ancestor. */
-            if (s->meta.cluster.feature < META_FEATURE_FORMER_LOG) return POSITION_LOST;
-            state = POSITION_AHEAD;
+            if (s->meta.cluster.feature_level < META_FEATURE_FORMER_LOG) return POSITION_LOST;
+            state = POSITION_NOT_REACHED;
         }
     }
     return state;
@@ -155,15 +156,15 @@ static void on_confirmed(struct server *s, struct request *r, const struct forwa
 
 bool source_positions_allow(const struct server *s, struct client_ctx *c, struct group_id group)
 {
-    return !awaits_metadata(s, c) && state_of(s, c, group) == POSITION_HERE;
+    return !awaits_metadata(s, c) && state_of(s, c, group) == POSITION_REACHED;
 }
 
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
                                                  struct group_id group)
 {
-    if (awaits_metadata(s, c)) return POSITION_AHEAD;
+    if (awaits_metadata(s, c)) return POSITION_NOT_REACHED;
     const enum shard_position_state state = state_of(s, c, group);
-    if (state != POSITION_AHEAD || c->confirmation != NULL) return state;
+    if (state != POSITION_NOT_REACHED || c->confirmation != NULL) return state;
 
     struct request *r = c->confirmation = source_positions_request(s, c, group, false);
     r->origin = FROM_SERVER;

@@ -22,7 +22,7 @@ static inline bool source_positions_matter(const struct server *s, const struct 
 {
     return UNLIKELY(c->session) && (s->meta.n_cutovers > 0 || c->has_unknown_shards);
 }
-/* Returns whether the session may use the shard `group` (P1 and P2). With POSITION_AHEAD,
+/* Returns whether the session may use the shard `group` (P1 and P2). With POSITION_NOT_REACHED,
  * a confirmation has been requested if one is needed, and the waiting requests are retried
  * when its reply arrives. */
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,

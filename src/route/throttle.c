@@ -84,9 +84,9 @@ uint8_t throttle_pressure(const struct server *s, const struct group_state *gs)
     const struct throttle *t = &s->route->throttle;
 
     if (t->iteration_max != 0 && throttle_needed(s) > t->iteration_max)
-        return t->pressure | PRESSURE_HOLDS_GROWTH;
+        return t->pressure | PRESSURE_DELAYS_GROWTH;
     if (t->n_signals > 0 && throttle_replicas_hold(s, gs))
-        return t->pressure | PRESSURE_HOLDS_GROWTH;
+        return t->pressure | PRESSURE_DELAYS_GROWTH;
     return t->pressure;
 }
 
@@ -117,7 +117,7 @@ enum error_code throttle_wait(struct server *s, struct request *r, enum shard_re
     if (!is_within(s, g->since, THROTTLE_STUCK_MS) && !is_within(s, r->born, THROTTLE_STUCK_MS))
         return ERROR_NOQUORUM;
     /* An older server does not extend its timeout, and would report UNCERTAIN. */
-    if (r->origin == FROM_PEER && s->meta.cluster.feature < META_FEATURE_THROTTLE &&
+    if (r->origin == FROM_PEER && s->meta.cluster.feature_level < META_FEATURE_THROTTLE &&
         s->now.ns > r->born.ns + server_request_timeout_ns(s) / 2)
         return ERROR_FULL_MEMORY;
     return ERROR_NONE;
@@ -131,8 +131,8 @@ static struct instant delayed_at(const struct server *s, const struct group_stat
     /* A waiting request may be queued after a request that was forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
-                         sent->term.v < shard_term(gs->shard).v && !shard_is_site(gs->shard) &&
-                         !shard_is_acceptor(gs->shard);
+                         sent->term.v < shard_term(gs->shard).v &&
+                         !shard_is_leaderless(gs->shard) && !shard_is_acceptor(gs->shard);
 
     if (sent->state != REQUEST_SENT || deposed || !is_within(s, sent->born, FORWARDED_MS_MAX))
         return (struct instant){0};
@@ -195,7 +195,7 @@ void throttle_count(struct server *s, struct group_state *gs)
         shard_free_buffers(gs->shard);
     if (use.checkpoint_bytes <= CHECKPOINT_STARTS * throttle_share(s, 16)) return;
     if (use.checkpoint_bytes > largest_checkpoint_bytes(s)) t->largest = gs->group;
-    if (shard_hasten_checkpoint(gs->shard)) group_state_touch(s, gs);
+    if (shard_request_early_checkpoint(gs->shard)) group_state_touch(s, gs);
 }
 
 void throttle_job_done(struct server *s)
@@ -213,7 +213,7 @@ static void request_checkpoints(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL && gs->route->throttle.memtable_bytes > least &&
-            shard_hasten_checkpoint(gs->shard))
+            shard_request_early_checkpoint(gs->shard))
             group_state_touch(s, gs);
     }
 }
@@ -282,9 +282,9 @@ static uint8_t pressure_now(const struct server *s, bool drains)
     const bool full = !throttle_fits(s, 1, true) || (!disk_has_space(s) && t->is_over) ||
                       (holds && s->config.mutant == MUTANT_throttle_refuses);
 
-    return (full ? PRESSURE_FULL : 0) | (holds ? PRESSURE_HOLDS_GROWTH : 0) |
-           (t->is_over ? PRESSURE_HOLDS_ALL : 0) | (drains ? PRESSURE_DRAINS : 0) |
-           (log_exceeds(s, LOG_PAUSES) ? PRESSURE_HOLDS_LOG : 0);
+    return (full ? PRESSURE_FULL : 0) | (holds ? PRESSURE_DELAYS_GROWTH : 0) |
+           (t->is_over ? PRESSURE_AWAITS_COMMIT : 0) | (drains ? PRESSURE_DRAINING : 0) |
+           (log_exceeds(s, LOG_PAUSES) ? PRESSURE_AWAITS_CHECKPOINT : 0);
 }
 
 static uint8_t signal_now(const struct server *s)
@@ -317,7 +317,7 @@ void throttle_on_iteration(struct server *s)
         t->retries = true;
     }
     t->pressure = pressure;
-    if ((pressure & PRESSURE_HOLDS_GROWTH) == 0)
+    if ((pressure & PRESSURE_DELAYS_GROWTH) == 0)
         t->held_since.ns = 0;
     else if (t->held_since.ns == 0)
         t->held_since = s->now;

@@ -88,7 +88,7 @@ bool throttle_message(struct server *s, const struct heard *heard)
 
 static void send_signal(struct server *s, uint8_t signal, enum disk_state disk)
 {
-    if (s->meta.cluster.feature < META_FEATURE_THROTTLE) return;
+    if (s->meta.cluster.feature_level < META_FEATURE_THROTTLE) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
@@ -143,7 +143,7 @@ static void resume_followers(struct server *s)
         /* A replica that is being removed sends nothing, so its pauses never end. */
         if (!gs->route->throttle.paused || group_state_replica(gs) == NULL) continue;
         s->route->throttle.any_paused = true;
-        if (shard_may_resume(gs->shard, pause_of, s)) group_state_touch(s, gs);
+        if (shard_can_resume_followers(gs->shard, pause_of, s)) group_state_touch(s, gs);
     }
 }
 
@@ -173,10 +173,10 @@ bool throttle_replicas_hold(const struct server *s, const struct group_state *gs
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
     uint32_t n_short = 0, n_hung = 0;
 
-    if (shard == NULL || (gs->shard != NULL && shard_is_site(gs->shard))) return false;
+    if (shard == NULL || (gs->shard != NULL && shard_is_leaderless(gs->shard))) return false;
     for (size_t i = 0; i < count_peers(s); i++) {
         const struct throttle_peer *p = peer_at(s, i);
-        if ((p->signal & SIGNAL_DRAINING) && meta_server_has(shard, p->id)) return true;
+        if ((p->signal & SIGNAL_DRAINING) && meta_shard_has_member(shard, p->id)) return true;
     }
     for (uint32_t i = 0; i < shard->n_voters; i++) {
         if ((signal_of(s, shard->voters[i]) & SIGNAL_SHORT) == 0) continue;

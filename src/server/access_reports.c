@@ -20,7 +20,7 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
         return;
     }
     const struct server_id leader = shard_leader(gs->shard);
-    const bool may_send = s->meta.cluster.feature >= META_FEATURE_EVICT && leader.v != 0 &&
+    const bool may_send = s->meta.cluster.feature_level >= META_FEATURE_EVICT && leader.v != 0 &&
                           leader.v != s->identity.server.v;
     struct buf *body = may_send ? peer_say(s, leader, gs->group, MESSAGE_ACCESSES, &start) : NULL;
     if (body != NULL) {

@@ -18,7 +18,7 @@ static bool is_unused(const struct server *s, const struct group_state *gs)
 {
     /* Group ids are never reused, so a lower id without a record was dropped. */
     return gs->shard == NULL && gs->group.v != META_GROUP &&
-           gs->group.v < s->meta.cluster.next_group && meta_shard(&s->meta, gs->group) == NULL &&
+           gs->group.v < s->meta.cluster.next_group_id && meta_shard(&s->meta, gs->group) == NULL &&
            !gs->dirty && !gs->watched && !gs->syncing && !gs->loading && gs->job == NULL &&
            gs->controller->n_keeping == 0 && !has_requests(gs->route);
 }

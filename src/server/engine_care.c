@@ -38,7 +38,7 @@ static void checkpoint_deletions(struct server *s, struct engine_care *care)
         if (--care->groups_left >= s->n_slots) continue;
         struct group_state *gs = s->all_groups[care->groups_left];
         if (gs->shard == NULL || !store_has_unwritten_deletions(shard_store(gs->shard))) continue;
-        shard_want_checkpoint(gs->shard);
+        shard_request_checkpoint(gs->shard);
         group_state_touch(s, gs);
         started++;
     }
@@ -62,7 +62,7 @@ static bool needs_corrupt_files(const struct server *s)
             (!s->is_low_on_space || in == NULL || in->status.is_blocked))
             return true;
     }
-    return !s->meta.founded;
+    return !s->meta.has_cluster;
 }
 
 const char *engine_care_restart_reason(const struct server *s)
@@ -80,7 +80,7 @@ void engine_care_on_sweep(struct server *s, struct engine_care *care)
     const char *reason = engine_care_restart_reason(s);
 
     s->engine = kv.ops->status(kv.engine);
-    if (s->meta.founded) kv.ops->set_has_peers(kv.engine, s->meta.n_servers > 1);
+    if (s->meta.has_cluster) kv.ops->set_has_peers(kv.engine, s->meta.n_servers > 1);
     out_of_space_is_near(s, s->engine.is_low_on_space);
     engine_care_renew_readers(s, care);
     sweep_garbage(s);

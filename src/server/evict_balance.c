@@ -35,13 +35,13 @@ static struct local_view look_locally(struct server *s, uint32_t keyspace)
     struct local_view v = {.has_all = true};
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         v.has_all &= group_state_replica(gs) != NULL;
         if (group_state_replica(gs) == NULL || !group_state_leads(gs)) continue;
         v.leads = true;
         v.led_bytes += shard_data_size(gs->shard).bytes;
-        v.needs_budget |= shard_needs_budget(gs->shard);
+        v.needs_budget |= shard_needs_evict_budget(gs->shard);
     }
     return v;
 }
@@ -64,7 +64,7 @@ static uint64_t reported_bytes(const struct gather *g, struct group_id group)
 static bool exceeds_margin(uint64_t total, const struct policy *p)
 {
     return total > p->maxmemory_bytes &&
-           total - p->maxmemory_bytes >= p->maxmemory_bytes / EVICT_MARGIN_PART;
+           total - p->maxmemory_bytes >= p->maxmemory_bytes / EVICT_MARGIN_DIVISOR;
 }
 
 /* Half of the remaining space goes to the shards equally. The rest follows their sizes,
@@ -72,7 +72,7 @@ static bool exceeds_margin(uint64_t total, const struct policy *p)
 static uint64_t allowance_of(uint64_t bytes, uint64_t total, const struct policy *p)
 {
     const double maxmemory = (double)p->maxmemory_bytes;
-    const double left = maxmemory + maxmemory / EVICT_MARGIN_PART - (double)total;
+    const double left = maxmemory + maxmemory / EVICT_MARGIN_DIVISOR - (double)total;
 
     if (exceeds_margin(total, p) || (p->evict == EVICT_NONE && total > p->maxmemory_bytes))
         return bytes;
@@ -87,7 +87,8 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k, const str
     const struct meta_shard *shard;
     uint32_t n = 0;
 
-    for (; n < POLICY_SHARDS_MAX && (shard = meta_shard_of(&s->meta, k->id, n)) != NULL; n++) {
+    for (; n < POLICY_SHARDS_MAX && (shard = meta_keyspace_shard_at(&s->meta, k->id, n)) != NULL;
+         n++) {
         sizes[n] = k->gather != NULL
                        ? reported_bytes(k->gather, shard->group)
                        : shard_data_size(server_group_state_find(s, shard->group)->shard).bytes;
@@ -100,14 +101,15 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k, const str
                                ? p->maxmemory_bytes / p->shards
                                : evict_common_limit(sizes, n, p->maxmemory_bytes);
     for (uint32_t i = 0; i < n; i++) {
-        struct group_state *gs = server_group_state_find(s,
-                                                         meta_shard_of(&s->meta, k->id, i)->group);
-        const uint64_t reduced = sizes[i] - sizes[i] / EVICT_MARGIN_PART;
+        struct group_state *gs = server_group_state_find(
+            s, meta_keyspace_shard_at(&s->meta, k->id, i)->group);
+        const uint64_t reduced = sizes[i] - sizes[i] / EVICT_MARGIN_DIVISOR;
         const uint64_t own = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced : limit;
-        const struct shard_budget budget = {.limit_bytes = own > 0 ? own : 1,
-                                            .allowance_bytes = allowance_of(sizes[i], total, p),
-                                            .is_full = total > p->maxmemory_bytes};
-        if (group_state_replica(gs) != NULL && shard_set_budget(gs->shard, budget))
+        const struct shard_evict_budget budget = {
+            .limit_bytes = own > 0 ? own : 1,
+            .allowance_bytes = allowance_of(sizes[i], total, p),
+            .is_full = total > p->maxmemory_bytes};
+        if (group_state_replica(gs) != NULL && shard_set_evict_budget(gs->shard, budget))
             group_state_retry(s, gs);
     }
 }

@@ -4,7 +4,7 @@
  *
  * Each server that leads a shard of such a keyspace repeatedly takes a "sample": the data
  * sizes of all its shards. The server uses its own replicas, and asks the other servers if
- * some are missing. A sample gives each local leader a struct shard_budget (limit.h):
+ * some are missing. A sample gives each local leader a struct shard_evict_budget (limit.h):
  *
  *  limit      The highest limit, common to all shards, at which the keyspace fits into
  *             MAXMEMORY. So nothing is evicted until the keyspace is full, and then only the

@@ -36,7 +36,7 @@ static void collect(struct server *s, const struct meta_keyspace *k, struct buf 
     const struct meta_shard *shard;
     uint32_t n = 0;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (group_state_replica(gs) == NULL) continue;
         const struct evicting e = {gs, in_pool, 0, in_pool ? shard_data_size(gs->shard).bytes : 0};
@@ -86,15 +86,15 @@ static bool limit_histories(const struct server *s, struct evicting_list all)
     bool has_shrunk = false;
 
     for (size_t i = 0; i < all.n; i++)
-        if (shard_history(all.at[i].gs->shard) != NULL)
+        if (shard_access_history(all.at[i].gs->shard) != NULL)
             total += store_key_count(shard_store(all.at[i].gs->shard));
     for (size_t i = 0; i < all.n; i++) {
-        struct history *h = shard_history(all.at[i].gs->shard);
+        struct access_history *h = shard_access_history(all.at[i].gs->shard);
         const uint64_t keys = store_key_count(shard_store(all.at[i].gs->shard));
         if (h == NULL) continue;
-        history_limit(h, s->mem->limit == 0 || total <= keys_max
-                             ? UINT64_MAX
-                             : (uint64_t)((double)keys / (double)total * (double)keys_max));
+        history_set_keys_max(h, s->mem->limit == 0 || total <= keys_max
+                                    ? UINT64_MAX
+                                    : (uint64_t)((double)keys / (double)total * (double)keys_max));
         has_shrunk |= history_advance(h, keys, s->now);
     }
     return has_shrunk;

@@ -35,14 +35,14 @@ void server_member_addresses(const struct server *s, char *out, size_t out_bytes
     out[0] = 0;
     for (uint32_t i = 0, n = 0; i < s->meta.n_servers && n < SERVER_JOIN_MAX; i++) {
         const struct meta_server *server = s->meta.servers[i];
-        const struct bytes address = meta_text_bytes(&server->peer);
+        const struct bytes address = meta_text_bytes(&server->peer_address);
         /* A member that this server replaces may have this server's address. */
         if (server->id.v == s->identity.server.v || address.len == 0 ||
             bytes_equal(address, s->config.advertise_peer))
             continue;
         if (len + 1 + address.len >= out_bytes) return;
         len += (size_t)snprintf(out + len, out_bytes - len, "%s%s", n++ > 0 ? "," : "",
-                                server->peer.at);
+                                server->peer_address.at);
     }
 }
 

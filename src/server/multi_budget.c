@@ -18,7 +18,7 @@ static void worked(void *ctx, struct shard *shard)
     struct server *s = ctx;
     struct group_state *gs = server_group_state_find(s, shard_group(shard));
 
-    if (site_budget_holds_requests(shard)) group_state_be_patient(s, gs);
+    if (site_budget_blocks_requests(shard)) group_state_be_patient(s, gs);
     group_state_touch(s, gs);
 }
 
@@ -26,10 +26,10 @@ void multi_budget_begin(struct server *s)
 {
     s->site_budget = (struct site_budget){
         .work_max = s->config.limits.multi_work_max,
-        .worked = worked,
+        .on_worked = worked,
         .ctx = s,
     };
-    (void)site_budget_size_window(&s->site_budget, s->mem);
+    (void)site_budget_resize_window(&s->site_budget, s->mem);
 }
 
 static bool writers_starve(const struct server *s)
@@ -42,25 +42,25 @@ static bool writers_starve(const struct server *s)
 
 void multi_budget_check_log(struct server *s)
 {
-    s->site_budget.log_has_room = s->wal_full == 0 && wal_has_space(s->wal) &&
-                                  !s->route->throttle.is_over && !writers_starve(s);
+    s->site_budget.log_has_space = s->wal_full == 0 && wal_has_space(s->wal) &&
+                                   !s->route->throttle.is_over && !writers_starve(s);
 }
 
 void multi_budget_on_iteration(struct server *s)
 {
     struct site_budget *b = &s->site_budget;
-    const bool announces = s->meta.cluster.feature >= META_FEATURE_WINDOW;
+    const bool announces = s->meta.cluster.feature_level >= META_FEATURE_WINDOW;
 
-    if (site_budget_size_window(b, s->mem) || announces != b->announces) {
-        b->announces = announces;
+    if (site_budget_resize_window(b, s->mem) || announces != b->announces_windows) {
+        b->announces_windows = announces;
         for (uint32_t i = 0; i < s->n_slots; i++) {
             struct group_state *gs = s->all_groups[i];
-            if (gs->shard != NULL && shard_is_site(gs->shard)) group_state_touch(s, gs);
+            if (gs->shard != NULL && shard_is_leaderless(gs->shard)) group_state_touch(s, gs);
         }
     }
     if (b->first == NULL) return;
     multi_budget_check_log(s);
-    site_budget_run(b);
+    site_budget_run_queue(b);
 }
 
 bool multi_budget_end_iteration(struct server *s)

@@ -32,7 +32,7 @@ struct recover {
 static bool has_replica(const struct group_state *gs)
 {
     if (gs == NULL || gs->shard == NULL) return false;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     return info.last.v > 0;
 }
 
@@ -57,9 +57,9 @@ static uint64_t missed_round(const struct server *s, const struct meta_shard *sh
     struct shard_seal seal;
 
     if (!has_replica(gs) || meta_reshard_is_staged(&s->meta, shard) ||
-        !shard_reshard_seal(gs->shard, &seal))
+        !shard_reshard_find_seal(gs->shard, &seal))
         return 0;
-    return shard_reshard_final(gs->shard).v > seal.index.v ? seal.round : 0;
+    return shard_reshard_final_index(gs->shard).v > seal.index.v ? seal.round : 0;
 }
 
 /* Returns the round of the running ADOPT if the local replica has begun the cleanup, which
@@ -67,27 +67,29 @@ static uint64_t missed_round(const struct server *s, const struct meta_shard *sh
 static uint64_t adopted_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
-    const struct bytes prefix = meta_reshard_prefix(&s->meta);
-    struct shard_closed closed;
+    const struct bytes prefix = meta_reshard_adopted_prefix(&s->meta);
+    struct shard_closed_prefix closed;
 
-    if (!has_replica(gs) || prefix.len == 0 || !shard_closed(gs->shard, prefix, &closed) ||
+    if (!has_replica(gs) || prefix.len == 0 ||
+        !shard_find_closed_prefix(gs->shard, prefix, &closed) ||
         closed.keyspace != s->meta.planned.id)
         return 0;
-    return shard_reshard_ended(gs->shard, shard->group);
+    return shard_reshard_last_end_round(gs->shard, shard->group);
 }
 
 /* Returns whether the round belongs to the attempt that the metadata describes. */
 static bool is_round_of_attempt(const struct server *s, struct group_id source, uint64_t round)
 {
     const struct meta *m = &s->meta;
-    const struct group_range destinations = meta_reshard_destinations(m, source);
+    const struct group_range destinations = meta_reshard_source_destinations(m, source);
 
-    if (destinations.n == 0 || meta_has_unborn(m, m->staging.id)) return false;
+    if (destinations.n == 0 || meta_has_unstarted_shard(m, m->staging.id)) return false;
     if (m->reshard.phase == RESHARD_SEALING && m->reshard.round == round) return true;
     for (uint32_t i = 0; i < destinations.n; i++) {
         const struct group_state *gs = server_group_state_find(
             s, (struct group_id){destinations.first.v + i});
-        if (has_replica(gs) && shard_reshard_ended(gs->shard, source) == round) return true;
+        if (has_replica(gs) && shard_reshard_last_end_round(gs->shard, source) == round)
+            return true;
     }
     return false;
 }
@@ -107,7 +109,7 @@ static void repeat_cutover(struct server *s, struct shard *root)
         sealing.reshard.phase = RESHARD_SEALING;
         sealing.reshard.round = round;
         meta_reshard_cut_over(&sealing, NULL, &(struct meta_change){&effects});
-        apply_all(shard_store(root), (struct log_index){shard_applied(root).v + 1},
+        apply_all(shard_store(root), (struct log_index){shard_applied_index(root).v + 1},
                   buf_bytes(&effects));
         buf_free(&effects);
         reconcile_rebuild(s);
@@ -154,7 +156,7 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
                        : "this server has no replica");
         return;
     }
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const bool voter = raft_members_has_voter(&info.config, s->identity.server);
     struct buf others = buf_new(s->mem);
     put_servers(s, &info.config, &others);
@@ -182,7 +184,7 @@ static void warn_of_unlisted_region(struct server *s, const struct meta_keyspace
     const struct policy *p = &k->policy;
 
     if (p->n_regions == 0 ||
-        regions_row(p, meta_region_of(&s->meta, s->identity.server)) < p->n_regions)
+        regions_find_row(p, meta_server_region(&s->meta, s->identity.server)) < p->n_regions)
         return;
     server_log(s, LOG_WARNING,
                "keyspace %s: this server is OUTSIDE the keyspace's REGIONS, but stores its "
@@ -208,7 +210,7 @@ static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
     const struct group_state *gs = server_group_state_find(ctx, shard->group);
 
     if (!survives(ctx, shard)) return 0;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     const uint32_t known = term_epoch(info.term);
     return (known > shard->epoch ? known : shard->epoch) + 1;
 }
@@ -222,7 +224,7 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
         .version = version, .n_voters = 1, .voters = {s->identity.server}};
     struct buf extra = buf_new(s->mem);
 
-    shard_save(gs->shard, &alone, &extra);
+    shard_encode_checkpoint_extra(gs->shard, &alone, &extra);
     const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
     struct kv_job *job = store_checkpoint_job(shard_store(gs->shard), &base);
     /* store_checkpoint_job() must return a job, because the shard runs no other storage job
@@ -243,9 +245,10 @@ static void checkpoint_dropped(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-        if (!has_replica(gs) || (record != NULL && !meta_is_former(record) && survives(s, record)))
+        if (!has_replica(gs) ||
+            (record != NULL && !meta_is_former_shard(record) && survives(s, record)))
             continue;
-        const struct raft_info info = shard_status(gs->shard);
+        const struct raft_info info = shard_raft_status(gs->shard);
         checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
     }
 }
@@ -257,12 +260,13 @@ static void skip_lost_keyspaces(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
         struct key_position place = {0};
-        struct shard_closed closed;
+        struct shard_closed_prefix closed;
         struct bytes name;
         uint32_t skip = 0;
-        while (has_replica(gs) && shard_closed_next(gs->shard, &place, &skip, &name, &closed))
-            if (closed.keyspace >= s->meta.cluster.next_keyspace)
-                s->meta.cluster.next_keyspace = closed.keyspace + 1;
+        while (has_replica(gs) &&
+               shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed))
+            if (closed.keyspace >= s->meta.cluster.next_keyspace_id)
+                s->meta.cluster.next_keyspace_id = closed.keyspace + 1;
     }
 }
 
@@ -278,15 +282,15 @@ static void rewrite(struct server *s)
         s->identity.cluster.v = prng_next(&s->prng) | 1;
     while (s->identity.cluster.v == s->identity.was.v);
     skip_lost_keyspaces(s);
-    meta_recover(&s->meta, s->identity.server, s->identity.cluster, next_epoch, s,
-                 &(struct meta_change){&effects});
+    meta_recover_cluster(&s->meta, s->identity.server, s->identity.cluster, next_epoch, s,
+                         &(struct meta_change){&effects});
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (!survives(s, shard)) continue;
         const uint32_t epoch = next_epoch(s, shard);
-        const struct raft_info info = shard_status(gs->shard);
+        const struct raft_info info = shard_raft_status(gs->shard);
         struct log_index at = info.last;
         if (gs == root) {
             at.v++;
@@ -306,9 +310,9 @@ void recover_begin(struct server *s)
 
     s->lifecycle->recover = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle->recover);
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_groups[i]->shard != NULL) shard_replay(s->all_groups[i]->shard);
+        if (s->all_groups[i]->shard != NULL) shard_replay_entire_log(s->all_groups[i]->shard);
     if (has_replica(root)) reconcile_rebuild(s);
-    if (!s->meta.founded) {
+    if (!s->meta.has_cluster) {
         server_exit(s, 1,
                     "this server never received the cluster metadata, so there is "
                     "nothing to recover; start it with an empty data directory");

@@ -21,7 +21,8 @@ static enum logged_role role_of(const struct server *s, const struct raft_info *
     if (info->role == RAFT_LEADER) return LOGGED_LEADER;
     if (info->role == RAFT_CANDIDATE) return LOGGED_CANDIDATE;
     if (raft_members_has_voter(&info->config, s->identity.server)) return LOGGED_FOLLOWER;
-    return raft_members_has(&info->config, s->identity.server) ? LOGGED_LEARNER : LOGGED_NOTHING;
+    return raft_members_contains(&info->config, s->identity.server) ? LOGGED_LEARNER
+                                                                    : LOGGED_NOTHING;
 }
 
 /* Returns whether the state `now` differs enough from `logged` to be logged. A replica
@@ -78,8 +79,8 @@ static void describe(const struct server *s, struct group_id group, const struct
 void role_log_update(struct server *s, const struct group_state *gs, struct role_log *logged)
 {
     if (gs->shard == NULL) *logged = (struct role_log){0};
-    if (group_state_replica(gs) == NULL || shard_is_site(gs->shard)) return;
-    const struct raft_info info = shard_status(gs->shard);
+    if (group_state_replica(gs) == NULL || shard_is_leaderless(gs->shard)) return;
+    const struct raft_info info = shard_raft_status(gs->shard);
     const struct role_log now = {role_of(s, &info), info.term, info.leader};
     if (now.leader.v == 0 && logged->leader.v != 0) status_check_soon(s);
     if (!is_change(logged, &now)) return;

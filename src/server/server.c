@@ -253,7 +253,7 @@ void server_take_wal(struct server *s, const struct wal_out *out)
         if (gs->controller->retiring == RETIRE_KEEP)
             retire_loaded(s, gs, done);
         else
-            shard_loaded(gs->shard, done, s->now);
+            shard_on_entries_loaded(gs->shard, done, s->now);
         group_state_touch(s, gs);
     }
     if (out->failed) {
@@ -348,7 +348,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     check(gs != NULL);
     if (retire_job_done(s, gs, job, error)) return;
     check(gs->shard != NULL && shard_owns_job(gs->shard, job));
-    shard_job_done(gs->shard, job, error, s->now);
+    shard_on_job_done(gs->shard, job, error, s->now);
     /* Retry the group's waiting requests, because writes may be waiting for the memory
      * that the finished storage job has freed. */
     group_state_retry(s, gs);
@@ -365,9 +365,9 @@ static void syncing_on_iteration(struct server *s)
             gs->syncing = false;
             continue;
         }
-        shard_durable(gs->shard, s->durable, s->written, s->lifecycle->wal_alive, s->now);
+        shard_on_wal_durable(gs->shard, s->durable, s->written, s->lifecycle->wal_alive, s->now);
         group_state_touch(s, gs);
-        if (shard_syncing(gs->shard))
+        if (shard_is_syncing(gs->shard))
             s->syncing[kept++] = gs;
         else
             gs->syncing = false;
@@ -421,7 +421,7 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
          * message loss. */
         if (body == NULL) continue;
         size_t at;
-        const struct raft_entry *e = raft_msg_encode_around(body, &out->msgs[i], &at);
+        const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &at);
         if (is_urgent(s, &out->msgs[i]))
             peer_said_urgent(s, out->msgs[i].to, start);
         else if (e == NULL)
@@ -443,18 +443,18 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
 static void send_multi_messages(struct server *s, const struct shard_out *out,
                                 const struct group_state *gs)
 {
-    for (uint32_t i = 0; i < out->n_letters; i++) {
-        const struct causal_msg *m = &out->letters[i];
+    for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
+        const struct causal_msg *m = &out->leaderless_msgs[i];
         size_t start;
         if (shard_is_acceptor(gs->shard) && throttle_is_clogged(s, m->to)) continue;
         struct buf *body = peer_say(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);
-        if (m->far.block == NULL) {
+        if (m->external.block == NULL) {
             peer_said(s, m->to, start);
             continue;
         }
-        struct external_section rest = m->far;
+        struct external_section rest = m->external;
         rest.insert_offset = body->len;
         peer_said_around(s, m->to, start, &rest);
     }
@@ -469,8 +469,8 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     if (gs == NULL || gs->shard == NULL) return true;
     group_state_touch(s, gs);
     multi_budget_check_log(s);
-    return shard_hear(gs->shard, heard->from, heard->body, heard->block,
-                      has_room && disk_failover_accepts_writes(gs), s->now, s->wall);
+    return shard_receive_leaderless(gs->shard, heard->from, heard->body, heard->block,
+                                    has_room && disk_failover_accepts_writes(gs), s->now, s->wall);
 }
 
 /* Lets the write-ahead log drop the entries that the group no longer needs. Waits while
@@ -511,7 +511,7 @@ static void role_changed(struct server *s, struct group_state *gs)
 }
 
 static void log_catch_up(struct server *s, const struct group_state *gs,
-                         const struct shard_catch_up *c)
+                         const struct shard_catch_up_report *c)
 {
     char label[META_LABEL_MAX];
     const char *name = meta_server_label(&s->meta, c->from, label);
@@ -525,8 +525,8 @@ static void log_catch_up(struct server *s, const struct group_state *gs,
         server_log(s, LOG_INFO,
                    "installed a snapshot of shard %u from server %s: received %llu bytes, "
                    "reused %llu bytes, sent %llu bytes of range summaries",
-                   (unsigned)gs->group.v, name, (unsigned long long)c->received,
-                   (unsigned long long)c->reused, (unsigned long long)c->summaries);
+                   (unsigned)gs->group.v, name, (unsigned long long)c->received_bytes,
+                   (unsigned long long)c->reused_bytes, (unsigned long long)c->summary_bytes);
 }
 
 static void group_state_step(struct server *s, struct group_state *gs)
@@ -548,44 +548,45 @@ static void group_state_step(struct server *s, struct group_state *gs)
     integrity_look(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     scrub_log_findings(s, gs);
-    if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
-    if (out.catch_up.from.v != 0) log_catch_up(s, gs, &out.catch_up);
-    if (out.accused.v != 0)
+    if (shard_has_partial_entry(gs->shard)) group_state_be_patient(s, gs);
+    if (out.catch_up_report.from.v != 0) log_catch_up(s, gs, &out.catch_up_report);
+    if (out.peer_with_lost_log.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "
                    "acknowledged (was an old copy of its data directory restored?); its "
                    "replica does not count toward a quorum until it is repaired",
-                   meta_server_label(&s->meta, out.accused, name), (unsigned)gs->group.v);
+                   meta_server_label(&s->meta, out.peer_with_lost_log, name),
+                   (unsigned)gs->group.v);
     rollback_keep_discarded(s, gs, &out);
-    if (out.apart) {
+    if (out.is_diverged) {
         server_log(s, LOG_WARNING,
                    "rebuilding the replica of shard %u: the new leader's log lacks "
                    "entries that this replica had committed",
                    gs->group.v);
-        gs->controller->keep_from = out.apart_from;
-        gs->controller->keep_upto = out.apart_upto;
+        gs->controller->keep_from = out.diverged_from;
+        gs->controller->keep_upto = out.diverged_upto;
         retire_begin(s, gs);
     }
     sites_refused(s, gs, &out);
-    if (!gs->syncing && shard_syncing(gs->shard)) {
+    if (!gs->syncing && shard_is_syncing(gs->shard)) {
         gs->syncing = true;
         s->syncing[s->n_syncing++] = gs;
     }
-    if (!out.quiet) {
+    if (!out.is_idle) {
         vouch_end(s, gs);
         vouch_woken(s, gs);
     }
     send_messages(s, &out, gs);
     send_multi_messages(s, &out, gs);
     access_reports_send(s, gs, false);
-    if (out.gives_way) rollback_keep_replaced(s, gs, out.with_snapshot);
+    if (out.discards_entries) rollback_keep_replaced(s, gs, out.with_snapshot);
     if (out.job != NULL) gs->job = out.job;
     run_job(s, gs);
     if (out.load_wanted && !gs->loading) {
         gs->loading = true;
         wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto, out.load.bytes_max);
     }
-    if (out.released.v != 0) gs->controller->released = out.released;
+    if (out.released_index.v != 0) gs->controller->released = out.released_index;
     release(s, gs);
     if (out.role_changed) role_changed(s, gs);
     integrity_look(s, gs);
@@ -630,24 +631,24 @@ static void expire(struct server *s, struct group_state *gs)
     struct wall_time first;
 
     heap_remove(&s->due, &gs->due);
-    if (gs->shard == NULL || !shard_leads(gs->shard)) return;
+    if (gs->shard == NULL || !shard_is_ready_leader(gs->shard)) return;
     if (clocks_wait(s) || route_holds_commands(s)) {
         group_state_watch(s, gs);
         return;
     }
-    const bool expired = shard_expire(gs->shard, s->wall, s->now);
+    const bool expired = shard_remove_expired(gs->shard, s->wall, s->now);
     /* Schedule a MODE multi replica for processing even if no key expired, because it
      * polls the other replicas while it has tombstones to remove. */
-    if (expired || shard_is_site(gs->shard)) group_state_touch(s, gs);
+    if (expired || shard_is_leaderless(gs->shard)) group_state_touch(s, gs);
     /* The records that deduplicate retried requests have no expiry timer, so check the
      * shard again in the next periodic sweep. */
-    if (shard_remembered(gs->shard) > 0) group_state_watch(s, gs);
-    if (shard_is_tidying(gs->shard)) {
+    if (shard_count_dedup_items(gs->shard) > 0) group_state_watch(s, gs);
+    if (shard_has_cleanup_backlog(gs->shard)) {
         heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
     if (!store_next_expiry_time(shard_store(gs->shard), &first)) return;
-    /* A key has expired but shard_expire() deleted nothing. Schedule the shard for the
+    /* A key has expired but shard_remove_expired() deleted nothing. Schedule the shard for the
      * next periodic expiry check instead of retrying immediately. */
     if (!expired && first.ms < s->wall.ms) first = s->wall;
     heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
@@ -773,8 +774,8 @@ static void sweep_on_iteration(struct server *s)
  * total size. The limit shrinks as free memory shrinks. */
 static uint64_t log_growth_max(const struct server *s)
 {
-    const uint64_t most = checkpoint_bound(s->config.limits.log_bytes_checkpoint,
-                                           s->kept.bytes + s->kept.dirty_bytes);
+    const uint64_t most = checkpoint_log_limit_bytes(s->config.limits.log_bytes_checkpoint,
+                                                     s->kept.bytes + s->kept.dirty_bytes);
     const uint64_t share = mem_available_bytes(s->mem) / TABLES_PART;
 
     if (s->wal_full || share == 0) return 1;
@@ -791,9 +792,10 @@ static void checkpoints_on_iteration(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        if (shard_applied(gs->shard).v == store_checkpoint_base(shard_store(gs->shard)).index.v)
+        if (shard_applied_index(gs->shard).v ==
+            store_checkpoint_base(shard_store(gs->shard)).index.v)
             continue;
-        shard_want_checkpoint(gs->shard);
+        shard_request_checkpoint(gs->shard);
         group_state_touch(s, gs);
     }
 }
@@ -921,7 +923,7 @@ struct cluster_id server_cluster(const struct server *s)
 
 uint32_t server_feature(const struct server *s)
 {
-    return s->meta.cluster.feature;
+    return s->meta.cluster.feature_level;
 }
 
 struct server_id server_self(const struct server *s)
@@ -938,7 +940,7 @@ struct shard *server_shard(const struct server *s, uint32_t *at)
     return NULL;
 }
 
-const struct shard_work *server_work(const struct server *s)
+const struct shard_work_budget *server_work(const struct server *s)
 {
     return &s->work;
 }
@@ -946,7 +948,7 @@ const struct shard_work *server_work(const struct server *s)
 bool server_unsettled(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
-        if (meta_closes(s->meta.keyspaces[i]) != 0) return true;
+        if (meta_keyspace_to_close(s->meta.keyspaces[i]) != 0) return true;
     return s->meta.reshard.phase != RESHARD_IDLE;
 }
 
@@ -954,7 +956,7 @@ void server_verify(const struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL) shard_verify(gs->shard);
+        if (gs->shard != NULL) shard_check_invariants(gs->shard);
         if (gs->shard != NULL) vouch_verify(s, gs);
         request_queues_verify(gs);
         for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)

@@ -89,7 +89,7 @@ bool server_identity_allows_downgrade(struct bytes identity);
 
 /* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;
-struct shard_work;
+struct shard_work_budget;
 /* Returns the id of the server's cluster. */
 struct cluster_id server_cluster(const struct server *s);
 /* Returns the server's own id. */
@@ -100,7 +100,7 @@ uint32_t server_feature(const struct server *s);
  * first call. */
 struct shard *server_shard(const struct server *s, uint32_t *at);
 /* Returns the counters of the work that the server's replicas have done. */
-const struct shard_work *server_work(const struct server *s);
+const struct shard_work_budget *server_work(const struct server *s);
 /* Returns whether this server knows of a keyspace that is still being created or
  * dropped. */
 bool server_unsettled(const struct server *s);

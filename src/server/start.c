@@ -106,8 +106,8 @@ static uint8_t format_of_level(uint32_t level)
 
 void start_follow_level(struct server *s)
 {
-    if (s->meta.cluster.feature < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
-    const uint8_t format = format_of_level(s->meta.cluster.feature);
+    if (s->meta.cluster.feature_level < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
+    const uint8_t format = format_of_level(s->meta.cluster.feature_level);
     if (s->identity.format >= format || s->lifecycle->identity_job != NULL) return;
     const bool had_checksums = s->identity.format >= FORMAT_CHECKSUMS;
     s->identity.format = format;
@@ -182,7 +182,8 @@ static bool level_is_known(struct server *s)
 
     if (gs == NULL || gs->shard == NULL) return true;
     if (!store_find(shard_store(gs->shard), BYTES_OF("c"), &item)) return true;
-    return record_cluster_decode(item.value, &cluster) && cluster.feature <= s->config.feature;
+    return record_cluster_decode(item.value, &cluster) &&
+           cluster.feature_level <= s->config.feature;
 }
 
 /* Implements wal_time_fn. Only the entries of MODE raft and primary record their time. Recovery
@@ -193,7 +194,7 @@ static int64_t time_of_entry(void *ctx, const struct wal_record *record)
     const int64_t day_ms = 86400000, oldest_ms = s->wall.ms - 3650 * day_ms;
 
     if (s->wal_open) return s->wall.ms;
-    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms : 0;
+    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_decode(record->body).time_ms : 0;
     return ms > oldest_ms && ms < s->wall.ms + day_ms ? ms : 0;
 }
 
@@ -232,7 +233,7 @@ static struct group_state *group_state_with_shard(struct server *s, struct group
     if (gs->shard != NULL) return gs;
     const struct shard_config config = reconcile_shard_config(s, group);
     gs->shard = shard_new(&config, s->now);
-    if (shard_applied(gs->shard).v == 0) (void)retire_return(s, gs);
+    if (shard_applied_index(gs->shard).v == 0) (void)retire_return(s, gs);
     return gs;
 }
 
@@ -248,7 +249,7 @@ static void load_shards(struct server *s)
     struct buf groups = buf_new(s->mem);
     while (more && key.len == 5 && key.at[0] == 'R') {
         const uint32_t group = load_u32be(key.at + 1);
-        if ((group & SHARD_GROUP_NEXT) == 0) buf_put_u32(&groups, group);
+        if ((group & SHARD_GROUP_TEMPORARY) == 0) buf_put_u32(&groups, group);
         more = ops->next(s->kv_reader, &key, &value);
     }
     for (size_t i = 0; i < groups.len; i += 4)
@@ -268,13 +269,13 @@ static void restore(struct server *s, const struct wal_record *r)
         if (gs == NULL || gs->shard == NULL) return;
         /* If the storage engine still has data for the shard, the shard was assigned to
          * this server again after the removal. Reopen the replica in that case. */
-        const bool kept = shard_applied(gs->shard).v > 0;
+        const bool kept = shard_applied_index(gs->shard).v > 0;
         shard_free(gs->shard);
         gs->shard = NULL;
         if (kept) group_state_with_shard(s, r->group);
         return;
     }
-    shard_restore(group_state_with_shard(s, r->group)->shard, r);
+    shard_restore_wal_record(group_state_with_shard(s, r->group)->shard, r);
 }
 
 /* Logs each shard that is in the store but missing from the write-ahead log. Returns true
@@ -287,7 +288,7 @@ static bool log_is_gone(struct server *s)
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL || !shard_lacks_log(gs->shard)) continue;
+        if (gs->shard == NULL || !shard_is_log_missing(gs->shard)) continue;
         server_log(s, LOG_ERROR,
                    "missing files in wal/: the store contains shard %u, but the write-ahead log "
                    "does not; this replica does not vote until other replicas have repaired it",
@@ -305,7 +306,7 @@ static bool may_have_lost_records(const struct server *s, const struct group_sta
                                   const struct wal_out *out)
 {
     for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
-        if (!shard_is_site(gs->shard) ||
+        if (!shard_is_leaderless(gs->shard) ||
             !wal_has_entry_after(s->wal, gs->group, out->corrupt_ranges[i].upto))
             return true;
     return false;
@@ -333,9 +334,9 @@ static void opened(struct server *s, const struct wal_out *out)
         /* The log of a replica without a checkpoint may continue one that was lost. */
         if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
-        if (gone || may_have_lost_records(s, gs, out)) shard_doubt(gs->shard);
+        if (gone || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
         if (s->config.recover != RECOVER_NOT) continue;
-        shard_begin(gs->shard, s->now);
+        shard_start(gs->shard, s->now);
         group_state_touch(s, gs);
     }
     if (s->config.recover != RECOVER_NOT)

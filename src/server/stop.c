@@ -56,12 +56,12 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
 {
     struct raft_info before, after;
 
-    before = shard_status(gs->shard);
+    before = shard_raft_status(gs->shard);
     if (before.role != RAFT_LEADER || before.config.n_voters == 1) return false;
     if (before.transferring) return true;
-    shard_transfer(gs->shard, (struct server_id){0}, s->now);
-    after = shard_status(gs->shard);
-    if (after.transferring || before.quiet) group_state_touch(s, gs);
+    shard_transfer_leadership(gs->shard, (struct server_id){0}, s->now);
+    after = shard_raft_status(gs->shard);
+    if (after.transferring || before.is_idle) group_state_touch(s, gs);
     return true;
 }
 
@@ -69,11 +69,12 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
  * `before`. That write would be unavailable until the restart. */
 static bool has_lagging_site(struct server *s, struct group_state *gs, struct instant before)
 {
-    struct causal_site other;
+    struct causal_peer_status other;
 
-    if (gs->shard == NULL || !shard_is_site(gs->shard)) return false;
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.up && other.behind_ns > 0 && other.behind_ns + NS_PER_MS >= s->now.ns - before.ns)
+    if (gs->shard == NULL || !shard_is_leaderless(gs->shard)) return false;
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &other); i++)
+        if (other.is_connected && other.lag_ns > 0 &&
+            other.lag_ns + NS_PER_MS >= s->now.ns - before.ns)
             return true;
     return false;
 }
@@ -84,7 +85,7 @@ static bool is_idle(const struct server *s)
     if (s->channel->queue.first != NULL) return false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct shard *shard = s->all_groups[i]->shard;
-        if (shard != NULL && shard_holds_events(shard)) return false;
+        if (shard != NULL && shard_has_pending_events(shard)) return false;
     }
     return true;
 }
@@ -119,10 +120,10 @@ void stop_before_removal(struct server *s)
         const struct meta_server *self = meta_server(&s->meta, s->identity.server);
         /* A completed removal must not cancel the departure. That would execute the postponed
          * commands, whose messages the other servers no longer accept. */
-        if (meta_was_removed(&s->meta, s->identity.server)) return;
+        if (meta_server_was_removed(&s->meta, s->identity.server)) return;
         life->removal_seen = s->meta.version;
         life->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
-                               meta_held(&s->meta, self->id) == 0;
+                               meta_count_server_replicas(&s->meta, self->id) == 0;
     }
     if (UNLIKELY(life->awaits_removal)) {
         if (depart(s)) departure_finish(s);
@@ -137,7 +138,7 @@ static void note_commits(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        shard_note_commit(gs->shard);
+        shard_log_commit_index(gs->shard);
         group_state_touch(s, gs);
     }
 }
@@ -165,7 +166,7 @@ static bool is_still_needed(const struct server *s)
                                  ? s->route->forwarded_at.ns
                                  : life->stop_owed.ns;
 
-    return s->meta.cluster.feature < META_FEATURE_DEPARTURE && last_ns != 0 &&
+    return s->meta.cluster.feature_level < META_FEATURE_DEPARTURE && last_ns != 0 &&
            s->now.ns < last_ns + quiet_ns;
 }
 
@@ -184,7 +185,7 @@ void stop_on_iteration(struct server *s)
         }
         /* Leader balancing may give leadership back to this server. If the server exited
          * as a candidate, the shard would have no leader for an election timeout. */
-        if (shard_status(gs->shard).role == RAFT_CANDIDATE) waits = true;
+        if (shard_raft_status(gs->shard).role == RAFT_CANDIDATE) waits = true;
         if (owes_reply(gs)) s->lifecycle->stop_owed = s->now;
     }
     /* A transfer that does not succeed must leave time for the departure. */

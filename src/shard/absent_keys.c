@@ -9,12 +9,12 @@ enum { ABSENT_KEYS_MAX = 4096 };
 
 struct absent_key {
     uint64_t hash;
-    struct log_index since;   /* The shard's `cleared` at the key's first WATCH. */
+    struct log_index since;   /* The shard's `last_delete_index` at the key's first WATCH. */
     struct log_index written; /* The entry that wrote the key. */
     struct absent_key *next;  /* The next record in the shard's `absent_written`. */
 };
 
-static void free_written(struct shard *s)
+static void free_written_keys(struct shard *s)
 {
     while (s->absent_written != NULL) {
         struct absent_key *k = s->absent_written;
@@ -28,41 +28,42 @@ struct log_index absent_keys_watch(struct shard *s, struct bytes key)
     const uint64_t hash = hash64(key);
 
     if (hmap_find(&s->absent_keys, hash) == NULL) {
-        if (s->absent_keys.count == ABSENT_KEYS_MAX) absent_keys_forget(s);
+        if (s->absent_keys.count == ABSENT_KEYS_MAX) absent_keys_clear(s);
         struct absent_key *k = mem_alloc(s->config.mem, sizeof *k);
-        *k = (struct absent_key){.hash = hash, .since = s->cleared};
+        *k = (struct absent_key){.hash = hash, .since = s->last_delete_index};
         hmap_put(&s->absent_keys, hash, k);
     }
-    return (struct log_index){SHARD_CHANGE_ABSENT | s->cleared.v};
+    return (struct log_index){SHARD_CHANGE_ABSENT | s->last_delete_index.v};
 }
 
-bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch, struct wall_time now)
+bool absent_keys_is_unchanged(struct shard *s, const struct shard_watch *watch,
+                              struct wall_time now)
 {
-    const uint64_t cleared = watch->change.v & ~SHARD_CHANGE_ABSENT;
+    const uint64_t last_delete = watch->change.v & ~SHARD_CHANGE_ABSENT;
 
     if (watch->change.v == SHARD_CHANGE_NEVER) return false;
     /* WATCH removes an expired key, so an expired key that is still stored is newer. */
-    if (evaluation_is_past(s, watch->key, now)) return false;
-    if (cleared == s->cleared.v) return true;
+    if (evaluation_is_key_expired(s, watch->key, now)) return false;
+    if (last_delete == s->last_delete_index.v) return true;
     /* If the key was deleted after the WATCH, then only a later WATCH can have added the
      * key again, with a higher index. */
     const struct absent_key *k = hmap_find(&s->absent_keys, hash64(watch->key));
-    return k != NULL && k->since.v <= cleared;
+    return k != NULL && k->since.v <= last_delete;
 }
 
-void absent_keys_written(struct shard *s, struct bytes key)
+void absent_keys_on_write(struct shard *s, struct bytes key)
 {
     struct absent_key *k = hmap_remove(&s->absent_keys, hash64(key));
 
     if (k == NULL) return;
     if (s->absent_written != NULL && s->absent_written->written.v != s->next_index.v)
-        free_written(s);
+        free_written_keys(s);
     k->written = s->next_index;
     k->next = s->absent_written;
     s->absent_written = k;
 }
 
-void absent_keys_undone(struct shard *s)
+void absent_keys_on_rollback(struct shard *s)
 {
     while (s->absent_written != NULL && s->absent_written->written.v == s->next_index.v) {
         struct absent_key *k = s->absent_written;
@@ -71,12 +72,12 @@ void absent_keys_undone(struct shard *s)
     }
 }
 
-void absent_keys_forget(struct shard *s)
+void absent_keys_clear(struct shard *s)
 {
     uint64_t at = 0, hash;
     void *k;
 
-    free_written(s);
+    free_written_keys(s);
     while (hmap_next(&s->absent_keys, &at, &hash, &k))
         mem_free(s->config.mem, k, sizeof(struct absent_key));
     hmap_free(&s->absent_keys);

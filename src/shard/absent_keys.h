@@ -18,10 +18,11 @@
 struct log_index absent_keys_watch(struct shard *s, struct bytes key);
 /* Returns whether the watched key, which is absent or expired at `now`, has stayed absent
  * since the WATCH. watch->change must have the flag SHARD_CHANGE_ABSENT. */
-bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch, struct wall_time now);
+bool absent_keys_is_unchanged(struct shard *s, const struct shard_watch *watch,
+                              struct wall_time now);
 /* Records that the leader has written or deleted `key`. */
-void absent_keys_written(struct shard *s, struct bytes key);
+void absent_keys_on_write(struct shard *s, struct bytes key);
 /* Restores the keys that the entry being built has written, because it is dropped. */
-void absent_keys_undone(struct shard *s);
+void absent_keys_on_rollback(struct shard *s);
 /* Forgets all keys and frees their memory. */
-void absent_keys_forget(struct shard *s);
+void absent_keys_clear(struct shard *s);

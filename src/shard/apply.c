@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies committed entries to the store, a limited amount per event loop iteration.
  *
- * All replicas of a server share one budget (struct shard_work). Its unit is about the
+ * All replicas of a server share one budget (struct shard_work_budget). Its unit is about the
  * work of one small effect. A replica takes half of what is left, so a long backlog in
  * one shard leaves some budget for the others. Every replica makes some progress in each
  * iteration, and the next iteration follows immediately if entries remain.
@@ -32,15 +32,15 @@ enum {
     SWEEP_UNITS = 256,          /* An EFFECT_FREE_PAGES removes many pages. */
     CUT_ELEMENTS_PER_UNIT = 16, /* Most CUT effects remove whole pages. */
     /* A replica may use this part of the whole budget even if nothing is left. */
-    LEAST_PART = 64,
+    MIN_BUDGET_DIVISOR = 64,
 };
 
-bool shard_is_applying(const struct shard *s)
+bool shard_has_partial_entry(const struct shard *s)
 {
-    return s->partial.index.v > s->applied.v;
+    return s->partial_entry.index.v > s->applied.v;
 }
 
-bool apply_is_large(const struct shard *s, const struct raft_entry *entry)
+bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry)
 {
     return s->config.work != NULL &&
            entry->payload.len > s->config.work->apply_max * LARGE_BYTES_PER_UNIT;
@@ -50,7 +50,7 @@ bool apply_is_large(const struct shard *s, const struct raft_entry *entry)
 
 /* Prefetches into the CPU cache the data that the next effects will change. Returns the
  * end of the prefetched effects. */
-static const uint8_t *expect_effects(struct shard *s, struct cursor in)
+static const uint8_t *prefetch_effects(struct shard *s, struct cursor in)
 {
     struct effect e;
 
@@ -60,7 +60,7 @@ static const uint8_t *expect_effects(struct shard *s, struct cursor in)
     return in.at;
 }
 
-static uint64_t units_of(const struct effect *e)
+static uint64_t effect_work_units(const struct effect *e)
 {
     if (e->kind == EFFECT_FREE_PAGES) return SWEEP_UNITS;
     /* A value of BLOCK_BYTES_MIN or more is not copied. */
@@ -90,51 +90,53 @@ static uint64_t stage_cut(struct shard *s, struct log_index index, const struct 
            (e->field.at[0] == PART_SCORES ? 2 : CUT_ELEMENTS_PER_UNIT);
 }
 
-struct budget {
-    uint64_t all;  /* Units for all effects. */
-    uint64_t cuts; /* Units for the elements that CUT effects remove. */
+struct apply_budget {
+    uint64_t total_units; /* Units for all effects. */
+    uint64_t cut_units;   /* Units for the elements that CUT effects remove. */
 };
 
-/* Applies the entry's effects from `*in` on, until they end or a part of the budget `most`
+/* Applies the entry's effects from `*in` on, until they end or a part of the budget `budget`
  * is used up. Returns the work done. If `staged` is set, the store already has the effects, and
  * they are only reported to on_effect(). */
 static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, struct cursor *in,
-                              bool staged, struct budget most)
+                              bool staged, struct apply_budget budget)
 {
     struct effect e;
     /* Changes of collection elements are first collected in the store's overlay (staged)
      * and then committed together, so that each B+tree page is copied only once. */
-    bool stages = false;
-    const uint8_t *ahead = in->at;
+    bool is_staging = false;
+    const uint8_t *prefetched_end = in->at;
     uint64_t work = 0, nodes = 0, cuts = 0;
 
-    while (cursor_remaining(in) > 0 && work + nodes + cuts < most.all && cuts < most.cuts) {
+    while (cursor_remaining(in) > 0 && work + nodes + cuts < budget.total_units &&
+           cuts < budget.cut_units) {
         /* The entry has passed the checksum and term checks. An entry that still does not
          * decode comes from an incompatible version. Abort, because guessing would make
          * the replicas diverge. */
-        const enum effect_result got = effect_decode(in, &e);
-        check(got == EFFECT_OK);
-        if (in->at >= ahead && cursor_remaining(in) > 0) ahead = expect_effects(s, *in);
+        const enum effect_result result = effect_decode(in, &e);
+        check(result == EFFECT_OK);
+        if (in->at >= prefetched_end && cursor_remaining(in) > 0)
+            prefetched_end = prefetch_effects(s, *in);
         store_release_records(s->store);
         e.block = entry->block;
-        work += units_of(&e);
+        work += effect_work_units(&e);
         if (s->config.bug_expires_alone && !staged && e.expires_at_ms != 0 &&
             e.expires_at_ms < s->wall.ms)
             continue;
-        stages |= !staged && e.field.len > 0;
+        is_staging |= !staged && e.field.len > 0;
         if (UNLIKELY(e.kind == EFFECT_REMOVE_RANGE) && !staged)
             cuts += stage_cut(s, entry->index, &e);
         else if (!staged)
-            (stages ? store_stage_committed : store_apply)(s->store, entry->index, &e);
-        if (stages) nodes = store_staged_count(s->store);
-        if (!staged && s->history != NULL) access_record_effect(s, &e);
-        if (!staged) close_note(s, &e);
-        if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_note(s, &e);
-        if (!staged) txn_note(s, entry->index, &e, true);
+            (is_staging ? store_stage_committed : store_apply)(s->store, entry->index, &e);
+        if (is_staging) nodes = store_staged_count(s->store);
+        if (!staged && s->access_history != NULL) access_record_effect(s, &e);
+        if (!staged) closed_prefix_on_effect(s, &e);
+        if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_on_effect(s, &e);
+        if (!staged) txn_on_effect(s, entry->index, &e, true);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
             s->config.on_effect(s->config.ctx, &e);
     }
-    if (stages) store_commit(s->store, entry->index);
+    if (is_staging) store_commit(s->store, entry->index);
     return work + nodes + cuts;
 }
 
@@ -144,25 +146,25 @@ static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry, b
     store_release_records(s->store);
     if (s->site == NULL && s->acceptor == NULL) {
         struct cursor in = entry_effects_cursor(entry->payload, NULL);
-        return apply_effects(s, entry, &in, staged, (struct budget){UINT64_MAX, UINT64_MAX});
+        return apply_effects(s, entry, &in, staged, (struct apply_budget){UINT64_MAX, UINT64_MAX});
     }
-    if (!staged) (s->site != NULL ? site_replay : acceptor_replay)(s, entry);
+    if (!staged) (s->site != NULL ? site_replay_entry : acceptor_replay_entry)(s, entry);
     return entry_weight(entry->payload);
 }
 
 /* ---- entries ---- */
 
-static struct raft_entry next_entry(const struct shard *s)
+static struct raft_entry next_entry_to_apply(const struct shard *s)
 {
     struct raft_entry e;
-    const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e);
+    const bool found = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e);
 
-    check(there);
+    check(found);
     return e;
 }
 
 /* Prefetches the data for the first effect of each of the next entries. */
-static void expect_entries(struct shard *s, uint64_t from)
+static void prefetch_entries(struct shard *s, uint64_t from)
 {
     struct raft_entry entry;
     struct effect e;
@@ -176,11 +178,11 @@ static void expect_entries(struct shard *s, uint64_t from)
     store_finish_prefetch(s->store);
 }
 
-static void note_applied(struct shard *s, const struct raft_entry *e)
+static void advance_applied_index(struct shard *s, const struct raft_entry *e)
 {
     if (e->kind == RAFT_COMMAND) {
-        entry_time_note(s, e->payload);
-        s->logged += e->payload.len;
+        entry_time_on_applied(s, e->payload);
+        s->logged_bytes += e->payload.len;
         s->entry_bytes_mean += (e->payload.len + 64) / 16;
         s->entry_bytes_mean -= s->entry_bytes_mean / 16;
     }
@@ -189,11 +191,11 @@ static void note_applied(struct shard *s, const struct raft_entry *e)
     s->applied_term = e->term;
 }
 
-static void report_applied(struct shard *s)
+static void report_applied_to_raft(struct shard *s)
 {
     /* The event may append to the log, so first propose the entry that the requests of
      * this iteration share. */
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     raft_step(s->raft,
               &(struct raft_event){.kind = RAFT_APPLIED, .now = s->now, .index = s->applied});
 }
@@ -210,92 +212,95 @@ static uint64_t commit_staged(struct shard *s, struct log_index upto)
 
 /* Returns whether the entry may be applied in steps. The meta shard reports its effects
  * to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
-static bool has_steps(const struct shard *s, const struct raft_entry *e, bool staged)
+static bool can_apply_in_steps(const struct shard *s, const struct raft_entry *e, bool staged)
 {
-    return apply_is_large(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
+    return apply_is_large_entry(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
            (staged || (s->site == NULL && s->acceptor == NULL));
 }
 
-static void begin_steps(struct shard *s, const struct raft_entry *e, bool staged)
+static void begin_partial_entry(struct shard *s, const struct raft_entry *e, bool staged)
 {
-    s->partial = (struct shard_partial){.index = e->index, .staged = staged};
+    s->partial_entry = (struct shard_partial_entry){.index = e->index, .staged = staged};
     if (!staged)
-        s->partial.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at - e->payload.at);
+        s->partial_entry.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at -
+                                           e->payload.at);
 }
 
-/* Continues the large entry in s->partial with about `most` units of work, and returns
+/* Continues the large entry in s->partial_entry with about `work_max` units of work, and returns
  * the work done. */
-static uint64_t apply_step(struct shard *s, uint64_t most)
+static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
 {
-    const struct raft_entry e = next_entry(s);
+    const struct raft_entry e = next_entry_to_apply(s);
     uint64_t work;
     bool is_done;
 
-    if (s->partial.staged) {
+    if (s->partial_entry.staged) {
         const uint64_t before = store_staged_count(s->store);
-        is_done = store_commit_limited(s->store, e.index, most);
+        is_done = store_commit_limited(s->store, e.index, work_max);
         work = before - store_staged_count(s->store);
     } else {
-        struct cursor in = cursor_of(
-            (struct bytes){e.payload.at + s->partial.offset, e.payload.len - s->partial.offset});
-        work = apply_effects(s, &e, &in, false, (struct budget){most, UINT64_MAX});
-        s->partial.offset = e.payload.len - cursor_remaining(&in);
+        struct cursor in = cursor_of((struct bytes){e.payload.at + s->partial_entry.offset,
+                                                    e.payload.len - s->partial_entry.offset});
+        work = apply_effects(s, &e, &in, false, (struct apply_budget){work_max, UINT64_MAX});
+        s->partial_entry.offset = e.payload.len - cursor_remaining(&in);
         is_done = cursor_remaining(&in) == 0;
     }
-    if (is_done) note_applied(s, &e);
+    if (is_done) advance_applied_index(s, &e);
     return work;
 }
 
 /* Applies an entry that is not large, and returns the work done. If the entry's range
- * removals alone take `most` units of work, leaves the rest in s->partial. */
-static uint64_t apply_small(struct shard *s, const struct raft_entry *e, bool staged, uint64_t most)
+ * removals alone take `work_max` units of work, leaves the rest in s->partial_entry. */
+static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, bool staged,
+                                  uint64_t work_max)
 {
     if (staged || s->config.on_effect != NULL || s->site != NULL || s->acceptor != NULL)
         return apply_payload(s, e, staged);
     struct cursor in = entry_effects_cursor(e->payload, NULL);
-    const uint64_t work = apply_effects(s, e, &in, false, (struct budget){UINT64_MAX, most});
+    const uint64_t work = apply_effects(s, e, &in, false,
+                                        (struct apply_budget){UINT64_MAX, work_max});
 
     if (UNLIKELY(cursor_remaining(&in) > 0))
-        s->partial = (struct shard_partial){.index = e->index,
-                                            .offset = e->payload.len - cursor_remaining(&in)};
+        s->partial_entry = (struct shard_partial_entry){
+            .index = e->index, .offset = e->payload.len - cursor_remaining(&in)};
     return work;
 }
 
-/* Applies entries up to `commit` until `most` units of work are done, and returns the
+/* Applies entries up to `commit` until `work_max` units of work are done, and returns the
  * work done. */
-static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t most)
+static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t work_max)
 {
     /* Entries whose changes are already in the store's overlay (staged) are moved to the
      * memtable in one batch, which is cheaper, if all staged changes fit into the budget.
      * This is the last such entry so far. */
     struct log_index staged_upto = {0};
-    const bool fits = store_staged_count(s->store) <= most;
+    const bool fits = store_staged_count(s->store) <= work_max;
     uint64_t work = 0, weight = 0;
 
-    for (uint32_t n = 0; s->applied.v < commit.v && work < most && weight < WEIGHT_MAX; n++) {
-        const struct raft_entry e = next_entry(s);
+    for (uint32_t n = 0; s->applied.v < commit.v && work < work_max && weight < WEIGHT_MAX; n++) {
+        const struct raft_entry e = next_entry_to_apply(s);
         /* An entry that this leader proposed in its current term is already in the
          * store's overlay of uncommitted changes. So is an entry that this follower has
          * shown to readers. */
-        const bool staged = (s->lead_term.v != 0 && e.term.v == s->lead_term.v) ||
-                            received_is_staged(s, &e);
+        const bool staged = (s->leader_term.v != 0 && e.term.v == s->leader_term.v) ||
+                            uncommitted_take_if_staged(s, &e);
         weight += entry_weight(e.payload);
-        if (UNLIKELY(has_steps(s, &e, staged))) {
+        if (UNLIKELY(can_apply_in_steps(s, &e, staged))) {
             work += commit_staged(s, staged_upto);
-            begin_steps(s, &e, staged);
-            work += apply_step(s, work < most ? most - work : 0);
-            if (shard_is_applying(s)) return work;
+            begin_partial_entry(s, &e, staged);
+            work += apply_partial_entry(s, work < work_max ? work_max - work : 0);
+            if (shard_has_partial_entry(s)) return work;
             continue;
         }
         if (e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL)) {
             work += commit_staged(s, staged_upto);
-            if (!staged && n % STORE_PREFETCH_BATCH == 0) expect_entries(s, e.index.v);
-            work += apply_small(s, &e, staged, most);
-            if (UNLIKELY(shard_is_applying(s))) return work;
+            if (!staged && n % STORE_PREFETCH_BATCH == 0) prefetch_entries(s, e.index.v);
+            work += apply_small_entry(s, &e, staged, work_max);
+            if (UNLIKELY(shard_has_partial_entry(s))) return work;
         }
         if (staged) staged_upto = e.index;
         if (staged && !fits) work += commit_staged(s, staged_upto);
-        note_applied(s, &e);
+        advance_applied_index(s, &e);
     }
     return work + commit_staged(s, staged_upto);
 }
@@ -305,48 +310,49 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
 /* Returns how much work this replica may do now. A leader may also commit as many changes
  * as it has just staged. Under ACK async nothing else would keep its clients from staging
  * changes faster than they are applied. */
-static uint64_t allowance(const struct shard *s)
+static uint64_t apply_allowance(const struct shard *s)
 {
-    const struct shard_work *work = s->config.work;
+    const struct shard_work_budget *work = s->config.work;
     const uint64_t staged = store_staged_count(s->store);
 
     if (work == NULL || s->config.bug_apply_unlimited) return UINT64_MAX;
-    const uint64_t least = 1 + work->apply_max / LEAST_PART;
-    return (work->apply_left / 2 > least ? work->apply_left / 2 : least) +
-           (staged > s->staged_left ? staged - s->staged_left : 0);
+    const uint64_t work_min = 1 + work->apply_max / MIN_BUDGET_DIVISOR;
+    return (work->apply_left / 2 > work_min ? work->apply_left / 2 : work_min) +
+           (staged > s->n_staged_after_apply ? staged - s->n_staged_after_apply : 0);
 }
 
 void apply_committed(struct shard *s, struct log_index commit)
 {
-    struct shard_work *work = s->config.work;
+    struct shard_work_budget *work = s->config.work;
     const struct log_index before = s->applied;
 
     if (s->applied.v < commit.v && !shard_is_halted(s)) {
-        const uint64_t done = shard_is_applying(s) ? apply_step(s, allowance(s))
-                                                   : apply_entries(s, commit, allowance(s));
+        const uint64_t done = shard_has_partial_entry(s)
+                                  ? apply_partial_entry(s, apply_allowance(s))
+                                  : apply_entries(s, commit, apply_allowance(s));
         if (work != NULL) {
             work->applied += done;
             work->apply_left -= done < work->apply_left ? done : work->apply_left;
         }
     }
-    s->staged_left = store_staged_count(s->store);
-    if (s->applied.v != before.v) report_applied(s);
+    s->n_staged_after_apply = store_staged_count(s->store);
+    if (s->applied.v != before.v) report_applied_to_raft(s);
 }
 
-void apply_finish(struct shard *s)
+void apply_finish_partial_entry(struct shard *s)
 {
-    if (!shard_is_applying(s)) return;
-    (void)apply_step(s, UINT64_MAX);
-    report_applied(s);
+    if (!shard_has_partial_entry(s)) return;
+    (void)apply_partial_entry(s, UINT64_MAX);
+    report_applied_to_raft(s);
 }
 
-void shard_replay(struct shard *s)
+void shard_replay_entire_log(struct shard *s)
 {
-    const struct log_index last = raft_last(s->raft);
+    const struct log_index last = raft_last_index(s->raft);
 
     for (; s->applied.v < last.v; s->applied.v++) {
-        const struct raft_entry entry = next_entry(s);
+        const struct raft_entry entry = next_entry_to_apply(s);
         if (entry.kind == RAFT_COMMAND) (void)apply_payload(s, &entry, false);
     }
-    if (s->site != NULL) site_log_ends(s);
+    if (s->site != NULL) site_on_log_discarded(s);
 }

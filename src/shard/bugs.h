@@ -7,15 +7,15 @@
 /* Deliberate lock bugs that the simulator enables to test its checkers. All are false in
  * production. */
 struct lock_bugs {
-    bool unlogged; /* Bug: a lock renewal with a longer TTL is not written to the log. */
-    bool unproved; /* Bug: LOCK RENEW replies without confirming leadership. */
-    bool shortens; /* Bug: LOCK RENEW can shorten the time for which a lock is held. */
+    bool renewal_unlogged;   /* Bug: a lock renewal with a longer TTL is not written to the log. */
+    bool skips_leader_check; /* Bug: LOCK RENEW replies without confirming leadership. */
+    bool renewal_shortens;   /* Bug: LOCK RENEW can shorten the time for which a lock is held. */
     /* Bug: a new fencing token is computed from the clock alone, so it may be lower than
      * the previous token. */
-    bool forgets;
+    bool ignores_last_token;
     /* Bug: before a planned leader transfer, the leader does not log how much time each
      * lock has left, so the new leader restarts the full TTLs. */
-    bool restarts;
+    bool skips_handoff;
     /* Bug: a lock renewal does not update the remaining time in the log, so a new leader
      * may end the lock too early. */
     bool stale_remainder;
@@ -25,23 +25,23 @@ struct lock_bugs {
  * false in production. */
 struct site_bugs {
     /* Bug: only the first change in another replica's log entry is applied. */
-    bool halves;
+    bool applies_first_effect_only;
     /* Bug: SET and DEL do not list the versions of the key that they replace. */
-    bool unnamed;
+    bool omits_replaced_versions;
     /* Bug: under last-writer-wins, the write that arrives last wins, whatever its
      * timestamp. */
-    bool last_wins;
+    bool last_arrival_wins;
     /* Bug: log replay recomputes how each write changed the number of keys. Replay must
      * instead use the flags that were logged with the write (W1 in multi/site.h). */
-    bool recounts;
+    bool recounts_on_replay;
     /* Bug: the values that two clients write in one event loop iteration get the same
      * version id (dot), so VSET and VDEL cannot distinguish them. */
-    bool one_dot;
+    bool shares_dot;
     /* Bug: a checkpoint contains writes that are not yet durable in the log. */
-    bool runs_ahead;
+    bool checkpoints_unsynced;
     /* Bug: a replica that fetches another replica's whole state loses the entries that
      * were added to its own log during that transfer. */
-    bool unreplayed;
+    bool skips_replay;
     bool ignores_lost_log; /* Bug: a replica serves although its log lost entries. */
     bool joins_early;      /* Bug: a new replica serves before catching up. */
     /* Bug: removing an expired element of a collection also removes concurrent writes to
@@ -49,10 +49,10 @@ struct site_bugs {
     bool sweeps_by_time;
     /* Bug: under last-writer-wins, an element of a collection survives a later DEL that
      * had not seen the element. */
-    bool leaves_behind;
+    bool del_keeps_unseen;
     /* Bug: removing an element of a collection also removes versions that the removing
      * replica had not seen. */
-    bool removes_all;
+    bool removes_unseen;
     /* Bug: a replica that fetches another replica's whole state loses the collection
      * elements that only the fetching replica has. */
     bool own_elements_lost;
@@ -66,7 +66,7 @@ struct site_bugs {
     bool extends_once;
     /* Bug: an increment of a counter discards earlier increments that have expired,
      * although another replica may have extended their TTL concurrently. */
-    bool drops_rows;
+    bool drops_expired_increments;
     /* Bug: a write from another replica is applied without its rule for merging with
      * concurrent writes, such as "take the highest score" for ZADD GT. */
     bool ignores_rules;
@@ -74,15 +74,15 @@ struct site_bugs {
      * command. */
     bool hides_deletes;
     /* Bug: a collection removes tombstones before every replica has received them. */
-    bool forgets_early;
+    bool drops_tombstones_early;
     /* Bug: a replica applies a whole backlog in one event loop iteration. */
     bool unbudgeted;
     /* Bug: a mass write from another replica also removes the concurrent elements. */
-    bool mass_unscanned;
+    bool bulk_unscanned;
     /* Bug: the amount by which a mass write has reset a counter is never replicated. */
-    bool mass_unreset;
+    bool bulk_unreset;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
-    bool unwaited;
+    bool finishes_partial_entry;
     /* Bug: a cursor of the change feed advances past an entry that was not reported. */
     bool feed_skips;
 };
@@ -91,20 +91,20 @@ struct site_bugs {
  * checkers. All are false in production. */
 struct txn_bugs {
     /* Bug: the shard prepares transactions although a backup has paused them. */
-    bool unheld;
+    bool ignores_backup_hold;
     /* Bug: a shard prepares a transaction after reporting to another shard that it has no
      * record of that transaction. */
-    bool unmarked;
-    bool overwrite; /* Bug: a single-shard write ignores transaction locks. */
-    bool read_here; /* Bug: a follower read ignores transaction locks. */
-    bool look;      /* Bug: a check of watched keys ignores transaction locks. */
-    bool free_read; /* Bug: keys that a transaction only reads are not locked. */
+    bool skips_blocking_id;
+    bool write_ignores_locks;    /* Bug: a single-shard write ignores transaction locks. */
+    bool follower_ignores_locks; /* Bug: a follower read ignores transaction locks. */
+    bool watch_ignores_locks;    /* Bug: a check of watched keys ignores transaction locks. */
+    bool skips_read_locks;       /* Bug: keys that a transaction only reads are not locked. */
     /* Bug: a shard keeps no record (TXN_DONE) that it has committed a transaction, so
      * other shards cannot learn the outcome from it. */
-    bool undone;
+    bool omits_done_record;
     /* Bug: a shard reports that it has no record of a transaction without first
      * confirming its leadership. */
-    bool unproved;
+    bool skips_leader_check;
 };
 
 /* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are

@@ -6,7 +6,7 @@
  * committed, checkpointed and sent in snapshots like any key:
  *
  *    key    u8 SYSTEM_CLOSED_PREFIX, the name (empty for all keys)
- *    value  u8 version 1, u32 keyspace, u8 level (enum shard_closing)
+ *    value  u8 version 1, u32 keyspace, u8 level (enum shard_close_level)
  *
  * Most requests use no closed prefix, so an in-memory set of hashes is checked first.
  * Reopened prefixes stay in that set, so every hit is confirmed in the store. */
@@ -15,69 +15,69 @@
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
 
-enum { CLOSED_VERSION = 1, NOTED_MAX = 4096 };
+enum { CLOSED_VERSION = 1, PREFIX_HASHES_MAX = 4096 };
 
-static struct bytes item_key(uint8_t room[1 + META_NAME_MAX], struct bytes name)
+static struct bytes closed_item_key(uint8_t scratch[1 + META_NAME_MAX], struct bytes name)
 {
     check(name.len <= META_NAME_MAX);
-    room[0] = SYSTEM_CLOSED_PREFIX;
-    if (name.len > 0) memcpy(room + 1, name.at, name.len);
-    return (struct bytes){room, 1 + name.len};
+    scratch[0] = SYSTEM_CLOSED_PREFIX;
+    if (name.len > 0) memcpy(scratch + 1, name.at, name.len);
+    return (struct bytes){scratch, 1 + name.len};
 }
 
 /* Decodes a closed-prefix item. The WAL and the storage engine have checksums, so a
  * malformed value is a bug and aborts. */
-static void read_item(const struct item *item, struct shard_closed *out)
+static void decode_closed_item(const struct item *item, struct shard_closed_prefix *out)
 {
     struct cursor in = cursor_of(item->value);
-    uint8_t version = 0, level = CLOSING_END;
+    uint8_t version = 0, level = CLOSE_LEVEL_END;
 
     check(get_u8(&in, &version) && version == CLOSED_VERSION);
     check(get_u32(&in, &out->keyspace));
-    check(get_u8(&in, &level) && level > CLOSING_NOT && level < CLOSING_END);
-    out->level = (enum shard_closing)level;
+    check(get_u8(&in, &level) && level > CLOSE_NONE && level < CLOSE_LEVEL_END);
+    out->level = (enum shard_close_level)level;
     out->change = item->changed_at_index;
 }
 
-static bool find(struct shard *s, struct bytes name, struct shard_closed *out)
+static bool find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out)
 {
-    uint8_t room[1 + META_NAME_MAX];
+    uint8_t scratch[1 + META_NAME_MAX];
     struct item item;
 
-    if (!store_find_system_item(s->store, item_key(room, name), &item)) return false;
-    read_item(&item, out);
+    if (!store_find_system_item(s->store, closed_item_key(scratch, name), &item)) return false;
+    decode_closed_item(&item, out);
     return true;
 }
 
 /* ---- the set of prefix hashes ---- */
 
-static void note_name(struct shard *s, struct bytes name)
+static void add_prefix_hash(struct shard *s, struct bytes name)
 {
-    if (s->maybe_closed.count < NOTED_MAX) {
+    if (s->maybe_closed.count < PREFIX_HASHES_MAX) {
         hmap_put(&s->maybe_closed, hash64(name), s);
         return;
     }
     /* The in-memory set of refused key prefixes is full, mostly of prefixes that the
      * shard serves again. Rebuild the set from the store. The store does not have `name`
      * yet, so add that separately. */
-    close_rebuild(s);
+    closed_prefix_rebuild(s);
     hmap_put(&s->maybe_closed, hash64(name), s);
 }
 
-void close_rebuild(struct shard *s)
+void closed_prefix_rebuild(struct shard *s)
 {
     struct key_position place = {0};
     uint32_t skip = 0;
     struct bytes name;
-    struct shard_closed closed;
+    struct shard_closed_prefix closed;
 
     hmap_free(&s->maybe_closed);
     s->maybe_closed = hmap_new(s->config.mem);
-    while (shard_closed_next(s, &place, &skip, &name, &closed))
+    while (shard_next_closed_prefix(s, &place, &skip, &name, &closed))
         hmap_put(&s->maybe_closed, hash64(name), s);
 }
 
-bool close_is_sound(const struct shard *s)
+bool closed_prefix_set_is_valid(const struct shard *s)
 {
     const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
     struct key_position from = system_kind_start(SYSTEM_CLOSED_PREFIX), at;
@@ -94,80 +94,82 @@ bool close_is_sound(const struct shard *s)
     return true;
 }
 
-void close_note(struct shard *s, const struct effect *e)
+void closed_prefix_on_effect(struct shard *s, const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) == 0 || e->kind != EFFECT_PUT) return;
     if (e->key.len == 0 || e->key.at[0] != SYSTEM_CLOSED_PREFIX) return;
-    note_name(s, (struct bytes){e->key.at + 1, e->key.len - 1});
+    add_prefix_hash(s, (struct bytes){e->key.at + 1, e->key.len - 1});
 }
 
 /* ---- refusing requests ---- */
 
-static bool name_refuses(struct shard *s, struct bytes name, bool writes)
+static bool is_prefix_refused(struct shard *s, struct bytes name, bool writes)
 {
-    struct shard_closed closed;
+    struct shard_closed_prefix closed;
 
     if (name.len > META_NAME_MAX) return false;
     if (hmap_find(&s->maybe_closed, hash64(name)) == NULL) return false;
-    if (!find(s, name, &closed)) return false;
-    return writes || closed.level == CLOSING_ALL;
+    if (!find_closed_prefix(s, name, &closed)) return false;
+    return writes || closed.level == CLOSE_ALL;
 }
 
-static bool key_refused(struct shard *s, struct bytes key, bool writes)
+static bool is_key_refused(struct shard *s, struct bytes key, bool writes)
 {
     struct bytes name;
 
-    return meta_key_prefix(key, &name) && name_refuses(s, name, writes);
+    return meta_key_prefix(key, &name) && is_prefix_refused(s, name, writes);
 }
 
-static bool command_refused(struct shard *s, const struct shard_request *q, uint32_t i, bool whole)
+static bool is_command_refused(struct shard *s, const struct shard_request *q, uint32_t i,
+                               bool is_shard_closed)
 {
     const struct command *c = q->commands[i];
     const bool writes = (c->flags & CF_WRITE) != 0;
     uint32_t at = 0;
 
     while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
-        if (whole || key_refused(s, q->args[i][at], writes)) return true;
+        if (is_shard_closed || is_key_refused(s, q->args[i][at], writes)) return true;
     return false;
 }
 
-static bool may_refuse(const struct shard *s)
+static bool may_have_closed_prefix(const struct shard *s)
 {
     return s->maybe_closed.count > 0 && !s->config.bug_never_closed;
 }
 
-bool close_refuses_key(struct shard *s, struct bytes key, bool writes)
+bool closed_prefix_refuses_key(struct shard *s, struct bytes key, bool writes)
 {
     const struct bytes all = {NULL, 0};
 
-    return may_refuse(s) && (name_refuses(s, all, true) || key_refused(s, key, writes));
+    return may_have_closed_prefix(s) &&
+           (is_prefix_refused(s, all, true) || is_key_refused(s, key, writes));
 }
 
 /* Commands without keys are never refused. The shard refuses a key prefix only to prevent
  * new keys that would become unreachable once another keyspace owns the prefix, and
  * FLUSHALL creates no keys. SCAN and DBSIZE are not atomic across shards anyway. */
-bool close_refuses(struct shard *s, const struct shard_request *q)
+bool closed_prefix_refuses_request(struct shard *s, const struct shard_request *q)
 {
-    if (LIKELY(!may_refuse(s))) return false;
+    if (LIKELY(!may_have_closed_prefix(s))) return false;
 
     struct bytes name = {NULL, 0};
-    const bool whole = name_refuses(s, name, true);
+    const bool is_shard_closed = is_prefix_refused(s, name, true);
     for (uint32_t i = 0; i < q->n_watches; i++)
-        if (whole || key_refused(s, q->watches[i].key, false)) return true;
+        if (is_shard_closed || is_key_refused(s, q->watches[i].key, false)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_refused(s, q, i, whole)) return true;
+        if (is_command_refused(s, q, i, is_shard_closed)) return true;
     return false;
 }
 
 /* ---- closing, listing and counting ---- */
 
-bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out)
+bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out)
 {
-    return find(s, name, out);
+    return find_closed_prefix(s, name, out);
 }
 
-bool shard_closed_next(struct shard *s, struct key_position *place, uint32_t *skip,
-                       struct bytes *name, struct shard_closed *out)
+bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
+                              struct bytes *name, struct shard_closed_prefix *out)
 {
     const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
     struct key_position from = *place, at;
@@ -179,30 +181,30 @@ bool shard_closed_next(struct shard *s, struct key_position *place, uint32_t *sk
     *skip = at.v == place->v ? *skip + 1 : 1;
     *place = at;
     *name = (struct bytes){key.at + 1, key.len - 1};
-    read_item(&item, out);
+    decode_closed_item(&item, out);
     return true;
 }
 
-enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keyspace,
-                               enum shard_closing level)
+enum shard_refusal shard_close_prefix(struct shard *s, struct bytes name, uint32_t keyspace,
+                                      enum shard_close_level level)
 {
-    uint8_t room[1 + META_NAME_MAX];
+    uint8_t scratch[1 + META_NAME_MAX];
     struct buf value = buf_new(s->config.mem), effects = buf_new(s->config.mem);
-    struct shard_closed old;
+    struct shard_closed_prefix old;
     struct shard_reply_condition condition;
     struct effect e = {
-        .kind = level == CLOSING_NOT ? EFFECT_DELETE : EFFECT_PUT,
+        .kind = level == CLOSE_NONE ? EFFECT_DELETE : EFFECT_PUT,
         .flags = EFFECT_SYSTEM,
-        .type = level == CLOSING_NOT ? ITEM_NONE : ITEM_STRING,
-        .key = item_key(room, name),
+        .type = level == CLOSE_NONE ? ITEM_NONE : ITEM_STRING,
+        .key = closed_item_key(scratch, name),
     };
 
-    if (level != CLOSING_NOT) {
+    if (level != CLOSE_NONE) {
         buf_put_u8(&value, CLOSED_VERSION);
         buf_put_u32(&value, keyspace);
         buf_put_u8(&value, (uint8_t)level);
         e.value = buf_bytes(&value);
-        if (!find(s, name, &old)) e.flags |= EFFECT_CREATED;
+        if (!find_closed_prefix(s, name, &old)) e.flags |= EFFECT_CREATED;
     }
     effect_encode(&effects, &e);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
@@ -211,20 +213,20 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
     return refusal;
 }
 
-static void count_key(struct bytes key, const struct item *item, struct bytes name,
-                      struct wall_time now, struct shard_count *c)
+static void count_key_if_prefixed(struct bytes key, const struct item *item, struct bytes name,
+                                  struct wall_time now, struct shard_prefix_count *c)
 {
     struct bytes prefix;
 
     if (!meta_key_prefix(key, &prefix) || !bytes_equal(prefix, name)) return;
     if (item->expires_at_ms != 0 && item->expires_at_ms < now.ms)
-        c->due++;
+        c->expired++;
     else
         c->keys++;
 }
 
 void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now, uint32_t steps,
-                        struct shard_count *c)
+                        struct shard_prefix_count *c)
 {
     struct key_position at;
     struct bytes key;
@@ -241,7 +243,7 @@ void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now
         }
         skip = at.v == c->place.v ? skip + 1 : 1;
         c->place = at;
-        count_key(key, &item, name, now, c);
+        count_key_if_prefixed(key, &item, name, now, c);
     }
     /* A held lock counts as a key, because the new keyspace would grant it again. */
     c->keys += lock_count_prefix(s, name);

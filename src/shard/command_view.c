@@ -18,40 +18,40 @@
 
 static bool shows_uncommitted(const struct shard *s)
 {
-    return store_has_staged(s->store) || (s->site != NULL && site_is_ahead(s));
+    return store_has_staged(s->store) || (s->site != NULL && site_memtable_is_ahead_of_wal(s));
 }
 
-void evaluation_saw(struct shard *s, bool found, const struct item *item)
+void evaluation_record_read(struct shard *s, bool found, const struct item *item)
 {
     if (found && item->changed_at_index.v > s->acked.v &&
-        txn_has_decided(s, item->changed_at_index)) {
+        txn_is_commit_entry(s, item->changed_at_index)) {
         /* A cross-shard transaction that is already committed wrote this item. If the log
          * entry with the write is lost, the next leader applies the write again from the
          * transaction's PREPARED record. So the reply need not wait for that entry. */
-        s->saw = s->applied;
+        s->reply_index = s->applied;
         return;
     }
     /* A key may be absent because of an uncommitted delete, so the reply waits for all
      * uncommitted entries. This can be longer than necessary but is never too short. */
-    const uint64_t saw = found                  ? item->changed_at_index.v
-                         : shows_uncommitted(s) ? s->next_index.v - !s->open
-                                                : 0;
-    if (saw > s->seen.v) s->seen.v = saw;
-    if (!found) s->saw = s->applied;
+    const uint64_t dependency = found                  ? item->changed_at_index.v
+                                : shows_uncommitted(s) ? s->next_index.v - !s->is_entry_open
+                                                       : 0;
+    if (dependency > s->read_dependency.v) s->read_dependency.v = dependency;
+    if (!found) s->reply_index = s->applied;
 }
 
-static void count_read(const struct shard *s, bool found, const struct item *item)
+static void count_hit_or_miss(const struct shard *s, bool found, const struct item *item)
 {
     struct shard_counts *counts = s->config.counts;
-    if (s->reads_at.ms == 0 || counts == NULL) return;
-    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->reads_at.ms))
+    if (s->read_time.ms == 0 || counts == NULL) return;
+    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->read_time.ms))
         counts->hits++;
     else
         counts->misses++;
 }
 
-/* The arguments and the result of site_find() or site_show(), for store_try_read(). Both may read
- * pages, also outside a command. */
+/* The arguments and the result of site_find_key() or site_resolve_value(), for store_try_read().
+ * Both may read pages, also outside a command. */
 struct site_lookup {
     struct shard *s;
     struct bytes key;
@@ -63,22 +63,22 @@ static void run_site_find(const void *arg)
 {
     const struct site_lookup *l = arg;
 
-    *l->found = site_find(l->s, l->key, l->item);
+    *l->found = site_find_key(l->s, l->key, l->item);
 }
 
 static void run_site_show(const void *arg)
 {
     const struct site_lookup *l = arg;
 
-    site_show(l->s, l->key, l->item);
+    site_resolve_value(l->s, l->key, l->item);
 }
 
-static bool find(struct shard *s, struct bytes key, struct item *out)
+static bool find_key(struct shard *s, struct bytes key, struct item *out)
 {
     bool found = false;
 
     if (s->site == NULL) return store_find(s->store, key, out);
-    if (s->request != NULL) return site_find(s, key, out);
+    if (s->request != NULL) return site_find_key(s, key, out);
     return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
            found;
 }
@@ -87,7 +87,7 @@ static bool find(struct shard *s, struct bytes key, struct item *out)
  * effects in such an entry may be final as soon as they are emitted. */
 static void stop_if_corrupt(struct shard *s)
 {
-    if (corruption_was_met(s) && s->shares) store_unwind(s->store);
+    if (corruption_was_encountered(s) && s->is_sharing_entry) store_unwind(s->store);
 }
 
 static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
@@ -98,12 +98,12 @@ static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
 static bool view_find(void *ctx, struct bytes key, struct item *out)
 {
     struct shard *s = ctx;
-    const bool found = find(s, key, out);
-    evaluation_saw(s, found, out);
-    count_read(s, found, out);
-    if (found && out->expires_at_ms != 0 && notifications_is_tracked(s))
-        notifications_read(s, key, out->expires_at_ms);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_saw(s, key, found, out);
+    const bool found = find_key(s, key, out);
+    evaluation_record_read(s, found, out);
+    count_hit_or_miss(s, found, out);
+    if (found && out->expires_at_ms != 0 && notifications_is_tracking(s))
+        notifications_track_expiry(s, key, out->expires_at_ms);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_record_lookup(s, key, found, out);
     return found;
 }
 
@@ -114,68 +114,68 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
  * nothing changed, if the entry cannot be built in that buffer. */
 static bool emit_in_place(struct shard *s, const struct effect *e, const struct effect *staged)
 {
-    struct block *lent = e->block != NULL ? e->block : s->lent;
-    const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
-    if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
+    struct block *block = e->block != NULL ? e->block : s->borrowed_block;
+    const size_t writable_from = e->block != NULL ? 0 : s->borrowed_offset;
+    if (block == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
     /* A command that writes an element of a collection may continue after this effect.
      * The command then still needs the key's bytes in the receive buffer, which building
      * the log entry there would overwrite. */
     if (e->field.len > 0) return false;
-    const struct bytes whole = buf_bytes(&lent->bytes);
-    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
-    if (at >= whole.len || e->value.len > whole.len - at) return false;
+    const struct bytes buffer = buf_bytes(&block->bytes);
+    const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)buffer.at;
+    if (at >= buffer.len || e->value.len > buffer.len - at) return false;
     /* The value must fill at least half of the buffer, because the log entry keeps the
      * whole buffer allocated. */
-    if (at < lent_at || e->value.len < whole.len / 2) return false;
+    if (at < writable_from || e->value.len < buffer.len / 2) return false;
 
     const size_t before = s->entry.len;
     effect_encode_header(&s->entry, e);
-    if (s->entry.len > at - lent_at) {
+    if (s->entry.len > at - writable_from) {
         s->entry.len = before;
         return false;
     }
-    struct effect own = *staged;
+    struct effect copy = *staged;
     struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
     /* The key and meta bytes in the receive buffer are about to be overwritten, so point
      * to their copies in the encoded effect. */
-    const bool found = get_blob(&key, &own.key) &&
-                       (e != staged || e->meta.len == 0 || get_blob(&key, &own.meta));
+    const bool found = get_blob(&key, &copy.key) &&
+                       (e != staged || e->meta.len == 0 || get_blob(&key, &copy.meta));
     check(found);
-    uint8_t *start = lent->bytes.at + at - s->entry.len;
+    uint8_t *start = block->bytes.at + at - s->entry.len;
     memcpy(start, s->entry.at, s->entry.len);
-    s->entry_block = block_ref(lent);
-    s->entry_lent = (struct bytes){start, s->entry.len + e->value.len};
-    own.block = own.value.at == e->value.at ? s->entry_block : NULL;
-    store_stage(s->store, s->next_index, &own);
+    s->entry_block = block_ref(block);
+    s->entry_in_place = (struct bytes){start, s->entry.len + e->value.len};
+    copy.block = copy.value.at == e->value.at ? s->entry_block : NULL;
+    store_stage(s->store, s->next_index, &copy);
     return true;
 }
 
 /* Moves the log entry that is being built into a reference-counted block of its own, so
  * that more effects can be appended. An entry inside a request's receive buffer is copied
  * out of that buffer. */
-static void entry_block_own(struct shard *s)
+static void move_entry_to_own_block(struct shard *s)
 {
     if (s->entry_block == NULL) {
         s->entry_block = block_from_buf(&s->entry);
-    } else if (s->entry_lent.len > 0) {
+    } else if (s->entry_in_place.len > 0) {
         struct buf copy = buf_new(s->config.mem);
-        buf_put(&copy, s->entry_lent.at, s->entry_lent.len);
+        buf_put(&copy, s->entry_in_place.at, s->entry_in_place.len);
         block_unref(s->entry_block);
         s->entry_block = block_from_buf(&copy);
-        s->entry_lent.len = 0;
+        s->entry_in_place.len = 0;
     }
 }
 
 /* Adds an effect with a large value to the current log entry. The value is copied at most
  * once, into the block that holds the entry. The store's uncommitted state and the Raft
  * log both refer to that block. */
-static void emit_large(struct shard *s, const struct effect *e, const struct effect *staged)
+static void emit_large_effect(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     const bool same_value = staged->value.at == e->value.at;
-    struct effect own = *e, shown = *staged;
+    struct effect logged = *e, stored = *staged;
 
     if (emit_in_place(s, e, staged)) return;
-    entry_block_own(s);
+    move_entry_to_own_block(s);
     struct buf *entry = &s->entry_block->bytes;
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
     /* The value points into the log entry itself, where an earlier command of this EXEC
@@ -183,59 +183,60 @@ static void emit_large(struct shard *s, const struct effect *e, const struct eff
      * recompute the pointer. */
     if (at < entry->len) {
         buf_reserve(entry, effect_size_max(e));
-        own.value.at = entry->at + at;
+        logged.value.at = entry->at + at;
     }
-    effect_encode(entry, &own);
+    effect_encode(entry, &logged);
     if (same_value) {
-        shown.value.at = entry->at + entry->len - own.value.len;
-        shown.block = s->entry_block;
+        stored.value.at = entry->at + entry->len - logged.value.len;
+        stored.block = s->entry_block;
     }
-    store_stage(s->store, s->next_index, &shown);
+    store_stage(s->store, s->next_index, &stored);
 }
 
-void shard_log(struct shard *s, const struct effect *e)
+void shard_append_effect(struct shard *s, const struct effect *e)
 {
-    if (UNLIKELY(s->entry_block != NULL)) entry_block_own(s);
+    if (UNLIKELY(s->entry_block != NULL)) move_entry_to_own_block(s);
     effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
 }
 
-void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
+void shard_append_and_stage(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     if (s->site != NULL) stop_if_corrupt(s);
-    close_note(s, staged);
+    closed_prefix_on_effect(s, staged);
     if (UNLIKELY(s->absent_keys.count > 0)) {
-        absent_keys_written(s, staged->key);
-        if (staged->kind == EFFECT_RENAME) absent_keys_written(s, staged->value);
+        absent_keys_on_write(s, staged->key);
+        if (staged->kind == EFFECT_RENAME) absent_keys_on_write(s, staged->value);
     }
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) {
-        raft_hurry(s->raft);
-        seal_note(s, e);
+        raft_expedite_commit(s->raft);
+        seal_on_effect(s, e);
     }
-    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING) s->awaits(s->awaits_ctx, e);
-    if (notifications_is_tracked(s)) notifications_note(s, staged);
+    if (UNLIKELY(s->on_staged != NULL) && e->type != ITEM_STRING) s->on_staged(s->on_staged_ctx, e);
+    if (notifications_is_tracking(s)) notifications_record_change(s, staged);
     if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL) s->config.counts->expired++;
     if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
-        emit_large(s, e, staged);
+        emit_large_effect(s, e, staged);
         return;
     }
-    shard_log(s, e);
-    if (s->site == NULL || !site_applies(s, staged)) store_stage(s->store, s->next_index, staged);
+    shard_append_effect(s, e);
+    if (s->site == NULL || !site_try_apply_to_memtable(s, staged))
+        store_stage(s->store, s->next_index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
-        s->cleared = s->next_index;
-    if (UNLIKELY(staged->kind == EFFECT_FLUSH)) source_note_flush(s);
-    txn_note(s, s->next_index, staged, false);
+        s->last_delete_index = s->next_index;
+    if (UNLIKELY(staged->kind == EFFECT_FLUSH)) source_on_flushall(s);
+    txn_on_effect(s, s->next_index, staged, false);
 }
 
-void shard_emit(struct shard *s, const struct effect *e)
+void shard_emit_effect(struct shard *s, const struct effect *e)
 {
     if (s->config.work != NULL) s->config.work->emitted++;
-    if (s->entry.len == 0 && s->entry_block == NULL) entry_time_put(s, &s->entry, NULL);
+    if (s->entry.len == 0 && s->entry_block == NULL) entry_time_encode(s, &s->entry, NULL);
     if (s->acceptor != NULL)
-        acceptor_emit(s, e);
+        acceptor_emit_effect(s, e);
     else if (s->site == NULL)
-        shard_put(s, e, e);
+        shard_append_and_stage(s, e, e);
     else
-        site_emit(s, e);
+        site_emit_effect(s, e);
 }
 
 static void view_emit(void *ctx, const struct effect *e)
@@ -248,7 +249,7 @@ static void view_emit(void *ctx, const struct effect *e)
      * that the expired key is read. */
     if (UNLIKELY(s->events != NULL) && (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
         event_record_effect(s->events, e);
-    shard_emit(s, e);
+    shard_emit_effect(s, e);
 }
 
 static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
@@ -256,8 +257,8 @@ static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
 {
     struct shard *s = ctx;
     const bool found = store_next_key(s->store, from, skip, place, key, out);
-    evaluation_saw(s, false, NULL);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
+    evaluation_record_read(s, false, NULL);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_record_scan(s, from, found ? place : NULL);
     return found && (s->site == NULL || store_try_read(s->store, run_site_show,
                                                        &(struct site_lookup){s, *key, out, NULL}));
 }
@@ -265,8 +266,8 @@ static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
 static uint64_t view_count(void *ctx)
 {
     struct shard *s = ctx;
-    evaluation_saw(s, false, NULL);
-    if (s->acceptor != NULL) acceptor_walked(s, (struct key_position){0}, NULL);
+    evaluation_record_read(s, false, NULL);
+    if (s->acceptor != NULL) acceptor_record_scan(s, (struct key_position){0}, NULL);
     return store_key_count(s->store);
 }
 
@@ -302,39 +303,39 @@ static struct tree_search_cache *view_finger(void *ctx)
 
 /* Returns whether collections are available. They are not before all servers support
  * them. */
-static bool has_collections(const struct shard *s)
+static bool supports_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_has_collections(s);
-    return m == NULL || m->cluster.feature >= META_FEATURE_TYPES;
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_supports_collections(s);
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_COLLECTIONS;
 }
 
 /* Returns whether hashes keep their fields in insertion order. They do not in MODE multi,
  * where concurrent writers have no common order, or while the cluster has older servers,
  * which cannot store the order. */
-static bool orders_hashes(const struct shard *s)
+static bool supports_hash_order(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->site == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
+    return s->site == NULL && (m == NULL || m->cluster.feature_level >= META_FEATURE_HASH_ORDER);
 }
 
 /* Returns whether commands may log batch effects. MODE multi and MODE paxos replicate
  * single elements, and older servers cannot apply batch effects. */
-static bool has_batches(const struct shard *s)
+static bool supports_batch_effects(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
     return s->site == NULL && s->acceptor == NULL &&
-           (m == NULL || m->cluster.feature >= META_FEATURE_BATCHES);
+           (m == NULL || m->cluster.feature_level >= META_FEATURE_BATCHES);
 }
 
 /* Returns whether the running request may have overwritten its receive buffer, so that it
  * cannot be evaluated again. */
-static bool has_used_lent(const struct shard *s)
+static bool has_overwritten_request(const struct shard *s)
 {
-    return s->lent != NULL && s->entry_block != NULL;
+    return s->borrowed_block != NULL && s->entry_block != NULL;
 }
 
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item, bool *waits)
@@ -347,23 +348,25 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
         return store_start_value_load(s->store, key, item, NULL);
     struct block *block = store_start_value_load(s->store, key, item, &needs_verification);
     /* The earlier commands of a request cannot be undone in a shared entry. */
-    if (!needs_verification || has_used_lent(s) || (s->shares && q->n_commands > 1)) return block;
+    if (!needs_verification || has_overwritten_request(s) ||
+        (s->is_sharing_entry && q->n_commands > 1))
+        return block;
     if (q->verification != NULL) {
         value_verification_free(s->config.mem, *q->verification);
         *q->verification = value_verification_new(s->config.mem, key, item);
     }
     /* The next evaluation counts this read again. */
-    if (s->reads_at.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
-    s->refused = SHARD_BUSY;
+    if (s->read_time.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
+    s->refusal = SHARD_BUSY;
     *waits = true;
     return NULL;
 }
 
-static bool is_here(const struct shard *s, struct bytes key)
+static bool is_key_in_shard(const struct shard *s, struct bytes key)
 {
     const struct meta *m = s->config.meta;
 
-    return m == NULL || meta_group_has(m, s->config.group, key);
+    return m == NULL || meta_group_owns_key(m, s->config.group, key);
 }
 
 static uint8_t view_database(void *ctx)
@@ -381,18 +384,19 @@ static struct error_keyspace view_keyspace(void *ctx)
     return keyspace_error_names(keyspace_of_group(s->config.meta, s->config.group));
 }
 
-void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o, const char *command)
+void shard_reply_error(struct shard *s, struct reply *reply, enum error_code error,
+                       const char *command)
 {
     char text[ERROR_FORMAT_MAX];
 
-    reply_error(reply, error_format(o, command, view_keyspace(s), text));
+    reply_error(reply, error_format(error, command, view_keyspace(s), text));
 }
 
 /* Checks a key that a Lua script accesses, in the same way as declared keys are checked
  * before evaluation. If a transaction has locked the key, the script waits and is
  * retried. If the key's prefix is moving to another keyspace, the script gets an error
  * instead, because waiting would end only with the key in another shard. */
-static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code view_check_script_key(void *ctx, struct bytes key, bool writes)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
@@ -400,23 +404,23 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (s->config.meta != NULL && feed_name_is_live(s->config.meta, key))
         return ERROR_FEED_ONLY_READ;
-    if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
+    if (!is_key_in_shard(s, key) || (s->acceptor != NULL && !acceptor_is_in_request_slot(s, key)))
         return ERROR_LUA_KEY_APART;
     /* A script in a cross-shard transaction may use only its declared keys, because only
      * those are locked. */
-    if (q->claims) return ERROR_LUA_KEY_TXN;
-    if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
+    if (q->is_cross_shard) return ERROR_LUA_KEY_TXN;
+    if (closed_prefix_refuses_key(s, key, writes)) return ERROR_CLOSED;
     if (s->config.data_bugs.script_halves && s->entry.len > 0) {
-        s->open = true;
-        evaluation_begin(s, q->now);
+        s->is_entry_open = true;
+        evaluation_begin_entry(s, q->now);
     }
-    if (txn_meets(s, key, writes))
-        s->refused = SHARD_CLAIMED;
-    else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
+    if (txn_delays_script_key(s, key, writes))
+        s->refusal = SHARD_KEYS_LOCKED;
+    else if (q->read != READ_ANY && s->site == NULL && evaluation_is_key_expired(s, key, q->now))
         /* The key has expired. Its removal must be logged before the script may see it as
-         * absent, so the shard must accept writes (see shard_sees_deadline()). */
-        s->refused = shard_may_write(s, q);
-    return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
+         * absent, so the shard must accept writes (see shard_request_has_expired_key()). */
+        s->refusal = shard_check_can_write(s, q);
+    return s->refusal == SHARD_ACCEPTED ? ERROR_NONE : ERROR_CLAIMED;
 }
 
 /* Makes the running request wait if the memory that it lacks will become free, or for
@@ -426,16 +430,16 @@ static bool view_await_memory(void *ctx, bool throttled)
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
 
-    if (q == NULL || q->claims || q->log_full || s->disk_full) return false;
-    if (has_used_lent(s)) return false;
-    if (throttled && admit_growth(s) != SHARD_TAKEN) {
-        if (admit_growth(s) == SHARD_OVER_LIMIT) return false;
-        s->refused = SHARD_EVICTING;
+    if (q == NULL || q->is_cross_shard || q->log_full || s->disk_full) return false;
+    if (has_overwritten_request(s)) return false;
+    if (throttled && admit_check_growth(s) != SHARD_ACCEPTED) {
+        if (admit_check_growth(s) == SHARD_OVER_LIMIT) return false;
+        s->refusal = SHARD_EVICTING;
         return true;
     }
-    if (throttled ? (q->pressure & PRESSURE_FULL) != 0 : !(q->pressure & PRESSURE_DRAINS))
+    if (throttled ? (q->pressure & PRESSURE_FULL) != 0 : !(q->pressure & PRESSURE_DRAINING))
         return false;
-    s->refused = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;
+    s->refusal = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;
     return true;
 }
 
@@ -445,7 +449,7 @@ static uint64_t view_entry_bytes(void *ctx)
     return s->entry_block != NULL ? s->entry_block->bytes.len : s->entry.len;
 }
 
-void evaluation_open(struct shard *s)
+void evaluation_init_view(struct shard *s)
 {
     s->view = (struct view){
         .ctx = s,
@@ -461,12 +465,12 @@ void evaluation_open(struct shard *s)
         .share_value = view_share,
         .database = view_database,
         .keyspace = view_keyspace,
-        .lock = lock_run,
-        .mirror = mirror_run,
-        .check_undeclared_key = view_touch,
+        .lock = lock_run_command,
+        .mirror = mirror_run_command,
+        .check_undeclared_key = view_check_script_key,
         .await_memory = view_await_memory,
-        .check_key_listing = listing_check,
-        .reshard_separates = source_will_separate,
+        .check_key_listing = listing_check_allowed,
+        .reshard_separates = source_will_separate_keys,
         .entry_bytes = view_entry_bytes,
         .run_guarded = view_guard,
         .mutants = s->config.data_bugs,
@@ -475,21 +479,22 @@ void evaluation_open(struct shard *s)
 
 void evaluation_refresh_view(struct shard *s)
 {
-    s->view.get_page = has_collections(s) ? view_page : NULL;
+    s->view.get_page = supports_collections(s) ? view_page : NULL;
     s->view.in_paxos = s->acceptor != NULL;
-    s->view.orders_hashes = orders_hashes(s);
-    s->view.allows_batches = has_batches(s);
+    s->view.orders_hashes = supports_hash_order(s);
+    s->view.allows_batches = supports_batch_effects(s);
     s->view.scratch = mem_temporary(s->config.mem);
     s->view.is_moved_out = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);
 }
 
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall_time now)
+struct log_index evaluation_key_change_index(struct shard *s, struct bytes key,
+                                             struct wall_time now)
 {
     struct item item;
-    const bool found = find(s, key, &item);
-    evaluation_saw(s, found, &item);
-    const bool there = found && !item_is_fully_expired(&item, now);
-    const struct log_index change = {there ? item.changed_at_index.v : 0};
-    return s->site == NULL && s->acceptor == NULL ? change : site_change(s, change);
+    const bool found = find_key(s, key, &item);
+    evaluation_record_read(s, found, &item);
+    const bool exists = found && !item_is_fully_expired(&item, now);
+    const struct log_index change = {exists ? item.changed_at_index.v : 0};
+    return s->site == NULL && s->acceptor == NULL ? change : site_tag_change_index(s, change);
 }

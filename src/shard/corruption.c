@@ -27,7 +27,7 @@ bool shard_is_scrubbing(const struct shard *s)
     return store_is_scrubbing(s->store) && s->applied.v != 0 && !shard_is_halted(s);
 }
 
-uint64_t shard_scrubbed(const struct shard *s)
+uint64_t shard_count_scrubbed(const struct shard *s)
 {
     return store_scrubbed_record_count(s->store);
 }
@@ -45,19 +45,19 @@ void corruption_check_system_items(struct shard *s)
         skip = at.v == from.v ? skip + 1 : 1;
 }
 
-bool corruption_was_met(const struct shard *s)
+bool corruption_was_encountered(const struct shard *s)
 {
     return UNLIKELY(store_read_failure_count(s->store) != s->failures_before);
 }
 
-bool corruption_makes_wait(const struct shard *s)
+bool corruption_delays_request(const struct shard *s)
 {
-    return corruption_was_met(s) && shard_service(s) != SERVICE_LAST_RESORT;
+    return corruption_was_encountered(s) && shard_service(s) != SERVICE_LAST_RESORT;
 }
 
 /* ---- replacing corrupt keys ---- */
 
-bool corruption_is_replaced_by(const struct shard_request *q)
+bool corruption_is_blind_write(const struct shard_request *q)
 {
     if (q->n_commands != 1 || q->n_watches > 0) return false;
     const enum command_id id = q->commands[0]->id;
@@ -74,21 +74,21 @@ static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uin
 }
 
 /* The key may be a collection, whose pages every replica that can read the key must free. */
-static void emit_clear(struct shard *s, struct bytes key)
+static void emit_key_delete(struct shard *s, struct bytes key)
 {
     const uint8_t flags = (s->view.get_page != NULL ? EFFECT_WAS_COLLECTION : 0) |
                           (store_key_count(s->store) == 0 ? EFFECT_WAS_TOMBSTONE : 0);
 
-    shard_emit(s, &(struct effect){.kind = EFFECT_DELETE, .flags = flags, .key = key});
+    shard_emit_effect(s, &(struct effect){.kind = EFFECT_DELETE, .flags = flags, .key = key});
 }
 
 /* DEL reports a key as deleted only if the key exists, so an empty string replaces it. */
 static void emit_placeholder(struct shard *s, const struct shard_request *q, struct bytes key)
 {
     if (q->commands[0]->id == COMMAND_SET) return;
-    shard_emit(s,
-               &(struct effect){
-                   .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .type = ITEM_STRING, .key = key});
+    shard_emit_effect(
+        s, &(struct effect){
+               .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .type = ITEM_STRING, .key = key});
 }
 
 /* A MODE multi write must list the versions that it replaces, and those are unreadable. The
@@ -98,23 +98,23 @@ void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
 {
     struct shard_reply_condition condition;
 
-    if (s->site->n_ids > 1 || !corruption_is_replaced_by(q)) return;
+    if (s->site->n_ids > 1 || !corruption_is_blind_write(q)) return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
-        evaluation_begin(s, q->now);
-        site_stays_here(s);
-        emit_clear(s, q->args[0][at]);
-        evaluation_end(s, READ_ANY, &condition);
-        evaluation_begin(s, q->now);
+        evaluation_begin_entry(s, q->now);
+        site_mark_entry_local(s);
+        emit_key_delete(s, q->args[0][at]);
+        evaluation_end_entry(s, READ_ANY, &condition);
+        evaluation_begin_entry(s, q->now);
         emit_placeholder(s, q, q->args[0][at]);
-        evaluation_end(s, READ_ANY, &condition);
+        evaluation_end_entry(s, READ_ANY, &condition);
     }
 }
 
 void corruption_replace_keys(struct shard *s, const struct shard_request *q)
 {
-    if (s->site != NULL || !corruption_is_replaced_by(q) || corruption_was_met(s)) return;
+    if (s->site != NULL || !corruption_is_blind_write(q) || corruption_was_encountered(s)) return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
-        emit_clear(s, q->args[0][at]);
+        emit_key_delete(s, q->args[0][at]);
         emit_placeholder(s, q, q->args[0][at]);
     }
     /* The removal has tried to read the key, in order to free its pages. */
@@ -123,7 +123,7 @@ void corruption_replace_keys(struct shard *s, const struct shard_request *q)
 
 /* ---- undoing ---- */
 
-void corruption_cut_entry(struct shard *s, size_t len)
+void corruption_truncate_entry(struct shard *s, size_t len)
 {
     struct effect e;
 
@@ -150,7 +150,7 @@ bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const
         /* A MODE multi state transfer points s->store to another store while it works. */
         s->store = store;
         store_halt(store);
-        s->ready = false;
+        s->is_ready = false;
     }
     return !shard_is_halted(s);
 }
@@ -161,8 +161,8 @@ bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const vo
 {
     if (store_try_read(s->store, run, arg)) return true;
     /* Discard the entry that the call was building. Later calls skip the key. */
-    if (!s->open && !site_is_applying(s)) {
-        store_discard_staged_from(s->store, (struct log_index){raft_last(s->raft).v + 1});
+    if (!s->is_entry_open && !site_has_partial_entry(s)) {
+        store_discard_staged_from(s->store, (struct log_index){raft_last_index(s->raft).v + 1});
         s->entry.len = 0;
     }
     return false;
@@ -174,18 +174,18 @@ struct site_expiry_call {
     bool has_more;
 };
 
-static void expire_site(const void *arg)
+static void run_site_expire(const void *arg)
 {
     struct site_expiry_call *call = *(struct site_expiry_call *const *)arg;
 
-    call->has_more = site_expire(call->s, call->now);
+    call->has_more = site_remove_expired(call->s, call->now);
 }
 
 bool corruption_site_expire(struct shard *s, struct wall_time now)
 {
     struct site_expiry_call call = {.s = s, .now = now}, *arg = &call;
 
-    return !corruption_site_try(s, expire_site, &arg) || call.has_more;
+    return !corruption_site_try(s, run_site_expire, &arg) || call.has_more;
 }
 
 struct acceptor_message {
@@ -193,24 +193,25 @@ struct acceptor_message {
     struct server_id from;
     struct bytes body;
     struct block *block;
-    bool has_room;
+    bool has_space;
     bool *is_valid;
 };
 
-static void receive_message(const void *arg)
+static void run_acceptor_receive(const void *arg)
 {
     const struct acceptor_message *m = arg;
 
-    *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_room);
+    *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_space);
 }
 
 bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
-                                 struct block *block, bool has_room)
+                                 struct block *block, bool has_space)
 {
     bool is_valid = true;
 
     (void)corruption_run_or_halt(
-        s, receive_message, &(struct acceptor_message){s, from, body, block, has_room, &is_valid});
+        s, run_acceptor_receive,
+        &(struct acceptor_message){s, from, body, block, has_space, &is_valid});
     return is_valid;
 }
 
@@ -229,12 +230,12 @@ static void end_acceptor_iteration(const void *arg)
 void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out)
 {
     if (!corruption_run_or_halt(s, end_acceptor_iteration, &(struct acceptor_iteration){s, out}))
-        out->n_letters = 0;
+        out->n_leaderless_msgs = 0;
 }
 
 static void step_site_state(const void *arg)
 {
-    site_state_step(*(struct shard *const *)arg);
+    site_transfer_step(*(struct shard *const *)arg);
 }
 
 bool corruption_site_state_step(struct shard *s)

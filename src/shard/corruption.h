@@ -23,18 +23,18 @@ void shard_scrub_start(struct shard *s);
 /* Returns true until that scrub has ended. shard_is_corrupt() then has the result. */
 bool shard_is_scrubbing(const struct shard *s);
 /* Returns the number of records that the current or last scrub has verified. */
-uint64_t shard_scrubbed(const struct shard *s);
+uint64_t shard_count_scrubbed(const struct shard *s);
 
 /* ---- for use within src/shard ---- */
 /* Halts a replica that was just opened if a system item that all requests depend on is
  * corrupt. */
 void corruption_check_system_items(struct shard *s);
 /* Returns whether a read has failed since the current evaluation began. */
-bool corruption_was_met(const struct shard *s);
+bool corruption_was_encountered(const struct shard *s);
 /* Returns whether a read has failed in this evaluation, and another replica may take over. */
-bool corruption_makes_wait(const struct shard *s);
+bool corruption_delays_request(const struct shard *s);
 /* Returns whether the request overwrites or deletes its keys without reading them. */
-bool corruption_is_replaced_by(const struct shard_request *q);
+bool corruption_is_blind_write(const struct shard_request *q);
 /* Logs the removal of the request's corrupt keys from a MODE multi replica that has no
  * peers. Call this before the evaluation begins. */
 void corruption_remove_site_keys(struct shard *s, const struct shard_request *q);
@@ -43,18 +43,18 @@ void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
 void corruption_replace_keys(struct shard *s, const struct shard_request *q);
 /* Removes the effects after offset `len` from the shared entry of a MODE raft or primary
  * shard. */
-void corruption_cut_entry(struct shard *s, size_t len);
+void corruption_truncate_entry(struct shard *s, size_t len);
 /* Calls run(arg), and halts the replica if that call meets a corrupt record. This is for
  * work whose results go to other replicas. Returns false if the replica is halted. */
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg);
 /* Calls run(arg), which is background work of a MODE multi replica. If a page is corrupt,
  * abandons the entry of that work and returns false. */
 bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg);
-/* Calls site_expire() through corruption_site_try(). */
+/* Calls site_remove_expired() through corruption_site_try(). */
 bool corruption_site_expire(struct shard *s, struct wall_time now);
-/* These call acceptor_receive(), acceptor_on_iteration() and site_state_step() through
+/* These call acceptor_receive(), acceptor_on_iteration() and site_transfer_step() through
  * corruption_run_or_halt(). The last returns false if the replica is halted. */
 bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
-                                 struct block *block, bool has_room);
+                                 struct block *block, bool has_space);
 void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out);
 bool corruption_site_state_step(struct shard *s);

@@ -3,7 +3,7 @@
  * shard_counts). */
 #include "shard/shard_internal.h"
 
-void shard_count_into(struct shard *s, struct shard_counts *counts)
+void shard_set_counts(struct shard *s, struct shard_counts *counts)
 {
     s->config.counts = counts;
 }

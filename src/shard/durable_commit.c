@@ -7,11 +7,11 @@
 bool shard_commit_is_logged(struct shard *s, struct log_index index, struct lsn durable,
                             bool *must_step)
 {
-    if (s->logged_commit.v >= index.v) return s->logged_commit_at.v <= durable.v;
+    if (s->logged_commit.v >= index.v) return s->logged_commit_lsn.v <= durable.v;
     /* Raft logs no commit index beyond the entries that are already synced. */
-    if (s->commit_requested.v < index.v && shard_status(s).durable.v >= index.v) {
+    if (s->commit_requested.v < index.v && shard_raft_status(s).durable.v >= index.v) {
         s->commit_requested = index;
-        shard_note_commit(s);
+        shard_log_commit_index(s);
         *must_step = true;
     }
     return false;

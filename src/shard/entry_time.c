@@ -23,7 +23,7 @@ static int64_t load_time(const uint8_t *at)
     return (int64_t)load_u64le(all);
 }
 
-struct entry_time entry_time_of(struct bytes payload)
+struct entry_time entry_time_decode(struct bytes payload)
 {
     struct entry_time t = {0};
     struct bytes meta;
@@ -38,18 +38,18 @@ struct entry_time entry_time_of(struct bytes payload)
 }
 
 /* MODE multi and MODE paxos have their own entry metadata. */
-static bool has_one_log(const struct shard *s)
+static bool uses_replicated_log(const struct shard *s)
 {
     return s->site == NULL && s->acceptor == NULL;
 }
 
-void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare)
+void entry_time_encode(const struct shard *s, struct buf *out, const struct entry_time *prepare)
 {
     const struct meta *m = s->config.meta;
     uint8_t meta[RESOLVING_BYTES];
 
-    if (m == NULL || m->cluster.feature < META_FEATURE_ENTRY_TIME ||
-        s->config.group.v == META_GROUP || s->config.without_entry_times || !has_one_log(s))
+    if (m == NULL || m->cluster.feature_level < META_FEATURE_ENTRY_TIME ||
+        s->config.group.v == META_GROUP || s->config.without_entry_times || !uses_replicated_log(s))
         return;
     store_time(meta, s->entry_time.ms);
     if (prepare != NULL) {
@@ -59,30 +59,31 @@ void entry_time_put(const struct shard *s, struct buf *out, const struct entry_t
     entry_encode_meta(out, (struct bytes){meta, prepare != NULL ? sizeof meta : TIME_BYTES});
 }
 
-void entry_time_update(const struct shard *s, struct bytes payload)
+void entry_time_overwrite(const struct shard *s, struct bytes payload)
 {
     struct bytes meta;
 
-    if (!has_one_log(s)) return;
+    if (!uses_replicated_log(s)) return;
     (void)entry_effects_cursor(payload, &meta);
     if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
 }
 
-void entry_time_note(struct shard *s, struct bytes payload)
+void entry_time_on_applied(struct shard *s, struct bytes payload)
 {
-    if (has_one_log(s)) entry_time_advance(s, (struct wall_time){entry_time_of(payload).time_ms});
+    if (uses_replicated_log(s))
+        entry_time_advance(s, (struct wall_time){entry_time_decode(payload).time_ms});
 }
 
 struct shard_watermark shard_watermark(struct shard *s, struct wall_time now)
 {
-    const struct txn_open *o, *oldest = NULL;
+    const struct open_txn *o, *oldest = NULL;
     uint64_t at = 0;
 
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     entry_time_advance(s, now);
-    struct shard_watermark w = {.time_ms = s->entry_time.ms, .last = raft_last(s->raft)};
-    (void)shard_n_open(s, &w.n_prepared);
-    while (w.n_prepared > 0 && (o = shard_open_next(s, &at)) != NULL)
+    struct shard_watermark w = {.time_ms = s->entry_time.ms, .last = raft_last_index(s->raft)};
+    (void)shard_txn_count(s, &w.n_prepared);
+    while (w.n_prepared > 0 && (o = shard_txn_next(s, &at)) != NULL)
         if (o->state == TXN_PREPARED && (oldest == NULL || o->change.v < oldest->change.v))
             oldest = o;
     if (oldest != NULL) {

@@ -28,7 +28,7 @@ struct entry_time {
 };
 
 /* Returns the times in the payload of a log entry of a MODE raft or primary shard. */
-struct entry_time entry_time_of(struct bytes payload);
+struct entry_time entry_time_decode(struct bytes payload);
 
 /* Describes how complete a shard's log is. */
 struct shard_watermark {
@@ -50,8 +50,8 @@ struct shard_watermark shard_watermark(struct shard *s, struct wall_time now);
 
 /* Appends the metadata of an entry to `out`, if this shard's entries have times. `prepare`
  * is NULL, or has the prepared_ms and prepared_index of a resolving entry. */
-void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare);
+void entry_time_encode(const struct shard *s, struct buf *out, const struct entry_time *prepare);
 /* Overwrites the time in the payload of the entry that is about to be proposed. */
-void entry_time_update(const struct shard *s, struct bytes payload);
+void entry_time_overwrite(const struct shard *s, struct bytes payload);
 /* Advances the shard's time to that of an applied entry. */
-void entry_time_note(struct shard *s, struct bytes payload);
+void entry_time_on_applied(struct shard *s, struct bytes payload);

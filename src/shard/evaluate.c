@@ -18,54 +18,55 @@
 
 enum {
     /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size
-     * plus STAGED_TIMES times the uncommitted log bytes. */
+     * plus STAGED_FACTOR times the uncommitted log bytes. */
     STAGED_BYTES = 64 << 20,
-    STAGED_TIMES = 4,
-    /* Interval at which the leader samples its applied index, so that shard_unchanged()
+    STAGED_FACTOR = 4,
+    /* Interval at which the leader samples its applied index, so that shard_key_unchanged_ns()
      * can tell how long a key has been unchanged. Most cross-shard reads take less time
      * than this. */
     UNCHANGED_MS = 20,
     /* The buffer for building log entries is freed after use if it is larger than
      * this. */
-    ENTRY_KEPT_BYTES = 1 << 20,
+    ENTRY_RETAINED_BYTES_MAX = 1 << 20,
 };
 
-static enum shard_refusal may_serve(const struct shard *s)
+static enum shard_refusal check_can_serve(const struct shard *s)
 {
     if (s->site != NULL) {
-        if (s->site->switches) return SHARD_NOT_READY;
-        if (site_is_applying(s) && !s->config.bugs.unwaited) return SHARD_BUSY;
+        if (s->site->is_switching_store) return SHARD_NOT_READY;
+        if (site_has_partial_entry(s) && !s->config.site_bugs.finishes_partial_entry)
+            return SHARD_BUSY;
     }
-    if (s->ready) return UNLIKELY(s->withholds) ? SHARD_BUSY : SHARD_TAKEN;
+    if (s->is_ready) return UNLIKELY(s->is_withheld) ? SHARD_BUSY : SHARD_ACCEPTED;
 
     struct raft_info info;
     raft_info(s->raft, &info);
     if (shard_is_halted(s) && (info.role == RAFT_LEADER || info.config.n_voters == 1))
         return shard_service(s) == SERVICE_LAST_RESORT ? SHARD_CORRUPT : SHARD_BUSY;
     if (info.role == RAFT_LEADER) return SHARD_NOT_READY;
-    if (info.needs_repair && info.config.n_voters == 1) return SHARD_DAMAGED;
+    if (info.needs_repair && info.config.n_voters == 1) return SHARD_LOG_CORRUPT;
     return SHARD_NOT_LEADER;
 }
 
 /* Returns whether the uncommitted changes in memory (the overlay) are too large. Raft's
  * limit on uncommitted log bytes is not enough, because a small entry can change whole
  * pages of a collection. */
-static bool stages_too_much(const struct shard *s)
+static bool is_overlay_too_large(const struct shard *s)
 {
     const uint64_t bytes = store_staged_bytes(s->store);
 
     return bytes > STAGED_BYTES &&
-           bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
+           bytes - STAGED_BYTES > STAGED_FACTOR * raft_uncommitted_bytes(s->raft);
 }
 
-static bool writes(const struct shard_request *q)
+static bool has_write_command(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (q->commands[i]->flags & CF_WRITE) return true;
     return false;
 }
 
-static bool may_grow(const struct shard_request *q)
+static bool may_add_data(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (command_may_add_data(q->commands[i], q->args[i], q->n_args[i])) return true;
@@ -75,21 +76,22 @@ static bool may_grow(const struct shard_request *q)
 /* Decides on a write while memory or the disk is scarce. A part of a cross-shard
  * transaction never waits here, because its other parts hold locks. Such a transaction
  * waits before it starts. */
-static enum shard_refusal may_write_scarce(const struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_write_under_pressure(const struct shard *s,
+                                                     const struct shard_request *q)
 {
-    const bool grows = may_grow(q);
+    const bool grows = may_add_data(q);
 
-    if (grows && (q->log_full || s->disk_full)) return SHARD_NO_ROOM;
+    if (grows && (q->log_full || s->disk_full)) return SHARD_DISK_FULL;
     if (grows && (q->pressure & PRESSURE_FULL)) return SHARD_NO_MEMORY;
-    if (q->claims) return SHARD_TAKEN;
-    if (q->log_behind) return q->log_full ? SHARD_FULL : SHARD_THROTTLED;
-    if (q->pressure & PRESSURE_HOLDS_LOG) return SHARD_THROTTLED;
-    if (grows && (q->pressure & PRESSURE_HOLDS_GROWTH)) return SHARD_THROTTLED;
-    const bool commits = s->open || raft_uncommitted_bytes(s->raft) > 0;
-    return commits && (q->pressure & PRESSURE_HOLDS_ALL) ? SHARD_THROTTLED : SHARD_TAKEN;
+    if (q->is_cross_shard) return SHARD_ACCEPTED;
+    if (q->log_behind) return q->log_full ? SHARD_BACKLOG_FULL : SHARD_THROTTLED;
+    if (q->pressure & PRESSURE_AWAITS_CHECKPOINT) return SHARD_THROTTLED;
+    if (grows && (q->pressure & PRESSURE_DELAYS_GROWTH)) return SHARD_THROTTLED;
+    const bool commits = s->is_entry_open || raft_uncommitted_bytes(s->raft) > 0;
+    return commits && (q->pressure & PRESSURE_AWAITS_COMMIT) ? SHARD_THROTTLED : SHARD_ACCEPTED;
 }
 
-static enum shard_refusal may_propose(const struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_can_propose(const struct shard *s, const struct shard_request *q)
 {
     switch (raft_may_propose(s->raft)) {
     case RAFT_PROPOSED: break;
@@ -97,55 +99,57 @@ static enum shard_refusal may_propose(const struct shard *s, const struct shard_
     case RAFT_TRANSFERRING: return SHARD_BUSY;
     /* If the followers are responding but slow, delay the write instead of refusing
      * it. */
-    case RAFT_FULL: return raft_is_answered(s->raft) ? SHARD_THROTTLED : SHARD_FULL;
-    case RAFT_LONELY: return SHARD_LONELY;
+    case RAFT_UNCOMMITTED_LIMIT:
+        return raft_has_quorum_contact(s->raft) ? SHARD_THROTTLED : SHARD_BACKLOG_FULL;
+    case RAFT_TOO_FEW_FOLLOWERS: return SHARD_TOO_FEW_REPLICAS;
     }
-    if (UNLIKELY(stages_too_much(s))) return SHARD_THROTTLED;
-    if (q->clock_off && s->site != NULL && s->site->lww) return SHARD_CLOCK_OFF;
-    if (LIKELY((q->pressure & ~PRESSURE_DRAINS) == 0 && !q->log_full && !q->log_behind &&
+    if (UNLIKELY(is_overlay_too_large(s))) return SHARD_THROTTLED;
+    if (q->is_clock_skewed && s->site != NULL && s->site->is_lww) return SHARD_CLOCK_SKEWED;
+    if (LIKELY((q->pressure & ~PRESSURE_DRAINING) == 0 && !q->log_full && !q->log_behind &&
                !s->disk_full))
-        return SHARD_TAKEN;
-    return q->log_full && !q->log_low ? SHARD_NO_ROOM : may_write_scarce(s, q);
+        return SHARD_ACCEPTED;
+    return q->log_full && !q->log_low ? SHARD_DISK_FULL : check_write_under_pressure(s, q);
 }
 
-static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_can_write(const struct shard *s, const struct shard_request *q)
 {
-    const enum shard_refusal refusal = may_propose(s, q);
+    const enum shard_refusal refusal = check_can_propose(s, q);
 
-    if (LIKELY(s->eviction == NULL) || refusal != SHARD_TAKEN || !writes(q)) return refusal;
-    return admit_request(s, q);
+    if (LIKELY(s->eviction == NULL) || refusal != SHARD_ACCEPTED || !has_write_command(q))
+        return refusal;
+    return admit_check_request(s, q);
 }
 
-enum shard_refusal shard_may_write(const struct shard *s, const struct shard_request *q)
+enum shard_refusal shard_check_can_write(const struct shard *s, const struct shard_request *q)
 {
-    const enum shard_refusal refusal = may_serve(s);
+    const enum shard_refusal refusal = check_can_serve(s);
 
-    return refusal == SHARD_TAKEN ? may_write(s, q) : refusal;
+    return refusal == SHARD_ACCEPTED ? check_can_write(s, q) : refusal;
 }
 
 /* Returns whether a failover has discarded the log entry that the client's WATCH saw.
  * EXEC detects changes by comparing log indexes, and after such a failover the same index
  * may name a different change. */
-static bool watches_lost(const struct shard *s, const struct shard_request *q)
+static bool is_watch_position_lost(const struct shard *s, const struct shard_request *q)
 {
-    return q->n_watches > 0 && shard_position(s, &q->position) == POSITION_LOST;
+    return q->n_watches > 0 && shard_check_position(s, &q->position) == POSITION_LOST;
 }
 
-static bool watches_hold(struct shard *s, const struct shard_request *q)
+static bool are_watches_unchanged(struct shard *s, const struct shard_request *q)
 {
-    if (watches_lost(s, q)) return false;
+    if (is_watch_position_lost(s, q)) return false;
     for (uint32_t i = 0; i < q->n_watches; i++) {
         const struct shard_watch *w = &q->watches[i];
-        const uint64_t change = evaluation_change(s, w->key, q->now).v;
-        const bool holds = change == 0 && (w->change.v & SHARD_CHANGE_ABSENT) != 0
-                               ? absent_keys_unchanged(s, w, q->now)
-                               : change == w->change.v;
-        if (!holds) return false;
+        const uint64_t change = evaluation_key_change_index(s, w->key, q->now).v;
+        const bool is_unchanged = change == 0 && (w->change.v & SHARD_CHANGE_ABSENT) != 0
+                                      ? absent_keys_is_unchanged(s, w, q->now)
+                                      : change == w->change.v;
+        if (!is_unchanged) return false;
     }
     return true;
 }
 
-bool evaluation_is_past(struct shard *s, struct bytes key, struct wall_time now)
+bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now)
 {
     struct item item;
 
@@ -155,20 +159,20 @@ bool evaluation_is_past(struct shard *s, struct bytes key, struct wall_time now)
 /* The next leader's clock may be behind ours, so it may still consider an expired key
  * alive. A linearizable read of such a key therefore needs a leader that can log the
  * key's removal. */
-bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
+bool shard_request_has_expired_key(struct shard *s, const struct shard_request *q)
 {
     enum { KEYS_MAX = 256 };
     struct wall_time first;
     /* In MODE multi each replica treats a key as absent once its expiry time has passed,
      * without first logging a removal. */
-    if (s->site != NULL || s->limit.mirror) return false;
+    if (s->site != NULL || s->evict_options.is_mirror) return false;
     if (!store_next_expiry_time(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct bytes *args = q->args[i];
         uint32_t n = 0, at = 0;
         while ((at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0) {
-            if (n++ == KEYS_MAX || evaluation_is_past(s, args[at], q->now)) return true;
+            if (n++ == KEYS_MAX || evaluation_is_key_expired(s, args[at], q->now)) return true;
         }
     }
     return false;
@@ -177,59 +181,61 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 /* Undoes all changes of the request, and removes its replies from offset `start` to
  * offset `at` of `out`. If a script was stopped, its error at `at` remains as the reply.
  * If the request has to wait and be retried, no reply remains. */
-static void undo(struct shard *s, const struct shard_request *q, struct buf *out, size_t start,
-                 size_t at)
+static void rollback_request(struct shard *s, const struct shard_request *q, struct buf *out,
+                             size_t start, size_t at)
 {
-    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL) (void)size_add_entry(s);
+    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL)
+        (void)size_item_add_entry_changes(s);
     if (!s->config.data_bugs.script_stays) {
         store_discard_staged_from(s->store, s->next_index);
-        absent_keys_undone(s);
-        s->entry.len = s->entry_lent.len = 0;
+        absent_keys_on_rollback(s);
+        s->entry.len = s->entry_in_place.len = 0;
         block_unref(s->entry_block);
         s->entry_block = NULL;
     }
-    if (s->site != NULL) site_begin(s, q->now);
-    lock_undone(s, q);
+    if (s->site != NULL) site_begin_entry(s, q->now);
+    lock_on_rollback(s, q);
     notifications_begin(s);
     /* The reply may depend on data that the undone commands had read, so make the reply
      * wait for all earlier log entries. */
-    s->seen.v = s->saw.v = s->next_index.v - 1;
-    if (q->far != NULL) external_section_release(q->far);
+    s->read_dependency.v = s->reply_index.v = s->next_index.v - 1;
+    if (q->external != NULL) external_section_release(q->external);
     if (q->outbox != NULL && q->outbox->messages != NULL) q->outbox->messages->len = 0;
-    if (s->refused != SHARD_TAKEN) at = out->len;
+    if (s->refusal != SHARD_ACCEPTED) at = out->len;
     memmove(out->at + start, out->at + at, out->len - at);
     out->len -= at - start;
 }
 
-static enum error_code full_error(const struct shard *s, const struct shard_request *q)
+static enum error_code out_of_space_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
-    if (UNLIKELY(s->eviction != NULL) && writes(q) && admit_refuses_script(s, q)) return ERROR_OOM;
-    if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0)) return ERROR_NONE;
-    return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
+    if (UNLIKELY(s->eviction != NULL) && has_write_command(q) && admit_refuses_script(s, q))
+        return ERROR_OOM;
+    if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_DELAYS_GROWTH)) == 0)) return ERROR_NONE;
+    return q->is_cross_shard && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
 /* Undoes a request that has met a corrupt record, and refuses it. Its replies begin at
  * offset `start`, and its effects at offset `entry_len` of a shared entry. */
-static NOT_INLINED void refuse_corrupt(struct shard *s, const struct shard_request *q,
-                                       struct reply *reply, size_t start, size_t entry_len)
+static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct shard_request *q,
+                                               struct reply *reply, size_t start, size_t entry_len)
 {
     const bool wrote = s->entry.len != entry_len || s->entry_block != NULL;
 
     reply->out->len = start;
-    if (q->far != NULL) external_section_release(q->far);
-    if (s->shares && wrote && s->site != NULL) {
+    if (q->external != NULL) external_section_release(q->external);
+    if (s->is_sharing_entry && wrote && s->site != NULL) {
         /* MODE multi has merged the earlier effects, which cannot be undone. */
         shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
         return;
     }
     /* A part of a cross-shard transaction votes with an error reply. */
-    if (q->claims)
+    if (q->is_cross_shard)
         shard_reply_error(s, reply, ERROR_CORRUPT, NULL);
     else
-        s->refused = SHARD_CORRUPT;
-    if (!s->shares) undo(s, q, reply->out, start, start);
-    if (s->shares && wrote) corruption_cut_entry(s, entry_len);
+        s->refusal = SHARD_CORRUPT;
+    if (!s->is_sharing_entry) rollback_request(s, q, reply->out, start, start);
+    if (s->is_sharing_entry && wrote) corruption_truncate_entry(s, entry_len);
     notifications_begin(s);
 }
 
@@ -246,8 +252,8 @@ static void check_paxos_limits(const void *arg)
 }
 
 /* Undoes the request and returns true if it has made a MODE paxos collection too large. */
-static bool refuse_too_large(struct shard *s, const struct shard_request *q, struct reply *reply,
-                             size_t start)
+static bool refuse_large_collection(struct shard *s, const struct shard_request *q,
+                                    struct reply *reply, size_t start)
 {
     const size_t at = reply->out->len;
     bool exceeds = false;
@@ -255,7 +261,7 @@ static bool refuse_too_large(struct shard *s, const struct shard_request *q, str
     (void)store_try_read(s->store, check_paxos_limits, &(struct limits_call){s, &exceeds});
     if (!exceeds) return false;
     shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
-    undo(s, q, reply->out, start, at);
+    rollback_request(s, q, reply->out, start, at);
     return true;
 }
 
@@ -263,12 +269,12 @@ static bool refuse_too_large(struct shard *s, const struct shard_request *q, str
  * (M3 in mirror.h). */
 static bool fails_import(const struct shard_request *q, const struct buf *out, size_t at)
 {
-    return q->imports && (q->exec || q->claims) && at < out->len && out->at[at] == '-';
+    return q->is_import && (q->is_exec || q->is_cross_shard) && at < out->len && out->at[at] == '-';
 }
 
 /* Returns whether a script has failed for lack of memory or disk space. Its reply is at offset
  * `at`. The request must then be undone, because FULL and OOM mean that nothing was applied. */
-static bool script_lacked_space(const struct command_call *call, size_t at)
+static bool has_script_run_out_of_space(const struct command_call *call, size_t at)
 {
     const struct buf *out = call->reply->out;
 
@@ -281,15 +287,15 @@ static bool script_lacked_space(const struct command_call *call, size_t at)
 static bool run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                          bool may_write_now)
 {
-    const uint64_t from = command_reply_bytes(reply, q->far);
+    const uint64_t from = command_reply_bytes(reply, q->external);
     s->request = q;
     const size_t start = reply->out->len, entry_len = s->entry.len;
     bool stopped = false;
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->events != NULL)) s->events->origins = cursor_of(q->origins);
-    if (q->exec) reply_array(reply, q->n_commands);
+    if (q->is_exec) reply_array(reply, q->n_commands);
     fetch_begin_pages(s, q);
-    for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_met(s); i++) {
+    for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
             .command = q->commands[i],
@@ -299,10 +305,10 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .prng = &s->prng,
             .view = &s->view,
             .reply = reply,
-            .external = q->far,
+            .external = q->external,
             .reply_start = from,
             .may_write = may_write_now,
-            .is_import = q->imports,
+            .is_import = q->is_import,
             .scan_keys_max = 4096,
             .strict = s->site != NULL && s->site->strict,
             .is_multi_master = s->site != NULL,
@@ -310,32 +316,32 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .outbox = q->outbox,
             .caller = q->caller,
             .events = s->events,
-            .full_error = full_error(s, q),
+            .full_error = out_of_space_error(s, q),
             .aborted = &stopped,
         };
-        s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
+        s->read_time.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
         if (UNLIKELY(s->events != NULL)) event_begin_command(s->events);
-        if (s->history != NULL) access_next_command(s);
+        if (s->access_history != NULL) access_begin_command(s);
         command_run(&call);
-        stopped |= fails_import(q, reply->out, at) || script_lacked_space(&call, at);
+        stopped |= fails_import(q, reply->out, at) || has_script_run_out_of_space(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
-        if (UNLIKELY(stopped) && s->shares)
+        if (UNLIKELY(stopped) && s->is_sharing_entry)
             reply->out->len = start;
         else if (UNLIKELY(stopped))
-            undo(s, q, reply->out, start, at);
+            rollback_request(s, q, reply->out, start, at);
     }
     const bool awaits_page = fetch_end_pages(s, q);
-    if (UNLIKELY(s->acceptor != NULL) && !stopped && !corruption_was_met(s))
-        stopped = refuse_too_large(s, q, reply, start);
-    if (corruption_was_met(s)) {
-        refuse_corrupt(s, q, reply, start, entry_len);
+    if (UNLIKELY(s->acceptor != NULL) && !stopped && !corruption_was_encountered(s))
+        stopped = refuse_large_collection(s, q, reply, start);
+    if (corruption_was_encountered(s)) {
+        refuse_corrupt_request(s, q, reply, start, entry_len);
         stopped = true;
     }
-    if (UNLIKELY(awaits_page)) s->refused = SHARD_FETCHING;
-    s->reads_at.ms = 0;
+    if (UNLIKELY(awaits_page)) s->refusal = SHARD_FETCHING;
+    s->read_time.ms = 0;
     s->request = NULL;
-    if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_hold(s, false);
+    if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_queue_events(s, false);
     return !stopped;
 }
 
@@ -346,34 +352,35 @@ static bool run_in_mirror(struct shard *s, const struct shard_request *q, struct
     const enum error_code refusal = shard_mirror_refusal(s, q);
     const uint64_t before = s->view.entry_bytes(s);
 
-    s->proves |= q->imports || refusal != ERROR_NONE;
+    s->must_confirm_leader |= q->is_import || refusal != ERROR_NONE;
     if (refusal != ERROR_NONE) {
         shard_reply_error(s, reply, refusal, NULL);
         return false;
     }
-    if (!run_commands(s, q, reply, may_write_now && (q->imports || !s->limit.mirror))) return false;
-    if (s->view.entry_bytes(s) != before) mirror_note_effects(s, q);
+    if (!run_commands(s, q, reply, may_write_now && (q->is_import || !s->evict_options.is_mirror)))
+        return false;
+    if (s->view.entry_bytes(s) != before) mirror_record_client_write(s, q);
     return true;
 }
 
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                              bool may_write_now)
 {
-    return UNLIKELY(mirror_is_involved(s, q)) ? run_in_mirror(s, q, reply, may_write_now)
-                                              : run_commands(s, q, reply, may_write_now);
+    return UNLIKELY(mirror_applies_to_request(s, q)) ? run_in_mirror(s, q, reply, may_write_now)
+                                                     : run_commands(s, q, reply, may_write_now);
 }
 
-bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
-                    bool may_write_now)
+bool evaluation_run_checked(struct shard *s, const struct shard_request *q, struct reply *reply,
+                            bool may_write_now)
 {
-    const enum error_code fenced = lock_fences(s, q);
+    const enum error_code fence_error = lock_check_fences(s, q);
 
-    if (fenced == ERROR_NONE && watches_hold(s, q))
+    if (fence_error == ERROR_NONE && are_watches_unchanged(s, q))
         return evaluation_run_commands(s, q, reply, may_write_now);
-    if (corruption_was_met(s))
-        s->refused = SHARD_CORRUPT;
-    else if (fenced != ERROR_NONE)
-        shard_reply_error(s, reply, fenced, "fence");
+    if (corruption_was_encountered(s))
+        s->refusal = SHARD_CORRUPT;
+    else if (fence_error != ERROR_NONE)
+        shard_reply_error(s, reply, fence_error, "fence");
     else
         reply_null_array(reply);
     return false;
@@ -386,126 +393,131 @@ static bool has_effects(const struct shard *s)
 
 static struct bytes entry_payload(const struct shard *s)
 {
-    if (s->entry_lent.len > 0) return s->entry_lent;
+    if (s->entry_in_place.len > 0) return s->entry_in_place;
     return buf_bytes(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry);
 }
 
-static void entry_end(struct shard *s)
+static void reset_entry(struct shard *s)
 {
     block_unref(s->entry_block);
     s->entry_block = NULL;
-    s->entry_lent.len = 0;
-    if (s->entry.cap > ENTRY_KEPT_BYTES) buf_free(&s->entry);
-    s->open = false;
+    s->entry_in_place.len = 0;
+    if (s->entry.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->entry);
+    s->is_entry_open = false;
 }
 
-static void propose(struct shard *s)
+static void propose_entry(struct shard *s)
 {
-    if (UNLIKELY(s->eviction != NULL) && size_add_entry(s)) size_log(s, false);
+    if (UNLIKELY(s->eviction != NULL) && size_item_add_entry_changes(s)) size_item_log(s, false);
     /* The Raft log and the WAL share an entry in a block, but copy any other entry. */
-    if (UNLIKELY(s->entry.len > ENTRY_KEPT_BYTES) && s->entry_block == NULL)
+    if (UNLIKELY(s->entry.len > ENTRY_RETAINED_BYTES_MAX) && s->entry_block == NULL)
         s->entry_block = block_from_buf(&s->entry);
-    if (s->entry_block != NULL && s->entry_lent.len == 0) block_shrink_to_fit(s->entry_block);
+    if (s->entry_block != NULL && s->entry_in_place.len == 0) block_shrink_to_fit(s->entry_block);
     const struct bytes payload = entry_payload(s);
-    if (s->site != NULL) site_count(s, payload);
-    entry_time_update(s, payload);
+    if (s->site != NULL) site_set_entry_effect_count(s, payload);
+    entry_time_overwrite(s, payload);
     const struct log_index at = raft_propose(s->raft, payload, s->entry_block);
     check(at.v == s->next_index.v);
-    if (s->site != NULL) site_logged(s, at);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_logged(s, at, payload, s->entry_block);
-    entry_end(s);
+    if (s->site != NULL) site_on_entry_logged(s, at);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_on_entry_logged(s, at, payload, s->entry_block);
+    reset_entry(s);
 }
 
-void evaluation_close(struct shard *s)
+void evaluation_flush_shared_entry(struct shard *s)
 {
-    if (s->open) propose(s);
+    if (s->is_entry_open) propose_entry(s);
 }
 
-void evaluation_begin(struct shard *s, struct wall_time now)
+void evaluation_begin_entry(struct shard *s, struct wall_time now)
 {
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     if (s->site != NULL) site_finish_entry(s);
-    s->next_index.v = raft_last(s->raft).v + 1;
-    s->seen.v = s->saw.v = 0;
-    s->proves = false;
-    s->refused = SHARD_TAKEN;
+    s->next_index.v = raft_last_index(s->raft).v + 1;
+    s->read_dependency.v = s->reply_index.v = 0;
+    s->must_confirm_leader = false;
+    s->refusal = SHARD_ACCEPTED;
     s->failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
     s->entry.len = 0;
     entry_time_advance(s, now);
     evaluation_refresh_view(s);
-    if (s->site != NULL) site_begin(s, now);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
+    if (s->site != NULL) site_begin_entry(s, now);
+    if (UNLIKELY(s->acceptor != NULL)) acceptor_begin_entry(s);
 }
 
 /* Sets the reply condition for a write: the reply waits for the commit of the current log
  * entry. The commit also proves that this server is still the leader, so no separate
  * confirmation is needed. */
-static void condition_write(const struct shard *s, struct shard_reply_condition *condition)
+static void set_write_condition(const struct shard *s, struct shard_reply_condition *condition)
 {
-    condition->index = condition->saw = s->next_index;
+    condition->index = condition->reply_index = s->next_index;
     condition->wrote = true;
-    condition->ahead_bytes = raft_uncommitted_bytes(s->raft);
+    condition->uncommitted_bytes = raft_uncommitted_bytes(s->raft);
 }
 
-static void condition_read(struct shard *s, enum policy_read read,
-                           struct shard_reply_condition *condition)
+static void set_read_condition(struct shard *s, enum policy_read read,
+                               struct shard_reply_condition *condition)
 {
-    condition->ahead_bytes = raft_uncommitted_bytes(s->raft);
-    if (s->seen.v > s->acked.v) condition->index = s->seen;
-    condition->saw = s->saw.v > s->seen.v ? s->saw : s->seen;
-    if (s->proves) read = s->config.lock_bugs.unproved ? READ_ANY : READ_LINEARIZABLE;
+    condition->uncommitted_bytes = raft_uncommitted_bytes(s->raft);
+    if (s->read_dependency.v > s->acked.v) condition->index = s->read_dependency;
+    condition->reply_index = s->reply_index.v > s->read_dependency.v ? s->reply_index
+                                                                     : s->read_dependency;
+    if (s->must_confirm_leader)
+        read = s->config.lock_bugs.skips_leader_check ? READ_ANY : READ_LINEARIZABLE;
     /* The leader's lease is checked after the data was read. So a process pause during
      * the read cannot produce a stale reply. */
-    if (read == READ_LINEARIZABLE) condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
-    if (read == READ_LEASE) condition->round = raft_read(s->raft, RAFT_READ_LEASE, s->now);
+    if (read == READ_LINEARIZABLE)
+        condition->round = raft_request_read(s->raft, RAFT_READ_ROUND, s->now);
+    if (read == READ_LEASE) condition->round = raft_request_read(s->raft, RAFT_READ_LEASE, s->now);
 }
 
-void evaluation_end(struct shard *s, enum policy_read read, struct shard_reply_condition *condition)
+void evaluation_end_entry(struct shard *s, enum policy_read read,
+                          struct shard_reply_condition *condition)
 {
-    *condition = (struct shard_reply_condition){.term = s->lead_term};
+    *condition = (struct shard_reply_condition){.term = s->leader_term};
     if (has_effects(s)) {
-        propose(s);
-        condition_write(s, condition);
+        propose_entry(s);
+        set_write_condition(s, condition);
     } else {
-        condition_read(s, read, condition);
+        set_read_condition(s, read, condition);
     }
-    if (UNLIKELY(s->events != NULL)) notifications_hold(s, condition->wrote);
+    if (UNLIKELY(s->events != NULL)) notifications_queue_events(s, condition->wrote);
 }
 
-static enum shard_refusal may_see(const struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_client_position(const struct shard *s,
+                                                const struct shard_request *q)
 {
-    switch (shard_position(s, &q->position)) {
-    case POSITION_HERE: break;
-    case POSITION_AHEAD: return SHARD_BEHIND;
-    case POSITION_LOST: return q->n_watches > 0 ? SHARD_TAKEN : SHARD_LOST;
+    switch (shard_check_position(s, &q->position)) {
+    case POSITION_REACHED: break;
+    case POSITION_NOT_REACHED: return SHARD_BEHIND;
+    case POSITION_LOST: return q->n_watches > 0 ? SHARD_ACCEPTED : SHARD_POSITION_LOST;
     }
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
 /* Makes a reply about watched keys wait for the whole log, including uncommitted entries,
  * and advances the client's position that far. A follower that serves the client's next
  * reads (READ any) must first catch up to that position. Otherwise the client could read
  * an older value than the one that EXEC later finds unchanged. */
-static void condition_all(const struct shard *s, struct shard_reply_condition *condition)
+static void wait_for_entire_log(const struct shard *s, struct shard_reply_condition *condition)
 {
     const uint64_t last = s->next_index.v - 1;
 
     if (condition->index.v < last) condition->index.v = last;
-    condition->saw = condition->index;
+    condition->reply_index = condition->index;
 }
 
 /* Sets the reply condition for WATCH, or for an EXEC that was aborted. If a failover has
  * discarded the log entry that an earlier WATCH saw, the reply shows no data, so the
  * client's position does not advance. The client learns of the loss on its next read. */
-static void condition_watches(const struct shard *s, const struct shard_request *q,
-                              struct shard_reply_condition *condition)
+static void set_watch_condition(const struct shard *s, const struct shard_request *q,
+                                struct shard_reply_condition *condition)
 {
-    condition_all(s, condition);
-    if (watches_lost(s, q)) condition->saw.v = 0;
+    wait_for_entire_log(s, condition);
+    if (is_watch_position_lost(s, q)) condition->reply_index.v = 0;
 }
 
-static bool reaches_keys(const struct shard_request *q)
+static bool may_use_undeclared_keys(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (command_uses_undeclared_keys(q->commands[i])) return true;
@@ -514,9 +526,9 @@ static bool reaches_keys(const struct shard_request *q)
 
 /* Returns whether the request is a single command that changes little data and is never
  * undone. */
-static bool is_plain(const struct shard_request *q)
+static bool is_simple_command(const struct shard_request *q)
 {
-    if (q->exec || q->n_commands != 1) return false;
+    if (q->is_exec || q->n_commands != 1) return false;
     const struct command *c = q->commands[0];
     switch ((int)c->id) {
     case COMMAND_SET:
@@ -563,63 +575,66 @@ static bool may_return_unloaded_value(struct shard *s, const struct shard_reques
  * In MODE multi most requests can share. VSET and VDEL cannot, because all writes of one
  * entry get the same version id (dot), and clients identify concurrent versions by that
  * id. */
-static bool may_share(struct shard *s, const struct shard_request *q)
+static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
-    if (q->lent != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s))) return false;
-    if (s->site == NULL) return is_plain(q);
+    if (q->borrowed_block != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
+        return false;
+    if (s->site == NULL) return is_simple_command(q);
     /* An EXEC may be undone to await memory, or the verification of a value. */
-    if (q->exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
-    return !reaches_keys(q) && lock_fences(s, q) == ERROR_NONE &&
-           (!site_names_versions(q) || s->config.bugs.one_dot);
+    if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
+    return !may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
+           (!site_request_has_vset_or_vdel(q) || s->config.site_bugs.shares_dot);
 }
 
-static void run_shared(struct shard *s, const struct shard_request *q, struct reply *reply,
-                       struct shard_reply_condition *condition, bool may_write_now)
+static void run_in_shared_entry(struct shard *s, const struct shard_request *q, struct reply *reply,
+                                struct shard_reply_condition *condition, bool may_write_now)
 {
-    if (s->open && (s->site == NULL || s->site->now.ms == q->now.ms))
-        s->seen.v = s->saw.v = 0;
+    if (s->is_entry_open && (s->site == NULL || s->site->now.ms == q->now.ms))
+        s->read_dependency.v = s->reply_index.v = 0;
     else
-        evaluation_begin(s, q->now);
+        evaluation_begin_entry(s, q->now);
 
     const size_t before = s->entry.len;
     entry_time_advance(s, q->now);
     s->failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
-    if (s->site != NULL) s->site->stands = true;
-    s->shares = true;
+    if (s->site != NULL) s->site->is_irrevocable = true;
+    s->is_sharing_entry = true;
     (void)evaluation_run_commands(s, q, reply, may_write_now);
-    s->shares = false;
-    if (s->site != NULL) s->site->stands = false;
-    *condition = (struct shard_reply_condition){.term = s->lead_term};
+    s->is_sharing_entry = false;
+    if (s->site != NULL) s->site->is_irrevocable = false;
+    *condition = (struct shard_reply_condition){.term = s->leader_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
-    if (UNLIKELY(s->events != NULL)) notifications_hold(s, wrote);
+    if (UNLIKELY(s->events != NULL)) notifications_queue_events(s, wrote);
     if (!wrote) {
-        condition_read(s, q->read, condition);
+        set_read_condition(s, q->read, condition);
         return;
     }
-    condition_write(s, condition);
-    s->open = true;
-    if (s->entry.len > SHARED_BYTES || s->entry_block != NULL) evaluation_close(s);
+    set_write_condition(s, condition);
+    s->is_entry_open = true;
+    if (s->entry.len > SHARED_ENTRY_BYTES_MAX || s->entry_block != NULL)
+        evaluation_flush_shared_entry(s);
 }
 
-bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct reply *reply)
+bool evaluation_run_and_record_id(struct shard *s, const struct shard_request *q,
+                                  struct reply *reply)
 {
-    /* Keep large values inside the reply buffer, because dedup_record() needs the
+    /* Keep large values inside the reply buffer, because dedup_record_reply() needs the
      * complete reply. */
     const size_t start = reply->out->len;
     /* The log entry may be non-empty before the commands run: in MODE paxos it starts
      * with the ballot. */
     const size_t entry_before = s->entry.len;
-    struct shard_request plain = *q;
-    plain.far = NULL;
-    const bool hold = evaluation_run(s, &plain, reply, true);
-    if (s->refused != SHARD_TAKEN || !hold) return hold;
-    const struct bytes answer = {reply->out->at + start, reply->out->len - start};
+    struct shard_request inline_request = *q;
+    inline_request.external = NULL;
+    const bool has_run = evaluation_run_checked(s, &inline_request, reply, true);
+    if (s->refusal != SHARD_ACCEPTED || !has_run) return has_run;
+    const struct bytes encoded_reply = {reply->out->at + start, reply->out->len - start};
     /* A script that fails keeps its earlier writes, so a retry must not run it again. */
-    const bool failed = answer.len > 0 && answer.at[0] == '-';
+    const bool failed = encoded_reply.len > 0 && encoded_reply.at[0] == '-';
     const bool wrote = s->entry.len != entry_before || s->entry_block != NULL;
     if (!failed || (wrote && command_is_script(q->commands[0])))
-        dedup_record(s, q, reply->version, answer);
+        dedup_record_reply(s, q, reply->version, encoded_reply);
     return true;
 }
 
@@ -632,45 +647,45 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     if (s->site != NULL && s->site->strict) {
         *condition = (struct shard_reply_condition){0};
         shard_reply_error(s, reply, ERROR_STRICT_REQUEST, NULL);
-        return SHARD_TAKEN;
+        return SHARD_ACCEPTED;
     }
     const size_t start = reply->out->len;
-    evaluation_begin(s, q->now);
+    evaluation_begin_entry(s, q->now);
     if (dedup_repeat_reply(s, q, reply)) {
         /* This is a retry. Once the record of the request id is committed, every future
          * leader has it. So the reply need not wait for a confirmation of leadership. */
-        evaluation_end(s, READ_ANY, condition);
+        evaluation_end_entry(s, READ_ANY, condition);
         /* The request's first execution may still be uncommitted. Mark the repeated reply
          * as a write, so that a later WAIT counts the replicas that have the first
          * execution. */
         condition->wrote = condition->index.v != 0 || reply->out->at[start] != '-';
-        return SHARD_TAKEN;
+        return SHARD_ACCEPTED;
     }
     if (!dedup_has_space(s)) return SHARD_DEDUP_FULL;
-    if (lock_parks(s, q)) return SHARD_PARKED;
+    if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
 
-    const bool hold = evaluation_dedup(s, q, reply);
-    if (s->refused != SHARD_TAKEN) return s->refused;
-    evaluation_end(s, q->read, condition);
-    if (!hold) condition_watches(s, q, condition);
-    return SHARD_TAKEN;
+    const bool has_run = evaluation_run_and_record_id(s, q, reply);
+    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    evaluation_end_entry(s, q->read, condition);
+    if (!has_run) set_watch_condition(s, q, condition);
+    return SHARD_ACCEPTED;
 }
 
 /* Checks the request id for this shard's part of a cross-shard transaction. Returns
- * TXN_YES if the id is new and can be remembered. */
-static enum txn_vote try_deduplicated(struct shard *s, const struct shard_request *q,
-                                      struct reply *reply)
+ * TXN_VOTE_YES if the id is new and can be remembered. */
+static enum txn_vote check_txn_request_id(struct shard *s, const struct shard_request *q,
+                                          struct reply *reply)
 {
     const size_t start = reply->out->len;
 
     if (dedup_repeat_reply(s, q, reply))
-        return reply->out->at[start] == '-' ? TXN_REFUSED : TXN_KNOWN;
-    if (dedup_has_space(s)) return TXN_YES;
+        return reply->out->at[start] == '-' ? TXN_VOTE_ERROR : TXN_VOTE_DUPLICATE;
+    if (dedup_has_space(s)) return TXN_VOTE_YES;
     reply_error(reply, error_by_code(ERROR_REQUEST_FULL)->text);
-    return TXN_REFUSED;
+    return TXN_VOTE_ERROR;
 }
 
-static bool is_as_expected(struct bytes expects, struct bytes replies)
+static bool are_replies_expected(struct bytes expects, struct bytes replies)
 {
     struct cursor in = cursor_of(expects), rest = cursor_of(replies);
     struct bytes expected, reply = {NULL, 0};
@@ -684,46 +699,47 @@ static bool is_as_expected(struct bytes expects, struct bytes replies)
     return true;
 }
 
-static enum txn_vote try_run(struct shard *s, const struct shard_request *q, struct reply *reply)
+static enum txn_vote run_txn_commands(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply)
 {
-    const enum error_code fenced = lock_fences(s, q);
+    const enum error_code fence_error = lock_check_fences(s, q);
     const size_t start = reply->out->len;
 
-    if (fenced != ERROR_NONE) {
-        shard_reply_error(s, reply, fenced, "fence");
-        return TXN_REFUSED;
+    if (fence_error != ERROR_NONE) {
+        shard_reply_error(s, reply, fence_error, "fence");
+        return TXN_VOTE_ERROR;
     }
-    if (!watches_hold(s, q)) return TXN_CHANGED;
-    if (!evaluation_run_commands(s, q, reply, true)) return TXN_REFUSED;
+    if (!are_watches_unchanged(s, q)) return TXN_VOTE_WATCH_CHANGED;
+    if (!evaluation_run_commands(s, q, reply, true)) return TXN_VOTE_ERROR;
     const struct bytes replies = {reply->out->at + start, reply->out->len - start};
-    if (!is_as_expected(q->expects, replies)) {
-        undo(s, q, reply->out, start, start);
-        return TXN_OTHER;
+    if (!are_replies_expected(q->expected_replies, replies)) {
+        rollback_request(s, q, reply->out, start, start);
+        return TXN_VOTE_REPLY_DIFFERS;
     }
-    if (q->dedup.len > 0) dedup_record(s, q, reply->version, replies);
-    return TXN_YES;
+    if (q->request_id.len > 0) dedup_record_reply(s, q, reply->version, replies);
+    return TXN_VOTE_YES;
 }
 
-enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, struct reply *reply,
-                             struct buf *effects)
+enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct buf *effects)
 {
-    evaluation_begin(s, q->now);
-    enum txn_vote vote = q->dedup.len > 0 ? try_deduplicated(s, q, reply) : TXN_YES;
-    if (vote == TXN_YES) vote = try_run(s, q, reply);
-    if (vote != TXN_YES || !has_effects(s)) return vote;
+    evaluation_begin_entry(s, q->now);
+    enum txn_vote vote = q->request_id.len > 0 ? check_txn_request_id(s, q, reply) : TXN_VOTE_YES;
+    if (vote == TXN_VOTE_YES) vote = run_txn_commands(s, q, reply);
+    if (vote != TXN_VOTE_YES || !has_effects(s)) return vote;
     const struct cursor in = entry_effects_cursor(entry_payload(s), NULL);
     buf_put(effects, in.at, cursor_remaining(&in));
     store_discard_staged_from(s->store, s->next_index);
-    absent_keys_undone(s);
-    entry_end(s);
-    return TXN_YES;
+    absent_keys_on_rollback(s);
+    reset_entry(s);
+    return TXN_VOTE_YES;
 }
 
 /* Returns whether a read with this READ option needs a confirmation of leadership that
  * cannot finish, because this leader is about to be replaced. */
-static bool reads_too_late(const struct shard *s, enum policy_read read)
+static bool is_too_late_to_read(const struct shard *s, enum policy_read read)
 {
-    return (read == READ_LINEARIZABLE || read == READ_LEASE) && !raft_may_read(s->raft);
+    return (read == READ_LINEARIZABLE || read == READ_LEASE) && !raft_may_confirm_reads(s->raft);
 }
 
 /* Returns whether the request has an FCALL while this restarted server has not yet caught
@@ -751,29 +767,30 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
     return false;
 }
 
-enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q)
+enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_request *q)
 {
-    enum shard_refusal refusal = may_serve(s);
-    if (refusal == SHARD_TAKEN) refusal = reshard_refusal(s, q);
-    if (refusal == SHARD_TAKEN) refusal = may_see(s, q);
-    if (refusal == SHARD_TAKEN && UNLIKELY(mirror_is_involved(s, q)))
-        refusal = mirror_may_run(s, q);
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (close_refuses(s, q)) return SHARD_CLOSED;
+    enum shard_refusal refusal = check_can_serve(s);
+    if (refusal == SHARD_ACCEPTED) refusal = reshard_refusal(s, q);
+    if (refusal == SHARD_ACCEPTED) refusal = check_client_position(s, q);
+    if (refusal == SHARD_ACCEPTED && UNLIKELY(mirror_applies_to_request(s, q)))
+        refusal = mirror_check_request(s, q);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (closed_prefix_refuses_request(s, q)) return SHARD_PREFIX_CLOSED;
     if (calls_stale_function(s, q)) return SHARD_BEHIND;
-    if (txn_makes_wait(s, q)) return SHARD_CLAIMED;
-    return fetch_delays_request(s, q) ? SHARD_FETCHING : SHARD_TAKEN;
+    if (txn_delays_request(s, q)) return SHARD_KEYS_LOCKED;
+    return fetch_delays_request(s, q) ? SHARD_FETCHING : SHARD_ACCEPTED;
 }
 
-/* Like evaluation_may_run(), but ignores transaction locks if the simulator has enabled
- * the deliberate bug txn_bugs.overwrite or txn_bugs.look. */
-static enum shard_refusal may_run(struct shard *s, const struct shard_request *q)
+/* Like evaluation_check_can_run(), but ignores transaction locks if the simulator has enabled
+ * the deliberate bug txn_bugs.write_ignores_locks or txn_bugs.watch_ignores_locks. */
+static enum shard_refusal check_can_run(struct shard *s, const struct shard_request *q)
 {
-    const enum shard_refusal refusal = evaluation_may_run(s, q);
+    const enum shard_refusal refusal = evaluation_check_can_run(s, q);
     const struct txn_bugs *bugs = &s->config.txn_bugs;
-    const bool passes = writes(q) ? bugs->overwrite : bugs->look && q->n_watches > 0;
+    const bool ignores_locks = has_write_command(q) ? bugs->write_ignores_locks
+                                                    : bugs->watch_ignores_locks && q->n_watches > 0;
 
-    return refusal == SHARD_CLAIMED && passes ? SHARD_TAKEN : refusal;
+    return refusal == SHARD_KEYS_LOCKED && ignores_locks ? SHARD_ACCEPTED : refusal;
 }
 
 static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
@@ -781,45 +798,47 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
 {
     /* After a process pause, requests arrive before the shard's next tick. Advance the
      * time here, or a lease that expired during the pause would still look valid. */
-    if (q->at.ns > s->now.ns) s->now = q->at;
-    enum shard_refusal refusal = may_run(s, q);
-    if (refusal != SHARD_TAKEN) return refusal;
+    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
+    enum shard_refusal refusal = check_can_run(s, q);
+    if (refusal != SHARD_ACCEPTED) return refusal;
     if (evaluation_must_yield(s, q)) return SHARD_BUSY;
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_run(s, q, reply, condition);
-    if (s->site != NULL && site_lacks(s, q)) return SHARD_BEHIND;
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_run_request(s, q, reply, condition);
+    if (s->site != NULL && site_is_missing_context_version(s, q)) return SHARD_BEHIND;
     bool may_write_now = true;
-    refusal = may_write(s, q);
-    if (refusal != SHARD_TAKEN) {
-        if (writes(q) || shard_sees_deadline(s, q)) return refusal;
-        if (reads_too_late(s, q->read)) return SHARD_BUSY;
+    refusal = check_can_write(s, q);
+    if (refusal != SHARD_ACCEPTED) {
+        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
+        if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* A read can proceed even though writes are refused. */
     }
     if (s->site != NULL && may_write_now && UNLIKELY(shard_is_corrupt(s)))
         corruption_remove_site_keys(s, q);
-    if (q->dedup.len > 0 && writes(q)) return run_deduplicated(s, q, reply, condition);
-    if (lock_parks(s, q)) return SHARD_PARKED;
-    if (may_share(s, q)) {
-        run_shared(s, q, reply, condition, may_write_now);
-        refusal = s->refused;
-        s->refused = SHARD_TAKEN;
+    if (q->request_id.len > 0 && has_write_command(q))
+        return run_deduplicated(s, q, reply, condition);
+    if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
+    if (can_share_entry(s, q)) {
+        run_in_shared_entry(s, q, reply, condition, may_write_now);
+        refusal = s->refusal;
+        s->refusal = SHARD_ACCEPTED;
         return refusal;
     }
-    evaluation_begin(s, q->now);
+    evaluation_begin_entry(s, q->now);
     /* A large write may overwrite the request's receive buffer to build its log entry
      * there. Forbid that for a script, which may have to be evaluated again from the same
      * buffer. */
-    s->lent = q->lent != NULL && reaches_keys(q) ? NULL : q->lent;
-    s->lent_at = q->lent_at;
-    const bool hold = evaluation_run(s, q, reply, may_write_now);
-    s->lent = NULL;
-    if (s->refused != SHARD_TAKEN) return s->refused;
-    evaluation_end(s, q->read, condition);
-    if (!hold) condition_watches(s, q, condition);
-    return SHARD_TAKEN;
+    s->borrowed_block = q->borrowed_block != NULL && may_use_undeclared_keys(q) ? NULL
+                                                                                : q->borrowed_block;
+    s->borrowed_offset = q->borrowed_offset;
+    const bool has_run = evaluation_run_checked(s, q, reply, may_write_now);
+    s->borrowed_block = NULL;
+    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    evaluation_end_entry(s, q->read, condition);
+    if (!has_run) set_watch_condition(s, q, condition);
+    return SHARD_ACCEPTED;
 }
 
-enum shard_refusal shard_run(struct shard *s, const struct shard_request *q, struct reply *reply,
-                             struct shard_reply_condition *condition)
+enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct shard_reply_condition *condition)
 {
     enum shard_refusal refusal;
     uint32_t attempts = 0;
@@ -827,107 +846,111 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q, str
     /* The first attempt to replace a key may be what discovers that the key is corrupt. */
     do {
         refusal = run_request(s, q, reply, condition);
-    } while (UNLIKELY(refusal == SHARD_CORRUPT) && attempts++ == 0 && q->lent == NULL &&
-             corruption_is_replaced_by(q));
+    } while (UNLIKELY(refusal == SHARD_CORRUPT) && attempts++ == 0 && q->borrowed_block == NULL &&
+             corruption_is_blind_write(q));
     /* The request waits while the controller looks for a healthy replica. */
     if (UNLIKELY(refusal == SHARD_CORRUPT) && shard_service(s) != SERVICE_LAST_RESORT)
         return SHARD_BUSY;
     return refusal;
 }
 
-enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *q)
+enum shard_refusal shard_check_can_run(struct shard *s, const struct shard_request *q)
 {
-    return may_run(s, q);
+    return check_can_run(s, q);
 }
 
-const struct view *shard_view(struct shard *s, struct wall_time now)
+const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now)
 {
-    if (!s->open || s->site != NULL) evaluation_begin(s, now);
+    if (!s->is_entry_open || s->site != NULL) evaluation_begin_entry(s, now);
     return &s->view;
 }
 
-void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
+void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx)
 {
-    s->awaits = staged;
-    s->awaits_ctx = ctx;
+    s->on_staged = staged;
+    s->on_staged_ctx = ctx;
 }
 
 /* Refuses WATCH if a watched key has expired and the key's removal cannot be logged now.
  * Without a logged removal, a new leader whose clock is behind ours would return the
  * expired value again, and EXEC would not notice a change. */
-static enum shard_refusal watched_may_end(struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_watched_keys_expiry(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)
-        if (evaluation_is_past(s, q->watches[i].key, q->now)) return shard_may_write(s, q);
-    return SHARD_TAKEN;
+        if (evaluation_is_key_expired(s, q->watches[i].key, q->now))
+            return shard_check_can_write(s, q);
+    return SHARD_ACCEPTED;
 }
 
 enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
                                struct log_index *changes, struct shard_reply_condition *condition)
 {
-    const enum shard_refusal refusal = may_run(s, q);
-    if (refusal != SHARD_TAKEN) return refusal;
+    const enum shard_refusal refusal = check_can_run(s, q);
+    if (refusal != SHARD_ACCEPTED) return refusal;
     if (s->acceptor != NULL) return acceptor_watch(s, q, changes, condition);
-    if (reads_too_late(s, READ_LINEARIZABLE)) return SHARD_BUSY;
-    const enum shard_refusal ends = watched_may_end(s, q);
-    if (ends != SHARD_TAKEN) return ends;
-    evaluation_begin(s, q->now);
-    for (uint32_t i = 0; s->site == NULL && !s->limit.mirror && i < q->n_watches; i++)
+    if (is_too_late_to_read(s, READ_LINEARIZABLE)) return SHARD_BUSY;
+    const enum shard_refusal expiry_refusal = check_watched_keys_expiry(s, q);
+    if (expiry_refusal != SHARD_ACCEPTED) return expiry_refusal;
+    evaluation_begin_entry(s, q->now);
+    for (uint32_t i = 0; s->site == NULL && !s->evict_options.is_mirror && i < q->n_watches; i++)
         (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
-    const bool lost = watches_lost(s, q);
+    const bool lost = is_watch_position_lost(s, q);
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
-                          : evaluation_change(s, q->watches[i].key, q->now);
-    const bool waits = corruption_makes_wait(s);
-    evaluation_end(s, READ_LINEARIZABLE, condition);
-    condition_watches(s, q, condition);
-    return waits ? SHARD_BUSY : SHARD_TAKEN;
+                          : evaluation_key_change_index(s, q->watches[i].key, q->now);
+    const bool waits = corruption_delays_request(s);
+    evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+    set_watch_condition(s, q, condition);
+    return waits ? SHARD_BUSY : SHARD_ACCEPTED;
 }
 
-uint64_t shard_unchanged(const struct shard *s, struct log_index *change)
+uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change)
 {
-    const struct log_index last = change->v != 0 ? *change : s->cleared;
+    const struct log_index last = change->v != 0 ? *change : s->last_delete_index;
 
-    if (change->v == 0) change->v = SHARD_CHANGE_ABSENT | s->cleared.v;
+    if (change->v == 0) change->v = SHARD_CHANGE_ABSENT | s->last_delete_index.v;
     for (int i = 0; i < 2; i++)
-        if (last.v <= s->moments[i].applied.v) return s->now.ns - s->moments[i].at.ns;
+        if (last.v <= s->unchanged_samples[i].applied.v)
+            return s->now.ns - s->unchanged_samples[i].at.ns;
     return 0;
 }
 
-void evaluation_mark(struct shard *s, struct log_index applied)
+void evaluation_sample_applied(struct shard *s, struct log_index applied)
 {
-    if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * NS_PER_MS) return;
-    s->moments[0] = s->moments[1];
-    s->moments[1] = (struct shard_moment){s->now, applied};
+    if (s->leader_term.v == 0 ||
+        s->now.ns < s->unchanged_samples[1].at.ns + UNCHANGED_MS * NS_PER_MS)
+        return;
+    s->unchanged_samples[0] = s->unchanged_samples[1];
+    s->unchanged_samples[1] = (struct unchanged_sample){s->now, applied};
 }
 
 enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
                                          struct shard_reply_condition *condition)
 {
-    const enum shard_refusal refusal = may_serve(s);
-    if (refusal != SHARD_TAKEN) return refusal;
+    const enum shard_refusal refusal = check_can_serve(s);
+    if (refusal != SHARD_ACCEPTED) return refusal;
     static const struct shard_request none = {.n_commands = 0};
-    const enum shard_refusal writing = may_write(s, &none);
-    if (writing != SHARD_TAKEN) return writing;
+    const enum shard_refusal write_refusal = check_can_write(s, &none);
+    if (write_refusal != SHARD_ACCEPTED) return write_refusal;
 
-    evaluation_begin(s, s->wall);
-    if (s->site != NULL) site_stays_here(s);
+    evaluation_begin_entry(s, s->wall);
+    if (s->site != NULL) site_mark_entry_local(s);
     struct cursor in = cursor_of(effects);
     struct effect e;
-    enum effect_result got;
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
+    enum effect_result result;
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK)
         s->view.emit(s, &e);
-    check(got == EFFECT_END);
-    evaluation_end(s, READ_LINEARIZABLE, condition);
-    return SHARD_TAKEN;
+    check(result == EFFECT_END);
+    evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+    return SHARD_ACCEPTED;
 }
 
-enum shard_condition_state shard_reply_condition(const struct shard *s,
-                                                 const struct shard_reply_condition *condition)
+enum shard_condition_state shard_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
     if (condition->term.v == 0) return CONDITION_MET;
-    if (condition->agreed) return acceptor_condition(s, condition);
-    if (s->lead_term.v != condition->term.v) return CONDITION_LOST;
+    if (condition->is_paxos) return acceptor_check_reply_condition(s, condition);
+    if (s->leader_term.v != condition->term.v) return CONDITION_LOST;
     if (condition->index.v > s->acked.v || condition->round > s->confirmed_round)
         return CONDITION_PENDING;
     return CONDITION_MET;

@@ -6,11 +6,11 @@
 
 struct shard_reply_condition shard_feed_barrier(struct shard *s, struct instant now)
 {
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     return (struct shard_reply_condition){
-        .term = s->lead_term,
-        .index = raft_last(s->raft),
-        .round = raft_read(s->raft, RAFT_READ_ROUND, now),
+        .term = s->leader_term,
+        .index = raft_last_index(s->raft),
+        .round = raft_request_read(s->raft, RAFT_READ_ROUND, now),
     };
 }
 
@@ -18,25 +18,25 @@ struct shard_reply_condition shard_feed_barrier(struct shard *s, struct instant 
 enum shard_condition_state shard_feed_barrier_state(const struct shard *s,
                                                     const struct shard_reply_condition *barrier)
 {
-    const enum shard_condition_state state = shard_reply_condition(s, barrier);
+    const enum shard_condition_state state = shard_check_reply_condition(s, barrier);
 
     return state == CONDITION_MET && s->applied.v < barrier->index.v ? CONDITION_PENDING : state;
 }
 
-void shard_feed_retain(struct shard *s, struct log_index floor)
+void shard_feed_retain_log(struct shard *s, struct log_index floor)
 {
     s->feed_floor = floor;
 }
 
 bool shard_may_lose_commits(const struct shard *s)
 {
-    return s->unsynced;
+    return s->may_lose_commits;
 }
 
 struct log_index shard_log_start(const struct shard *s, const struct wal *wal)
 {
     const struct log_index on_disk = wal_first_index(wal, s->config.group);
-    uint64_t low = raft_base(s->raft).v + 1, high = raft_last(s->raft).v + 1;
+    uint64_t low = raft_base_index(s->raft).v + 1, high = raft_last_index(s->raft).v + 1;
     struct raft_entry entry;
 
     /* The entries in memory are a suffix of the log, so a binary search finds the first. */
@@ -51,7 +51,7 @@ struct log_index shard_log_start(const struct shard *s, const struct wal *wal)
     return (struct log_index){low - 1};
 }
 
-void shard_set_log_keep(struct shard *s, uint64_t bytes)
+void shard_set_log_keep_bytes(struct shard *s, uint64_t bytes)
 {
     s->config.log_keep_bytes = bytes;
 }

@@ -40,15 +40,15 @@ uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
 bool fetch_delays_request(struct shard *s, const struct shard_request *q)
 {
     store_release_records(s->store);
-    if (q->fetch == NULL || !store_has_keys_on_disk(s->store)) return false;
-    *q->fetch = shard_fetch_keys(s, q);
-    return *q->fetch != 0;
+    if (q->fetch_tag == NULL || !store_has_keys_on_disk(s->store)) return false;
+    *q->fetch_tag = shard_fetch_keys(s, q);
+    return *q->fetch_tag != 0;
 }
 
 void fetch_begin_pages(struct shard *s, const struct shard_request *q)
 {
-    store_allow_page_fetch(s->store, q->fetch != NULL && q->n_commands == 1 && !q->exec &&
-                                         !q->claims && !command_is_script(q->commands[0]));
+    store_allow_page_fetch(s->store, q->fetch_tag != NULL && q->n_commands == 1 && !q->is_exec &&
+                                         !q->is_cross_shard && !command_is_script(q->commands[0]));
 }
 
 bool fetch_end_pages(struct shard *s, const struct shard_request *q)
@@ -56,7 +56,7 @@ bool fetch_end_pages(struct shard *s, const struct shard_request *q)
     const uint64_t tag = store_take_page_fetch(s->store);
 
     store_allow_page_fetch(s->store, false);
-    if (tag != 0) *q->fetch = tag;
+    if (tag != 0) *q->fetch_tag = tag;
     return tag != 0;
 }
 
@@ -64,7 +64,8 @@ bool fetch_end_pages(struct shard *s, const struct shard_request *q)
 
 bool fetch_delays_entries(const struct shard *s)
 {
-    return UNLIKELY(s->fetch != 0) && store_fetch_is_running(s->config.shared, s->fetch);
+    return UNLIKELY(s->apply_fetch_tag != 0) &&
+           store_fetch_is_running(s->config.shared, s->apply_fetch_tag);
 }
 
 /* Starts the fetches for an entry, and returns the last tag or 0. Decrements *left for each
@@ -84,11 +85,11 @@ static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *lef
 
 /* Makes the replica wait for the fetch `tag`. Returns false if there is none, or if the same
  * entry has waited too often. */
-static bool await(struct shard *s, uint64_t tag)
+static bool wait_for_fetch(struct shard *s, uint64_t tag)
 {
     const bool waits = tag != 0 && s->fetch_rounds < FETCH_ROUNDS_MAX;
 
-    s->fetch = waits ? tag : 0;
+    s->apply_fetch_tag = waits ? tag : 0;
     s->fetch_rounds = waits ? s->fetch_rounds + 1 : 0;
     return waits;
 }
@@ -101,21 +102,21 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     uint64_t tag = 0;
 
     /* A leader's own entries are staged, so applying them reads nothing. */
-    if (s->lead_term.v != 0 || shard_is_site(s) || s->applied.v >= commit.v ||
-        shard_is_applying(s) || shard_is_halted(s) || s->install.active)
+    if (s->leader_term.v != 0 || shard_is_leaderless(s) || s->applied.v >= commit.v ||
+        shard_has_partial_entry(s) || shard_is_halted(s) || s->install.active)
         return commit;
     if (fetch_delays_entries(s)) return s->applied;
-    if (s->fetch == 0 && !store_recently_read_engine(s->store)) return commit;
+    if (s->apply_fetch_tag == 0 && !store_recently_read_engine(s->store)) return commit;
     for (struct log_index i = {s->applied.v + 1};
          left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
-        const uint64_t its = e.kind == RAFT_COMMAND && !received_is_staged(s, &e)
-                                 ? fetch_entry(s, e.payload, &left)
-                                 : 0;
-        if (tag == 0) tag = its;
+        const uint64_t entry_tag = e.kind == RAFT_COMMAND && !uncommitted_take_if_staged(s, &e)
+                                       ? fetch_entry(s, e.payload, &left)
+                                       : 0;
+        if (tag == 0) tag = entry_tag;
         if (tag == 0) limit = i;
     }
     if (limit.v > s->applied.v) s->fetch_rounds = 0;
-    if (!await(s, tag) && limit.v == s->applied.v) limit.v++;
+    if (!wait_for_fetch(s, tag) && limit.v == s->applied.v) limit.v++;
     return limit;
 }
 
@@ -124,5 +125,5 @@ bool fetch_delays_remote_entry(struct shard *s, struct bytes payload)
     uint32_t left = ROUND_RECORDS_MAX;
 
     store_release_records(s->store);
-    return store_has_keys_on_disk(s->store) && await(s, fetch_entry(s, payload, &left));
+    return store_has_keys_on_disk(s->store) && wait_for_fetch(s, fetch_entry(s, payload, &left));
 }

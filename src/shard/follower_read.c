@@ -7,60 +7,60 @@
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
-bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
+bool shard_read_locally(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    if (UNLIKELY(s->withholds)) return false;
+    if (UNLIKELY(s->is_withheld)) return false;
     if (UNLIKELY(shard_is_halted(s))) return false;
-    if (shard_is_applying(s) && !s->config.bug_partial_read) return false;
-    if (reshard_refusal(s, q) != SHARD_TAKEN) return false;
-    if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
-    if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
+    if (shard_has_partial_entry(s) && !s->config.bug_partial_read) return false;
+    if (reshard_refusal(s, q) != SHARD_ACCEPTED) return false;
+    if (closed_prefix_refuses_request(s, q) || evaluation_must_yield(s, q)) return false;
+    if (!s->config.txn_bugs.follower_ignores_locks && txn_delays_request(s, q)) return false;
     if (fetch_delays_request(s, q)) return false;
-    evaluation_begin(s, q->now);
+    evaluation_begin_entry(s, q->now);
     (void)evaluation_run_commands(s, q, reply, false);
     check(s->entry.len == 0);
-    return s->refused == SHARD_TAKEN;
+    return s->refusal == SHARD_ACCEPTED;
 }
 
-uint64_t shard_read_round(struct shard *s, struct instant now)
+uint64_t shard_request_read_index(struct shard *s, struct instant now)
 {
-    return raft_read(s->raft, RAFT_READ_ROUND, now);
+    return raft_request_read(s->raft, RAFT_READ_ROUND, now);
 }
 
-enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
+enum shard_condition_state shard_check_read_index(const struct shard *s, uint64_t round)
 {
     /* Use the leader's first reply that covers this ReadIndex round. Later replies carry
      * higher commit indexes, so the read would wait longer. */
-    for (uint32_t i = 0; i < s->n_rounds; i++) {
-        if (s->rounds[i].round < round) continue;
-        if (s->rounds[i].index.v == 0) return CONDITION_LOST;
-        return s->rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
+    for (uint32_t i = 0; i < s->n_read_rounds; i++) {
+        if (s->read_rounds[i].round < round) continue;
+        if (s->read_rounds[i].index.v == 0) return CONDITION_LOST;
+        return s->read_rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
     }
     return CONDITION_PENDING;
 }
 
-struct log_index shard_applied(const struct shard *s)
+struct log_index shard_applied_index(const struct shard *s)
 {
     return s->applied;
 }
 
-bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns)
+bool shard_is_within_lag(const struct shard *s, struct instant now, uint64_t lag_max_ns)
 {
     const struct raft_settings *clock = &s->config.raft;
     /* This server's clock may run slow by as much as the drift that leader leases allow.
      * Add that margin to the measured lag. */
-    const uint64_t slow_ns = clock->drift_ns == 0
+    const uint64_t slow_ns = clock->clock_drift_ns == 0
                                  ? 0
-                                 : lag_max_ns / (clock->election_ns / clock->drift_ns);
+                                 : lag_max_ns / (clock->election_ns / clock->clock_drift_ns);
     struct raft_info info;
     raft_info(s->raft, &info);
-    return info.fresh_ns != 0 && now.ns + slow_ns <= info.fresh_ns + lag_max_ns;
+    return info.current_as_of_ns != 0 && now.ns + slow_ns <= info.current_as_of_ns + lag_max_ns;
 }
 
-bool shard_regained(const struct shard *s)
+bool shard_has_reapplied_log(const struct shard *s)
 {
     struct raft_info info;
 
     raft_info(s->raft, &info);
-    return info.regained;
+    return info.has_reapplied_log;
 }

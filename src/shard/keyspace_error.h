@@ -24,8 +24,9 @@ static inline struct error_keyspace keyspace_error_names(const struct meta_keysp
 }
 
 /* Works like error_format() for the keyspace `k`, which may be NULL. */
-static inline const char *keyspace_error(enum error_code o, const char *command,
-                                         const struct meta_keyspace *k, char out[ERROR_FORMAT_MAX])
+static inline const char *keyspace_error_format(enum error_code error, const char *command,
+                                                const struct meta_keyspace *k,
+                                                char out[ERROR_FORMAT_MAX])
 {
-    return error_format(o, command, keyspace_error_names(k), out);
+    return error_format(error, command, keyspace_error_names(k), out);
 }

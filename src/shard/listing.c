@@ -16,13 +16,14 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
 {
     const struct meta *m = s->config.meta;
 
-    if (s->acceptor != NULL && (!pattern->has_slot || pattern->slot != s->acceptor->bucket))
+    if (s->acceptor != NULL && (!pattern->has_slot || pattern->slot != s->acceptor->slot))
         return true;
     if (m == NULL || s->config.bug_lists_part) return false;
     const uint8_t database = meta_group_database(m, s->config.group);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_shard *shard;
-        for (uint32_t i = 0; (shard = meta_shard_of(m, m->keyspaces[k]->id, i)) != NULL; i++)
+        for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->keyspaces[k]->id, i)) != NULL;
+             i++)
             if (shard->group.v != s->config.group.v &&
                 key_pattern_may_match(pattern, m, database, shard))
                 return true;
@@ -31,23 +32,23 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
 }
 
 /* Returns whether a script that lists keys must be evaluated again later. If so, sets
- * s->refused to the reason. */
-static bool must_wait(struct shard *s)
+ * s->refusal to the reason. */
+static bool must_delay_listing(struct shard *s)
 {
     /* A MODE paxos read asks the other replicas only about the keys that it has found,
      * and this replica may lack other keys. The owner of the hash slot has all keys, so
      * the request is run again as a write, which first makes this server the owner. */
-    if (s->acceptor != NULL && s->acceptor->looking) {
+    if (s->acceptor != NULL && s->acceptor->is_recording_lookups) {
         s->acceptor->needs_owner = true;
-        s->refused = SHARD_BUSY;
-    } else if (!s->config.bug_lists_locked && txn_meets_any_write(s)) {
-        s->refused = SHARD_CLAIMED;
+        s->refusal = SHARD_BUSY;
+    } else if (!s->config.bug_lists_locked && txn_delays_all_keys_access(s)) {
+        s->refusal = SHARD_KEYS_LOCKED;
     }
-    return s->refused != SHARD_TAKEN;
+    return s->refusal != SHARD_ACCEPTED;
 }
 
-enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_position *begin,
-                              struct key_position *end)
+enum error_code listing_check_allowed(void *ctx, const struct bytes *glob,
+                                      struct key_position *begin, struct key_position *end)
 {
     struct shard *s = ctx;
     struct key_pattern pattern;
@@ -55,11 +56,11 @@ enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_po
     key_pattern_parse(&pattern, glob != NULL ? *glob : BYTES_OF("*"));
     begin->v = pattern.has_slot ? (uint64_t)pattern.slot << SLOT_SHIFT : 0;
     end->v = (uint64_t)(pattern.has_slot ? pattern.slot + 1u : SLOTS) << SLOT_SHIFT;
-    if (glob == NULL && s->acceptor == NULL && s->request->claims) return ERROR_NONE;
+    if (glob == NULL && s->acceptor == NULL && s->request->is_cross_shard) return ERROR_NONE;
     if ((glob != NULL || s->acceptor != NULL) && may_match_elsewhere(s, &pattern))
         return s->acceptor != NULL ? ERROR_LUA_LIST_SLOT : ERROR_LUA_LIST_APART;
-    if (s->request->claims) return ERROR_LUA_KEY_TXN;
-    if (close_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
+    if (s->request->is_cross_shard) return ERROR_LUA_KEY_TXN;
+    if (closed_prefix_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
         return ERROR_CLOSED;
-    return must_wait(s) ? ERROR_CLAIMED : ERROR_NONE;
+    return must_delay_listing(s) ? ERROR_CLAIMED : ERROR_NONE;
 }

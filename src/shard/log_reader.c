@@ -21,7 +21,7 @@ static struct bytes effects_of(const struct raft_entry *entry)
     return entry->kind == RAFT_COMMAND ? entry->payload : BYTES_OF("");
 }
 
-static struct bytes first_loaded(const struct log_reader *r)
+static struct bytes first_loaded_payload(const struct log_reader *r)
 {
     struct cursor in = {r->loaded.at + r->loaded_at, r->loaded.at + r->loaded.len};
     struct bytes payload;
@@ -35,7 +35,7 @@ bool log_reader_peek(struct log_reader *r, const struct raft *raft, struct bytes
     struct raft_entry entry;
 
     if (r->loaded.len > 0) {
-        *payload = first_loaded(r);
+        *payload = first_loaded_payload(r);
         return true;
     }
     if (raft_entry_at(raft, r->next, &entry)) {
@@ -50,7 +50,7 @@ void log_reader_advance(struct log_reader *r)
 {
     r->next.v++;
     if (r->loaded.len == 0) return;
-    const struct bytes payload = first_loaded(r);
+    const struct bytes payload = first_loaded_payload(r);
     r->loaded_at = (size_t)(payload.at - r->loaded.at) + payload.len;
     if (r->loaded_at == r->loaded.len) log_reader_free(r);
 }
@@ -63,7 +63,7 @@ bool log_reader_wants_load(struct log_reader *r)
 }
 
 /* The result may belong to a read that an earlier reader of the same log has started. */
-void log_reader_loaded(struct log_reader *r, const struct wal_read_result *done)
+void log_reader_on_loaded(struct log_reader *r, const struct wal_read_result *done)
 {
     struct raft_entry entry;
 
@@ -71,7 +71,7 @@ void log_reader_loaded(struct log_reader *r, const struct wal_read_result *done)
     r->load = done->failed ? LOAD_FAILED : LOAD_NONE;
     for (uint32_t i = 0; !done->failed && i < done->n_records; i++) {
         if (done->records[i].index.v != r->next.v + i) return;
-        if (!shard_entry(&done->records[i], &entry)) {
+        if (!shard_decode_wal_entry(&done->records[i], &entry)) {
             r->load = LOAD_FAILED;
             return;
         }

@@ -5,9 +5,10 @@
  *          ...
  *          log_reader_advance(&r);
  *      }
- *      if (log_reader_wants_load(&r)) wal_read(...);      then log_reader_loaded()
+ *      if (log_reader_wants_load(&r)) wal_read(...);      then log_reader_on_loaded()
  *
- * The reader's owner must keep the log from being truncated beyond `next` (log_floor()). */
+ * The reader's owner must keep the log from being truncated beyond `next`
+ * (shard_log_truncation_limit()). */
 #pragma once
 
 #include "replication/raft/raft.h"
@@ -36,4 +37,4 @@ void log_reader_advance(struct log_reader *r);
  * wal_read(). */
 bool log_reader_wants_load(struct log_reader *r);
 /* Takes the result of that read. If the entries are gone, r->load becomes LOAD_FAILED. */
-void log_reader_loaded(struct log_reader *r, const struct wal_read_result *done);
+void log_reader_on_loaded(struct log_reader *r, const struct wal_read_result *done);

@@ -7,7 +7,7 @@
 struct shard_memory_use shard_memory_use(const struct shard *s)
 {
     struct shard_memory_use use = {
-        .uncommitted_bytes = s->lead_term.v != 0 ? raft_uncommitted_bytes(s->raft) : 0,
+        .uncommitted_bytes = s->leader_term.v != 0 ? raft_uncommitted_bytes(s->raft) : 0,
     };
 
     /* A replica writes no checkpoint while it receives a snapshot. Writers must not wait
@@ -16,11 +16,12 @@ struct shard_memory_use shard_memory_use(const struct shard *s)
     use.memtable_bytes = store_memtable_bytes(s->store);
     use.checkpoint_bytes = store_checkpoint_bytes(s->store);
     if (s->job != NULL)
-        use.log_bytes = s->logged + (store_has_frozen_memtable(s->store) ? s->logged_frozen : 0);
+        use.log_bytes = s->logged_bytes +
+                        (store_has_frozen_memtable(s->store) ? s->logged_frozen_bytes : 0);
     return use;
 }
 
-bool shard_hasten_checkpoint(struct shard *s)
+bool shard_request_early_checkpoint(struct shard *s)
 {
     if (s->want_checkpoint || store_has_frozen_memtable(s->store)) return false;
     s->want_checkpoint = true;
@@ -30,9 +31,9 @@ bool shard_hasten_checkpoint(struct shard *s)
 void shard_free_buffers(struct shard *s)
 {
     /* A MODE multi entry stays in the buffer while it is applied in several steps. */
-    if (s->site != NULL && site_is_applying(s)) return;
-    if (!s->open) buf_free(&s->entry);
-    raft_free_buffers(s->raft);
+    if (s->site != NULL && site_has_partial_entry(s)) return;
+    if (!s->is_entry_open) buf_free(&s->entry);
+    raft_free_spare_buffers(s->raft);
     store_free_buffers(s->store);
 }
 
@@ -41,9 +42,9 @@ bool shard_pause_followers(struct shard *s, raft_pause_fn *pause_of, void *ctx)
     return raft_pause_followers(s->raft, pause_of, ctx);
 }
 
-bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx)
+bool shard_can_resume_followers(const struct shard *s, raft_pause_fn *pause_of, void *ctx)
 {
-    return raft_may_resume(s->raft, pause_of, ctx);
+    return raft_may_resume_follower(s->raft, pause_of, ctx);
 }
 
 uint64_t shard_send_space(const struct shard *s, struct server_id to)

@@ -19,10 +19,10 @@ struct shard_memory_use {
 struct shard_memory_use shard_memory_use(const struct shard *s);
 /* Requests a checkpoint unless one is running or requested. Returns true if the replica
  * has new work. */
-bool shard_hasten_checkpoint(struct shard *s);
+bool shard_request_early_checkpoint(struct shard *s);
 /* Frees the buffers that the replica keeps only for reuse. The last shard_out becomes
  * invalid. */
 void shard_free_buffers(struct shard *s);
-/* These two functions call raft_pause_followers() and raft_may_resume(). */
+/* These two functions call raft_pause_followers() and raft_may_resume_follower(). */
 bool shard_pause_followers(struct shard *s, raft_pause_fn *pause_of, void *ctx);
-bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx);
+bool shard_can_resume_followers(const struct shard *s, raft_pause_fn *pause_of, void *ctx);

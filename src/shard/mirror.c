@@ -9,7 +9,7 @@ enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
 
 static const uint8_t record_key[] = {SYSTEM_MIRROR};
 
-static struct effect put_effect(struct bytes key, struct bytes value, bool exists)
+static struct effect make_put_effect(struct bytes key, struct bytes value, bool exists)
 {
     return (struct effect){.kind = EFFECT_PUT,
                            .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
@@ -20,24 +20,24 @@ static struct effect put_effect(struct bytes key, struct bytes value, bool exist
 
 /* ---- the write record ---- */
 
-static enum write_record record_find(struct shard *s, struct item *item)
+static enum write_record find_write_record(struct shard *s, struct item *item)
 {
     if (!store_find_system_item(s->store, (struct bytes){record_key, 1}, item))
         return RECORD_ABSENT;
     return bytes_equal(item->value, BYTES_OF("\1")) ? RECORD_WRITTEN : RECORD_UNWRITTEN;
 }
 
-static struct effect record_effect(bool written, bool exists)
+static struct effect make_write_record_effect(bool written, bool exists)
 {
-    return put_effect((struct bytes){record_key, 1}, written ? BYTES_OF("\1") : BYTES_OF("\0"),
-                      exists);
+    return make_put_effect((struct bytes){record_key, 1}, written ? BYTES_OF("\1") : BYTES_OF("\0"),
+                           exists);
 }
 
 /* Logs the write record in an entry of its own. As part of a cross-shard transaction, two
  * prepared transactions could both create the record. */
-static enum shard_refusal record_create(struct shard *s)
+static enum shard_refusal create_write_record(struct shard *s)
 {
-    const struct effect e = record_effect(false, false);
+    const struct effect e = make_write_record_effect(false, false);
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
@@ -50,7 +50,8 @@ static enum shard_refusal record_create(struct shard *s)
 
 /* Returns whether the shard has no write record, or a committed record of a client's write.
  * An uncommitted record may still be undone. */
-static bool is_final(const struct shard *s, enum write_record record, const struct item *item)
+static bool is_write_record_final(const struct shard *s, enum write_record record,
+                                  const struct item *item)
 {
     return record == RECORD_ABSENT ||
            (record == RECORD_WRITTEN && item->changed_at_index.v <= s->applied.v);
@@ -60,9 +61,9 @@ bool mirror_tracks_writes(struct shard *s)
 {
     struct item item;
 
-    if (!s->ready || s->site != NULL || s->acceptor != NULL) return false;
-    const enum write_record record = record_find(s, &item);
-    if (is_final(s, record, &item)) s->untracked_term = s->lead_term;
+    if (!s->is_ready || s->site != NULL || s->acceptor != NULL) return false;
+    const enum write_record record = find_write_record(s, &item);
+    if (is_write_record_final(s, record, &item)) s->untracked_term = s->leader_term;
     return record == RECORD_UNWRITTEN;
 }
 
@@ -71,11 +72,12 @@ bool mirror_awaits_commit(struct shard *s)
     struct item item;
 
     if (s->site != NULL || s->acceptor != NULL || s->config.mirror_bugs.acks_early) return false;
-    if (s->limit.mirror) return true;
-    return s->untracked_term.v != s->lead_term.v && !is_final(s, record_find(s, &item), &item);
+    if (s->evict_options.is_mirror) return true;
+    return s->untracked_term.v != s->leader_term.v &&
+           !is_write_record_final(s, find_write_record(s, &item), &item);
 }
 
-static bool has_write(const struct shard_request *q, bool counts_scripts)
+static bool has_write_command(const struct shard_request *q, bool counts_scripts)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if ((q->commands[i]->flags & CF_WRITE) != 0 &&
@@ -84,18 +86,18 @@ static bool has_write(const struct shard_request *q, bool counts_scripts)
     return false;
 }
 
-void mirror_note_effects(struct shard *s, const struct shard_request *q)
+void mirror_record_client_write(struct shard *s, const struct shard_request *q)
 {
-    if (q->imports || !has_write(q, true) || !mirror_tracks_writes(s)) return;
-    const struct effect e = record_effect(true, true);
-    if (!s->config.mirror_bugs.untracked) shard_emit(s, &e);
+    if (q->is_import || !has_write_command(q, true) || !mirror_tracks_writes(s)) return;
+    const struct effect e = make_write_record_effect(true, true);
+    if (!s->config.mirror_bugs.untracked) shard_emit_effect(s, &e);
 }
 
 bool mirror_has_write_record(struct shard *s)
 {
     struct item item;
 
-    return record_find(s, &item) != RECORD_ABSENT;
+    return find_write_record(s, &item) != RECORD_ABSENT;
 }
 
 /* No import has written to a shard without a write record, so any key in that shard is a
@@ -103,16 +105,16 @@ bool mirror_has_write_record(struct shard *s)
 bool mirror_was_written(struct shard *s)
 {
     struct item item;
-    const enum write_record record = record_find(s, &item);
+    const enum write_record record = find_write_record(s, &item);
 
     return record == RECORD_WRITTEN || (record == RECORD_ABSENT && store_key_count(s->store) > 0);
 }
 
 void mirror_set_write_record(struct shard *s, bool is_written)
 {
-    const struct effect e = record_effect(is_written, mirror_has_write_record(s));
+    const struct effect e = make_write_record_effect(is_written, mirror_has_write_record(s));
 
-    shard_emit(s, &e);
+    shard_emit_effect(s, &e);
     s->untracked_term.v = 0;
 }
 
@@ -128,75 +130,77 @@ static bool has_old_metadata(const struct shard *s)
     return record != NULL && info.config.version > record->version;
 }
 
-enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q)
+enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q)
 {
     struct item item;
 
-    if (s->site != NULL || s->acceptor != NULL || !has_write(q, true)) return SHARD_TAKEN;
+    if (s->site != NULL || s->acceptor != NULL || !has_write_command(q, true))
+        return SHARD_ACCEPTED;
     if (has_old_metadata(s)) return SHARD_BEHIND;
-    if (q->imports && s->limit.mirror && record_find(s, &item) == RECORD_ABSENT)
-        return record_create(s);
-    return SHARD_TAKEN;
+    if (q->is_import && s->evict_options.is_mirror && find_write_record(s, &item) == RECORD_ABSENT)
+        return create_write_record(s);
+    return SHARD_ACCEPTED;
 }
 
 enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_request *q)
 {
     const struct mirror_bugs *bugs = &s->config.mirror_bugs;
 
-    if (q->imports == s->limit.mirror || !has_write(q, q->imports)) return ERROR_NONE;
-    if (q->imports) return bugs->unfenced ? ERROR_NONE : ERROR_NOT_MIRROR;
+    if (q->is_import == s->evict_options.is_mirror || !has_write_command(q, q->is_import))
+        return ERROR_NONE;
+    if (q->is_import) return bugs->unfenced ? ERROR_NONE : ERROR_NOT_MIRROR;
     return ERROR_MIRROR;
 }
 
 /* ---- commands ---- */
 
 /* Executes MIRROR POSITION name, or MIRROR ADVANCE name old new. */
-static void run_position(struct shard *s, const struct command_call *call)
+static void run_position_command(struct shard *s, const struct command_call *call)
 {
     const struct bytes name = call->args[2];
     const bool advances = call->command->id == COMMAND_MIRROR_ADVANCE;
-    uint8_t room[SYSTEM_KEY_MAX] = {SYSTEM_MIRROR};
+    uint8_t scratch[SYSTEM_KEY_MAX] = {SYSTEM_MIRROR};
     struct item item;
 
-    if (name.len == 0 || name.len >= sizeof room ||
-        (advances && call->args[4].len >= sizeof room)) {
+    if (name.len == 0 || name.len >= sizeof scratch ||
+        (advances && call->args[4].len >= sizeof scratch)) {
         shard_reply_error(s, call->reply, ERROR_POSITION_SIZE, NULL);
         return;
     }
-    memcpy(room + 1, name.at, name.len);
-    const struct bytes key = {room, 1 + name.len};
+    memcpy(scratch + 1, name.at, name.len);
+    const struct bytes key = {scratch, 1 + name.len};
     const bool found = store_find_system_item(s->store, key, &item);
     const struct bytes stored = found ? item.value : BYTES_OF("");
 
-    evaluation_saw(s, found, &item);
+    evaluation_record_read(s, found, &item);
     if (!advances) {
         reply_bulk(call->reply, stored);
     } else if (!bytes_equal(stored, call->args[3]) && !s->config.mirror_bugs.unchecked) {
         shard_reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
     } else {
-        const struct effect e = put_effect(key, call->args[4], found);
-        shard_emit(s, &e);
+        const struct effect e = make_put_effect(key, call->args[4], found);
+        shard_emit_effect(s, &e);
         reply_ok(call->reply);
     }
 }
 
 /* Executes this shard's part of MIRROR WRITTEN or MIRROR RESET. */
-static void run_written(struct shard *s, const struct command_call *call)
+static void run_written_command(struct shard *s, const struct command_call *call)
 {
     struct item item;
-    const enum write_record record = record_find(s, &item);
+    const enum write_record record = find_write_record(s, &item);
 
-    evaluation_saw(s, false, NULL);
+    evaluation_record_read(s, false, NULL);
     reply_int(call->reply, mirror_was_written(s));
     if (call->command->id == COMMAND_MIRROR_RESET && record == RECORD_WRITTEN)
         mirror_set_write_record(s, false);
 }
 
-void mirror_run(void *ctx, const struct command_call *call)
+void mirror_run_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
 
-    s->proves = true;
+    s->must_confirm_leader = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->is_import)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
@@ -204,7 +208,7 @@ void mirror_run(void *ctx, const struct command_call *call)
     else if (call->command->id == COMMAND_MIRROR_STATUS)
         mirror_reply_status(s, call);
     else if ((call->command->flags & CF_FANOUT) != 0)
-        run_written(s, call);
+        run_written_command(s, call);
     else
-        run_position(s, call);
+        run_position_command(s, call);
 }

@@ -35,9 +35,9 @@ bool mirror_tracks_writes(struct shard *s);
 bool mirror_awaits_commit(struct shard *s);
 /* Returns whether the leader may evaluate the request now (M4). May log the write
  * record. */
-enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q);
+enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q);
 /* Updates the write record after a request has emitted effects (M5). */
-void mirror_note_effects(struct shard *s, const struct shard_request *q);
+void mirror_record_client_write(struct shard *s, const struct shard_request *q);
 /* Returns whether the shard has a write record. */
 bool mirror_has_write_record(struct shard *s);
 /* Returns this shard's part of the reply to MIRROR WRITTEN. */
@@ -45,17 +45,17 @@ bool mirror_was_written(struct shard *s);
 /* Adds an effect to the current entry that creates or replaces the write record. */
 void mirror_set_write_record(struct shard *s, bool is_written);
 /* Evaluates a MIRROR subcommand. `ctx` is the shard. */
-void mirror_run(void *ctx, const struct command_call *call);
+void mirror_run_command(void *ctx, const struct command_call *call);
 
 /* Returns whether keys and hash fields stay stored after their TTL (M2). */
-static inline bool mirror_keeps_expired(const struct shard *s)
+static inline bool mirror_keeps_expired_keys(const struct shard *s)
 {
-    return s->limit.mirror && !s->config.mirror_bugs.expires;
+    return s->evict_options.is_mirror && !s->config.mirror_bugs.expires;
 }
 
 /* Returns false if none of the rules concerns the request, as for most requests. */
-static inline bool mirror_is_involved(struct shard *s, const struct shard_request *q)
+static inline bool mirror_applies_to_request(struct shard *s, const struct shard_request *q)
 {
-    return s->limit.mirror || q->imports ||
-           (s->untracked_term.v != s->lead_term.v && mirror_tracks_writes(s));
+    return s->evict_options.is_mirror || q->is_import ||
+           (s->untracked_term.v != s->leader_term.v && mirror_tracks_writes(s));
 }

@@ -12,13 +12,14 @@
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
 
-static struct bytes item_key(uint8_t out[SYSTEM_KEY_MAX], struct bytes name, bool of_contact)
+static struct bytes cursor_item_key(uint8_t out[SYSTEM_KEY_MAX], struct bytes name,
+                                    bool is_contact_item)
 {
     check(name.len + 2 <= SYSTEM_KEY_MAX);
     out[0] = SYSTEM_MIRROR;
     memcpy(out + 1, name.at, name.len);
     out[1 + name.len] = '@';
-    return (struct bytes){out, 1 + name.len + of_contact};
+    return (struct bytes){out, 1 + name.len + is_contact_item};
 }
 
 static const struct meta_keyspace *keyspace_of(const struct shard *s)
@@ -27,7 +28,7 @@ static const struct meta_keyspace *keyspace_of(const struct shard *s)
 }
 
 /* A shard without metadata, as in unit tests, is the only shard of `default`. */
-static struct meta_shard record_of(const struct shard *s)
+static struct meta_shard own_meta_shard(const struct shard *s)
 {
     return keyspace_of(s) != NULL ? *meta_shard(s->config.meta, s->config.group)
                                   : (struct meta_shard){.slot_last = SLOTS - 1};
@@ -38,10 +39,10 @@ static uint32_t count_shards(const struct shard *s)
     return keyspace_of(s) != NULL ? keyspace_of(s)->policy.shards : 1;
 }
 
-static struct bytes own_name(const struct shard *s, char out[MIRROR_NAME_MAX])
+static struct bytes own_cursor_name(const struct shard *s, char out[MIRROR_NAME_MAX])
 {
     const struct meta_keyspace *k = keyspace_of(s);
-    const struct meta_shard record = record_of(s);
+    const struct meta_shard record = own_meta_shard(s);
 
     return mirror_cursor_name(out, bytes_of_str(k != NULL ? k->name.at : "default"),
                               count_shards(s), record.slot_first, record.slot_last);
@@ -49,90 +50,95 @@ static struct bytes own_name(const struct shard *s, char out[MIRROR_NAME_MAX])
 
 /* ---- MIRROR APPLY ---- */
 
-static enum error_code refusal_of_key(struct shard *s, struct bytes key)
+static enum error_code check_key_writable(struct shard *s, struct bytes key)
 {
     const struct meta *m = s->config.meta;
 
-    if (m != NULL && !meta_group_has(m, s->config.group, key)) return ERROR_EFFECTS_FOREIGN;
-    return close_refuses_key(s, key, true) || reshard_is_frozen(s, key) ? ERROR_CLOSED : ERROR_NONE;
+    if (m != NULL && !meta_group_owns_key(m, s->config.group, key)) return ERROR_EFFECTS_FOREIGN;
+    return closed_prefix_refuses_key(s, key, true) || reshard_is_key_frozen(s, key) ? ERROR_CLOSED
+                                                                                    : ERROR_NONE;
 }
 
-static enum error_code key_refusal(void *ctx, const struct effect *e)
+static enum error_code check_effect_keys(void *ctx, const struct effect *e)
 {
     struct shard *s = ctx;
     struct shard_seal seal;
 
-    if (e->kind == EFFECT_FLUSH) return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
-    const enum error_code refusal = refusal_of_key(s, e->key);
+    if (e->kind == EFFECT_FLUSH)
+        return shard_reshard_find_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
+    const enum error_code refusal = check_key_writable(s, e->key);
     if (refusal != ERROR_NONE || e->kind != EFFECT_RENAME) return refusal;
-    if (source_will_separate(s, e->key, e->value)) return ERROR_CLOSED;
-    return refusal_of_key(s, e->value);
+    if (source_will_separate_keys(s, e->key, e->value)) return ERROR_CLOSED;
+    return check_key_writable(s, e->value);
 }
 
-static void put_item(struct shard *s, struct bytes key, struct bytes value)
+static void emit_system_item(struct shard *s, struct bytes key, struct bytes value)
 {
     struct item old;
     const bool exists = store_find_system_item(s->store, key, &old);
 
-    shard_emit(s, &(struct effect){.kind = EFFECT_PUT,
-                                   .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
-                                   .type = ITEM_STRING,
-                                   .key = key,
-                                   .value = value});
+    shard_emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
+                                          .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
+                                          .type = ITEM_STRING,
+                                          .key = key,
+                                          .value = value});
 }
 
-static void put_progress(struct shard *s, const struct command_call *call, int64_t source_ms)
+static void emit_progress(struct shard *s, const struct command_call *call, int64_t source_ms)
 {
     const bool lags = source_ms > 0 && source_ms < call->now.ms;
     uint8_t key[SYSTEM_KEY_MAX], contact[CONTACT_BYTES];
 
-    put_item(s, item_key(key, call->args[2], false), call->args[4]);
+    emit_system_item(s, cursor_item_key(key, call->args[2], false), call->args[4]);
     store_u64le(contact, (uint64_t)call->now.ms);
     store_u64le(contact + sizeof(uint64_t), lags ? (uint64_t)(call->now.ms - source_ms) : 0);
-    put_item(s, item_key(key, call->args[2], true), (struct bytes){contact, sizeof contact});
+    emit_system_item(s, cursor_item_key(key, call->args[2], true),
+                     (struct bytes){contact, sizeof contact});
 }
 
-static enum error_code cursor_refusal(struct shard *s, const struct command_call *call)
+static enum error_code check_cursor(struct shard *s, const struct command_call *call)
 {
     char name[MIRROR_NAME_MAX];
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
 
-    if (!bytes_equal(call->args[2], own_name(s, name))) return ERROR_CURSOR_NAME;
+    if (!bytes_equal(call->args[2], own_cursor_name(s, name))) return ERROR_CURSOR_NAME;
     if (call->args[4].len > MIRROR_CURSOR_MAX) return ERROR_POSITION_SIZE;
-    const bool found = store_find_system_item(s->store, item_key(key, call->args[2], false), &item);
-    evaluation_saw(s, found, &item);
+    const bool found = store_find_system_item(s->store, cursor_item_key(key, call->args[2], false),
+                                              &item);
+    evaluation_record_read(s, found, &item);
     return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
                    s->config.mirror_bugs.ignores_cursor
                ? ERROR_NONE
                : ERROR_POSITION_MOVED;
 }
 
-static enum error_code apply(struct shard *s, const struct command_call *call)
+static enum error_code apply_mirrored_effects(struct shard *s, const struct command_call *call)
 {
-    struct mirror_effects effects = {.call = call, .check_key = key_refusal};
+    struct mirror_effects effects = {.call = call, .check_key = check_effect_keys};
     int64_t source_ms = 0;
 
     if (call->n_args > 7) return ERROR_SYNTAX;
     if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
-    enum error_code refusal = cursor_refusal(s, call);
+    enum error_code refusal = check_cursor(s, call);
     if (refusal == ERROR_NONE)
         refusal = bulk_check_limits(call, call->args[2],
                                     (struct bulk_size){.bytes = call->args[5].len});
     if (refusal == ERROR_NONE) refusal = mirror_effects_emit(&effects, call->args[5]);
     if (refusal != ERROR_NONE) return refusal;
     if (effects.has_flushed) mirror_set_write_record(s, false);
-    put_progress(s, call, source_ms);
+    emit_progress(s, call, source_ms);
     return ERROR_NONE;
 }
 
 void mirror_apply(struct shard *s, const struct command_call *call)
 {
     /* A large value must not overwrite the effects and arguments that precede it. */
-    s->lent = NULL;
+    s->borrowed_block = NULL;
     /* The request does not name its keys, so it waits for every prepared transaction. */
-    if (txn_meets_any_write(s)) s->refused = SHARD_CLAIMED;
-    const enum error_code refusal = s->refused != SHARD_TAKEN ? ERROR_CLAIMED : apply(s, call);
+    if (txn_delays_all_keys_access(s)) s->refusal = SHARD_KEYS_LOCKED;
+    const enum error_code refusal = s->refusal != SHARD_ACCEPTED ? ERROR_CLAIMED
+                                                                 : apply_mirrored_effects(s, call);
     *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
         shard_reply_error(s, call->reply, refusal, NULL);
@@ -142,13 +148,13 @@ void mirror_apply(struct shard *s, const struct command_call *call)
 
 /* ---- progress ---- */
 
-static void read_contact(struct shard *s, struct bytes name, struct wall_time now,
-                         struct mirror_progress *out)
+static void read_last_contact(struct shard *s, struct bytes name, struct wall_time now,
+                              struct mirror_progress *out)
 {
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
 
-    if (!store_find_system_item(s->store, item_key(key, name, true), &item) ||
+    if (!store_find_system_item(s->store, cursor_item_key(key, name, true), &item) ||
         item.value.len != CONTACT_BYTES)
         return;
     const uint64_t at_ms = load_u64le(item.value.at), now_ms = (uint64_t)now.ms;
@@ -182,7 +188,7 @@ struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time n
         memcpy(name, key.at + 1, name_len);
         if (is_current) break;
     }
-    if (name_len > 0) read_contact(s, (struct bytes){name, name_len}, now, &progress);
+    if (name_len > 0) read_last_contact(s, (struct bytes){name, name_len}, now, &progress);
     return progress;
 }
 
@@ -190,15 +196,15 @@ void mirror_reply_status(struct shard *s, const struct command_call *call)
 {
     enum { PAIRS = 11 };
     const struct mirror_progress progress = shard_mirror_progress(s, call->now);
-    const struct meta_shard record = record_of(s);
+    const struct meta_shard record = own_meta_shard(s);
     struct reply *r = call->reply;
     char name[MIRROR_NAME_MAX];
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
-    const bool found = store_find_system_item(s->store, item_key(key, own_name(s, name), false),
-                                              &item);
+    const bool found = store_find_system_item(
+        s->store, cursor_item_key(key, own_cursor_name(s, name), false), &item);
 
-    evaluation_saw(s, false, NULL);
+    evaluation_record_read(s, false, NULL);
     reply_map(r, PAIRS);
     reply_map_field_str(r, "name", name);
     reply_bulk_str(r, "cursor");

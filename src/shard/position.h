@@ -14,7 +14,7 @@
 #include "shard/shard.h"
 
 /* Returns the server whose replica issued a MODE multi position. */
-static inline struct server_id position_site(const struct shard_position *p)
+static inline struct server_id position_origin_server(const struct shard_position *p)
 {
     return (struct server_id){(uint32_t)(p->term.v >> 32)};
 }
@@ -24,10 +24,10 @@ static inline struct server_id position_site(const struct shard_position *p)
  * another replica without seeing older data. This may log an empty entry, for which
  * `condition` then waits. If this replica cannot log, the reply gets no position. The
  * function does nothing outside MODE multi. */
-void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
-                       struct shard_reply_condition *condition);
-/* Returns POSITION_HERE if the write at `p` has been written to this replica's
+void shard_cover_reply_position(struct shard *s, const struct shard_position *seen, bool log_full,
+                                struct shard_reply_condition *condition);
+/* Returns POSITION_REACHED if the write at `p` has been written to this replica's
  * write-ahead log. The write is then on disk as soon as that log is synced up to
  * `*end`. */
-enum shard_position_state shard_logged(const struct shard *s, const struct shard_position *p,
-                                       struct lsn *end);
+enum shard_position_state shard_position_in_wal(const struct shard *s,
+                                                const struct shard_position *p, struct lsn *end);

@@ -16,28 +16,28 @@
 #include "shard/shard_internal.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in
- * total and per call of shard_show(). */
-enum { AHEAD_MAX = 2000 };
+ * total and per call of shard_set_read_visibility(). */
+enum { UNCOMMITTED_ENTRIES_MAX = 2000 };
 
-void received_forget(struct shard *s)
+void uncommitted_drop_entries(struct shard *s)
 {
-    if (s->received.upto.v > s->applied.v) store_discard_staged(s->store);
-    s->received = (struct shard_received){.term = s->received.term};
+    if (s->uncommitted.last_index.v > s->applied.v) store_discard_staged(s->store);
+    s->uncommitted = (struct shard_uncommitted){.term = s->uncommitted.term};
 }
 
-void received_follow(struct shard *s)
+void uncommitted_drop_if_new_leader(struct shard *s)
 {
     const struct term now = raft_term(s->raft);
 
-    if (s->received.term.v == now.v || raft_leader(s->raft).v == 0) return;
-    if (!s->config.bug_received_kept) received_forget(s);
-    s->received.term = now;
+    if (s->uncommitted.term.v == now.v || raft_leader(s->raft).v == 0) return;
+    if (!s->config.bug_keeps_uncommitted) uncommitted_drop_entries(s);
+    s->uncommitted.term = now;
 }
 
-bool received_is_staged(struct shard *s, const struct raft_entry *entry)
+bool uncommitted_take_if_staged(struct shard *s, const struct raft_entry *entry)
 {
-    if (entry->index.v > s->received.upto.v) return false;
-    s->received.bytes -= entry->payload.len;
+    if (entry->index.v > s->uncommitted.last_index.v) return false;
+    s->uncommitted.bytes -= entry->payload.len;
     return true;
 }
 
@@ -53,65 +53,67 @@ static bool waits_for_commit(const struct effect *e)
 /* Makes one uncommitted entry visible to reads on this follower. Returns false, with
  * nothing changed, if the entry must wait for its commit. Also returns false if the entry
  * does not decode; apply_payload() handles that once the entry is committed. */
-static bool stage(struct shard *s, const struct raft_entry *entry)
+static bool stage_uncommitted_entry(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e;
-    enum effect_result got;
+    enum effect_result result;
 
     if (entry->kind != RAFT_COMMAND) return true;
-    if (apply_is_large(s, entry)) return false;
+    if (apply_is_large_entry(s, entry)) return false;
     const uint64_t before = store_staged_count(s->store);
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
         /* A removal of a large range is applied in steps, after its commit. */
         if (e.kind == EFFECT_REMOVE_RANGE && s->config.work != NULL &&
             store_staged_count(s->store) - before > s->config.work->apply_max / 2)
             break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
-        if (s->history != NULL) access_record_effect(s, &e);
+        if (s->access_history != NULL) access_record_effect(s, &e);
     }
-    if (got == EFFECT_END) return true;
+    if (result == EFFECT_END) return true;
     store_discard_staged_from(s->store, entry->index);
     return false;
 }
 
 /* Returns whether this follower may show another uncommitted entry. The byte limit is the
  * same as for a leader's uncommitted entries. */
-static bool may_stage(const struct shard *s)
+static bool can_stage_uncommitted(const struct shard *s)
 {
-    return s->received.waits.v <= s->applied.v && !s->install.active && !shard_is_halted(s) &&
-           s->received.upto.v < s->applied.v + AHEAD_MAX &&
-           s->received.bytes < s->config.raft.uncommitted_bytes_max;
+    return s->uncommitted.blocked_at.v <= s->applied.v && !s->install.active &&
+           !shard_is_halted(s) &&
+           s->uncommitted.last_index.v < s->applied.v + UNCOMMITTED_ENTRIES_MAX &&
+           s->uncommitted.bytes < s->config.raft.uncommitted_bytes_max;
 }
 
-void shard_show(struct shard *s, enum policy_read read)
+void shard_set_read_visibility(struct shard *s, enum policy_read read)
 {
-    const struct log_index last = raft_verified(s->raft);
+    const struct log_index last = raft_verified_index(s->raft);
     struct raft_entry entry;
 
-    if (s->lead_term.v != 0) return;
-    received_follow(s);
-    if (read != READ_ANY || !raft_answers_at_once(s->raft)) {
-        received_forget(s);
+    if (s->leader_term.v != 0) return;
+    uncommitted_drop_if_new_leader(s);
+    if (read != READ_ANY || !raft_is_ack_async(s->raft)) {
+        uncommitted_drop_entries(s);
         return;
     }
-    s->received.upto = shard_shown(s);
-    for (uint32_t work = 0; s->received.upto.v < last.v && work < AHEAD_MAX && may_stage(s);) {
-        const struct log_index next = {s->received.upto.v + 1};
-        const bool there = raft_entry_at(s->raft, next, &entry);
-        check(there);
-        if (!stage(s, &entry)) {
-            s->received.waits = next;
+    s->uncommitted.last_index = shard_visible_index(s);
+    for (uint32_t work = 0; s->uncommitted.last_index.v < last.v &&
+                            work < UNCOMMITTED_ENTRIES_MAX && can_stage_uncommitted(s);) {
+        const struct log_index next = {s->uncommitted.last_index.v + 1};
+        const bool found = raft_entry_at(s->raft, next, &entry);
+        check(found);
+        if (!stage_uncommitted_entry(s, &entry)) {
+            s->uncommitted.blocked_at = next;
             return;
         }
         work += entry_weight(entry.payload);
-        s->received.upto = next;
-        s->received.bytes += entry.payload.len;
+        s->uncommitted.last_index = next;
+        s->uncommitted.bytes += entry.payload.len;
     }
 }
 
-struct log_index shard_shown(const struct shard *s)
+struct log_index shard_visible_index(const struct shard *s)
 {
-    return s->received.upto.v > s->applied.v ? s->received.upto : s->applied;
+    return s->uncommitted.last_index.v > s->applied.v ? s->uncommitted.last_index : s->applied;
 }

@@ -20,9 +20,9 @@
 
 enum digest_step {
     STEP_NONE = 0, /* No digest was requested, or the index was missed. */
-    STEP_APPLIES,
-    STEP_CHECKPOINTS,
-    STEP_HASHES,
+    STEP_APPLYING,
+    STEP_CHECKPOINTING,
+    STEP_HASHING,
     STEP_DONE,
 };
 
@@ -38,7 +38,7 @@ struct shard_repair {
     uint64_t refused_transfers;
 };
 
-static struct shard_repair *repair_of(struct shard *s)
+static struct shard_repair *get_or_create_repair(struct shard *s)
 {
     if (s->repair == NULL) s->repair = mem_alloc_zeroed(s->config.mem, sizeof *s->repair);
     return s->repair;
@@ -55,19 +55,19 @@ void repair_free(struct shard *s)
  * No Raft leader repairs such a log. A server without a cluster still serves reads. */
 static bool is_stopped_by_log(const struct shard *s)
 {
-    return shard_is_site(s) && raft_is_damaged(s->raft) && s->config.meta != NULL &&
+    return shard_is_leaderless(s) && raft_is_corrupt(s->raft) && s->config.meta != NULL &&
            s->config.meta->n_servers > 1;
 }
 
 enum integrity_state shard_integrity(const struct shard *s)
 {
-    const enum raft_verdict verdict = raft_verdict(s->raft);
+    const enum raft_digest_result result = raft_digest_result(s->raft);
 
-    if (verdict == RAFT_VERDICT_DIVERGED) return INTEGRITY_DIVERGED;
+    if (result == RAFT_DIGEST_DIVERGED) return INTEGRITY_DIVERGED;
     if (shard_is_halted(s) || is_stopped_by_log(s)) return INTEGRITY_HALTED;
     if (shard_is_corrupt(s)) return INTEGRITY_CORRUPT;
     if (shard_is_recovering(s)) return INTEGRITY_REBUILDING;
-    return verdict == RAFT_VERDICT_DISPUTED ? INTEGRITY_DISPUTED : INTEGRITY_HEALTHY;
+    return result == RAFT_DIGEST_DISPUTED ? INTEGRITY_DISPUTED : INTEGRITY_HEALTHY;
 }
 
 const char *integrity_problem(enum integrity_state state)
@@ -95,7 +95,7 @@ const char *shard_integrity_problem(const struct shard *s)
 
 void shard_set_survivor_state(struct shard *s, enum integrity_state state)
 {
-    repair_of(s)->survivor_state = state;
+    get_or_create_repair(s)->survivor_state = state;
 }
 
 const char *shard_survivor_problem(const struct shard *s)
@@ -108,26 +108,26 @@ const char *shard_survivor_problem(const struct shard *s)
                : INTEGRITY_REMOVAL_WAITS "the remaining replicas are repaired";
 }
 
-uint64_t shard_refused_transfers(const struct shard *s)
+uint64_t shard_count_refused_transfers(const struct shard *s)
 {
     return s->repair == NULL ? 0 : s->repair->refused_transfers;
 }
 
-void repair_count_refused_transfer(struct shard *s)
+void repair_on_refused_transfer(struct shard *s)
 {
-    repair_of(s)->refused_transfers++;
+    get_or_create_repair(s)->refused_transfers++;
 }
 
-void shard_set_verdict(struct shard *s, enum raft_verdict verdict)
+void shard_set_comparison_result(struct shard *s, enum raft_digest_result result)
 {
-    raft_set_verdict(s->raft, verdict);
+    raft_set_digest_result(s->raft, result);
 }
 
 void shard_set_service(struct shard *s, enum shard_service service)
 {
-    repair_of(s)->service = service;
-    s->withholds = service == SERVICE_WITHHELD &&
-                   !(s->config.bug_diverged_serves && !shard_is_corrupt(s));
+    get_or_create_repair(s)->service = service;
+    s->is_withheld = service == SERVICE_WITHHELD &&
+                     !(s->config.bug_diverged_serves && !shard_is_corrupt(s));
 }
 
 enum shard_service shard_service(const struct shard *s)
@@ -139,7 +139,7 @@ enum shard_service shard_service(const struct shard *s)
 
 void shard_await_snapshot(struct shard *s, struct server_id leader)
 {
-    repair_of(s)->source = leader;
+    get_or_create_repair(s)->source = leader;
 }
 
 static bool awaits_snapshot(const struct shard *s)
@@ -148,11 +148,11 @@ static bool awaits_snapshot(const struct shard *s)
            s->repair->source.v == raft_leader(s->raft).v;
 }
 
-struct log_index shard_awaited_index(const struct shard *s)
+struct log_index shard_awaited_snapshot_index(const struct shard *s)
 {
     /* Keep asking during a transfer, because the sender may fail before its end. A leader
      * that is already sending ignores the request. */
-    const bool has_arrived = s->install.active && s->install.whole;
+    const bool has_arrived = s->install.active && s->install.is_complete;
 
     return awaits_snapshot(s) && !has_arrived ? s->applied : (struct log_index){0};
 }
@@ -160,18 +160,18 @@ struct log_index shard_awaited_index(const struct shard *s)
 void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,
                          struct instant now)
 {
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     s->now = now;
-    if (s->lead_term.v == 0 || shard_integrity(s) != INTEGRITY_HEALTHY) return;
-    if (!raft_peer_of(s->raft, to, &peer)) return;
+    if (s->leader_term.v == 0 || shard_integrity(s) != INTEGRITY_HEALTHY) return;
+    if (!raft_find_peer_status(s->raft, to, &peer)) return;
     /* The follower may have computed the data size from wrong data while it was the leader. */
-    if (s->eviction != NULL && repair_of(s)->recounted_for.v < index.v) {
+    if (s->eviction != NULL && get_or_create_repair(s)->recounted_for.v < index.v) {
         s->repair->recounted_for = index;
-        size_restart_count(s);
+        size_item_restart_count(s);
     }
     if (store_checkpoint_base(s->store).index.v >= index.v)
-        transfer_wanted(s, to);
+        transfer_start_sending(s, to);
     else
         s->want_checkpoint = true;
 }
@@ -180,15 +180,15 @@ bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m)
 {
     return awaits_snapshot(s) && m->from.v == s->repair->source.v &&
            m->term.v == raft_term(s->raft).v && m->index.v >= s->applied.v &&
-           !shard_status(s).apart;
+           !shard_raft_status(s).is_diverged;
 }
 
-void repair_installed(struct shard *s)
+void repair_on_snapshot_installed(struct shard *s)
 {
-    raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
+    raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);
     /* The snapshot may end just before an entry that was partly applied to the old data. */
-    s->partial = (struct shard_partial){0};
-    s->withholds = false;
+    s->partial_entry = (struct shard_partial_entry){0};
+    s->is_withheld = false;
     if (s->repair != NULL) *s->repair = (struct shard_repair){0};
 }
 
@@ -198,19 +198,19 @@ struct log_index repair_apply_limit(const struct shard *s, struct log_index comm
 
     if (LIKELY(r == NULL)) return commit;
     if (awaits_snapshot(s)) return s->applied;
-    if (r->step != STEP_APPLIES || s->config.bug_digest_late) return commit;
+    if (r->step != STEP_APPLYING || s->config.bug_digest_late) return commit;
     return r->index.v < commit.v ? r->index : commit;
 }
 
 /* ---- the digest ---- */
 
-void shard_digest_at(struct shard *s, struct log_index index)
+void shard_start_digest_at(struct shard *s, struct log_index index)
 {
-    struct shard_repair *r = repair_of(s);
-    const bool is_past = index.v < s->applied.v + shard_is_applying(s);
+    struct shard_repair *r = get_or_create_repair(s);
+    const bool is_past = index.v < s->applied.v + shard_has_partial_entry(s);
 
     r->index = index;
-    r->step = index.v == 0 || is_past ? STEP_NONE : STEP_APPLIES;
+    r->step = index.v == 0 || is_past ? STEP_NONE : STEP_APPLYING;
 }
 
 enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash)
@@ -227,28 +227,29 @@ void shard_confirm_digest(struct shard *s)
 
 bool repair_delays_checkpoint(const struct shard *s)
 {
-    return s->repair != NULL && s->repair->step == STEP_APPLIES && s->lead_term.v != 0 &&
+    return s->repair != NULL && s->repair->step == STEP_APPLYING && s->leader_term.v != 0 &&
            !store_has_frozen_memtable(s->store);
 }
 
 static void freeze_at_index(struct shard *s, struct shard_repair *r)
 {
-    if (s->applied.v < r->index.v || shard_is_applying(s) || store_has_frozen_memtable(s->store))
+    if (s->applied.v < r->index.v || shard_has_partial_entry(s) ||
+        store_has_frozen_memtable(s->store))
         return;
-    checkpoint_freeze(s);
+    checkpoint_freeze_memtable(s);
     r->index = s->applied;
-    r->step = STEP_CHECKPOINTS;
+    r->step = STEP_CHECKPOINTING;
 }
 
 static void start_hashing(struct shard *s, struct shard_repair *r, struct shard_out *out)
 {
     if (s->job != NULL || store_has_frozen_memtable(s->store)) return;
     out->job = s->job = store_digest_job(s->store, NULL, false);
-    r->step = s->job == NULL ? STEP_NONE : STEP_HASHES;
+    r->step = s->job == NULL ? STEP_NONE : STEP_HASHING;
     if (s->job != NULL) s->job_kind = SHARD_JOB_DIGEST;
 }
 
-static void take_hash(struct shard *s, struct shard_repair *r)
+static void collect_digest(struct shard *s, struct shard_repair *r)
 {
     struct store_digest digest;
 
@@ -267,10 +268,10 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     const struct store_corruption c = store_corruption_status(s->store);
     if (s->install.active || s->disk_full || c.count > 0 || c.is_halted)
         r->step = STEP_NONE;
-    else if (r->step == STEP_APPLIES)
+    else if (r->step == STEP_APPLYING)
         freeze_at_index(s, r);
-    else if (r->step == STEP_CHECKPOINTS)
+    else if (r->step == STEP_CHECKPOINTING)
         start_hashing(s, r, out);
     else
-        take_hash(s, r);
+        collect_digest(s, r);
 }

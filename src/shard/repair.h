@@ -35,9 +35,9 @@ void shard_set_survivor_state(struct shard *s, enum integrity_state state);
 const char *shard_survivor_problem(const struct shard *s);
 /* Returns how often this MODE multi or MODE paxos replica has refused to transfer its state or a
  * hash slot because of a corrupt record. */
-uint64_t shard_refused_transfers(const struct shard *s);
+uint64_t shard_count_refused_transfers(const struct shard *s);
 /* Saves what a comparison has found. */
-void shard_set_verdict(struct shard *s, enum raft_verdict verdict);
+void shard_set_comparison_result(struct shard *s, enum raft_digest_result result);
 
 /* Who serves the requests of a replica that needs repair. */
 enum shard_service {
@@ -57,7 +57,7 @@ enum shard_service shard_service(const struct shard *s);
 void shard_await_snapshot(struct shard *s, struct server_id leader);
 /* Returns the log index that the awaited snapshot must include. Returns 0 if no snapshot
  * is awaited, or if one has arrived. */
-struct log_index shard_awaited_index(const struct shard *s);
+struct log_index shard_awaited_snapshot_index(const struct shard *s);
 /* Sends a snapshot that includes `index` to the follower `to`. If this leader has no such
  * checkpoint, only requests one; the follower repeats its request. */
 void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,
@@ -65,8 +65,8 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
 
 /* Starts to compute the digest of the data as of log index `index`, and abandons any
  * earlier such digest. An `index` of 0 only abandons. */
-void shard_digest_at(struct shard *s, struct log_index index);
-/* Returns the progress of shard_digest_at(). Sets `*hash` with DIGEST_KNOWN. */
+void shard_start_digest_at(struct shard *s, struct log_index index);
+/* Returns the progress of shard_start_digest_at(). Sets `*hash` with DIGEST_KNOWN. */
 enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash);
 /* Reports that other replicas have the same digest. The replica then replaces its key count
  * with that of the digest. */
@@ -74,9 +74,9 @@ void shard_confirm_digest(struct shard *s);
 
 /* ---- for use within src/shard ---- */
 /* Freezes the memtable at the applied index, for the next checkpoint (checkpoint.c). */
-void checkpoint_freeze(struct shard *s);
-/* Increments shard_refused_transfers(). */
-void repair_count_refused_transfer(struct shard *s);
+void checkpoint_freeze_memtable(struct shard *s);
+/* Increments shard_count_refused_transfers(). */
+void repair_on_refused_transfer(struct shard *s);
 /* Frees s->repair. */
 void repair_free(struct shard *s);
 /* Returns the index up to which entries may be applied, given the commit index. */
@@ -84,7 +84,7 @@ struct log_index repair_apply_limit(const struct shard *s, struct log_index comm
 /* Returns whether `m` is a piece of the snapshot that this follower awaits. */
 bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m);
 /* Reports that a snapshot has replaced the replica's data. */
-void repair_installed(struct shard *s);
+void repair_on_snapshot_installed(struct shard *s);
 /* Returns whether a leader must not freeze its memtable now. */
 bool repair_delays_checkpoint(const struct shard *s);
 /* Continues the digest. Call this after applying entries, before any other storage job is

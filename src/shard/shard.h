@@ -2,9 +2,9 @@
 /* One replica of one shard. A shard combines a Raft group, a store and command evaluation
  * into one core (a state machine without I/O).
  *
- *      requests ──► shard_run()      evaluates the commands and proposes their effects
- *      messages ──► shard_receive()  ┐
- *      disk     ──► shard_durable()  ├─ only change state
+ *      requests ──► shard_run_request()      evaluates the commands and proposes their effects
+ *      messages ──► shard_receive_raft()  ┐
+ *      disk     ──► shard_on_wal_durable()  ├─ only change state
  *      time     ──► shard_tick()     ┘
  *                   shard_end_iteration() ──► WAL records, messages, storage jobs
  *
@@ -16,9 +16,9 @@
  * condition is met. For example, the entries that the request wrote or read may have to
  * be committed first.
  *
- *      if (shard_run(shard, &request, &reply, &condition) == SHARD_TAKEN) ...
+ *      if (shard_run_request(shard, &request, &reply, &condition) == SHARD_ACCEPTED) ...
  *      shard_end_iteration(shard, wal, now, wall, &out);
- *      if (shard_reply_condition(shard, &condition) == CONDITION_MET) ... send the reply
+ *      if (shard_check_reply_condition(shard, &condition) == CONDITION_MET) ... send the reply
  *
  * In MODE multi a replica is called a site (multi/site.h), and in MODE paxos an acceptor
  * (paxos/acceptor.h). Each of these is the only voter of a local Raft group.
@@ -46,14 +46,14 @@ struct shard_position {
     /* True if the entry at `index` was committed, so that only a forced failover (which
      * starts a new epoch) could discard it. In MODE multi the flag instead means that the
      * client uses the SESSION command; such a position is never reported as lost. */
-    bool settled;
+    bool is_committed;
 };
 
 /* How a client's position relates to the state of one replica. */
 enum shard_position_state {
-    POSITION_HERE = 1, /* The replica has reached the position. */
+    POSITION_REACHED = 1, /* The replica has reached the position. */
     /* The replica has not reached the client's position yet, but may do so later. */
-    POSITION_AHEAD,
+    POSITION_NOT_REACHED,
     /* The replica's log has a different entry at the position, or can no longer prove
      * that it has the same entry. */
     POSITION_LOST,
@@ -71,16 +71,16 @@ struct shard_reply_condition {
     uint64_t round;
     /* MODE paxos: `round` is the id (ticket) of a Paxos read or write, whose outcome
      * alone decides the condition. The caller must release the id with
-     * shard_condition_end(). */
-    bool agreed;
+     * shard_release_reply_condition(). */
+    bool is_paxos;
     /* Newest log entry whose data the reply may show. The client's log position advances
      * to this entry. */
-    struct log_index saw;
+    struct log_index reply_index;
     /* The request wrote to the log. If the condition can no longer be met, the client
      * gets UNCERTAIN instead of NOLEADER. */
     bool wrote;
     /* Uncommitted log bytes at the time of evaluation, including this request's. */
-    uint64_t ahead_bytes;
+    uint64_t uncommitted_bytes;
 };
 
 enum shard_condition_state {
@@ -92,17 +92,17 @@ enum shard_condition_state {
 
 /* The state of the server's memory (route/throttle.h). */
 enum shard_pressure {
-    PRESSURE_FULL = 1 << 0,         /* Refuse the commands that may add data. */
-    PRESSURE_HOLDS_GROWTH = 1 << 1, /* The commands that may add data wait. */
-    PRESSURE_HOLDS_ALL = 1 << 2,    /* Every write waits for the previous commit. */
-    PRESSURE_DRAINS = 1 << 3,       /* More memory will become free. */
-    PRESSURE_HOLDS_LOG = 1 << 4,    /* Every write waits for a checkpoint. */
+    PRESSURE_FULL = 1 << 0,              /* Refuse the commands that may add data. */
+    PRESSURE_DELAYS_GROWTH = 1 << 1,     /* The commands that may add data wait. */
+    PRESSURE_AWAITS_COMMIT = 1 << 2,     /* Every write waits for the previous commit. */
+    PRESSURE_DRAINING = 1 << 3,          /* More memory will become free. */
+    PRESSURE_AWAITS_CHECKPOINT = 1 << 4, /* Every write waits for a checkpoint. */
 };
 
 /* The reason why a shard does not execute a request now. A refused request changes
  * nothing. */
 enum shard_refusal {
-    SHARD_TAKEN = 0,
+    SHARD_ACCEPTED = 0,
     /* This replica is not the leader; shard_leader() may know the leader. */
     SHARD_NOT_LEADER,
     /* This new leader has not yet committed the first entry of its term. Retry later. */
@@ -116,11 +116,11 @@ enum shard_refusal {
     /* Like SHARD_THROTTLED, but a command needs more memory than is free. */
     SHARD_AWAITS_MEMORY,
     /* Too many log bytes are uncommitted or unwritten. The client gets NOQUORUM. */
-    SHARD_FULL,
+    SHARD_BACKLOG_FULL,
     /* Too few followers are reachable for the keyspace's ACK level. The client gets
      * NOQUORUM. */
-    SHARD_LONELY,
-    SHARD_NO_ROOM, /* The disk is full. The client gets FULL. */
+    SHARD_TOO_FEW_REPLICAS,
+    SHARD_DISK_FULL, /* The disk is full. The client gets FULL. */
     /* A command may add data, and waiting would not free memory for it. The client gets
      * the error FULL. */
     SHARD_NO_MEMORY,
@@ -131,13 +131,13 @@ enum shard_refusal {
     SHARD_VALUE_OVER_LIMIT, /* One value exceeds the shard's limit. The client gets OOM. */
     /* This replica is the group's only voter, and its log is corrupt or incomplete. The
      * client gets the error READONLY. */
-    SHARD_DAMAGED,
+    SHARD_LOG_CORRUPT,
     /* The request needs a record that is corrupt on this replica (corruption.h). The client
      * gets the error CORRUPT. */
     SHARD_CORRUPT,
     /* The shard does not serve a key's prefix because a keyspace with that prefix is
      * being created or dropped. Retry later. */
-    SHARD_CLOSED,
+    SHARD_PREFIX_CLOSED,
     /* The shard is a sealed source of a resharding. The request waits at this server until
      * the cutover, or until the shard reopens. */
     SHARD_SEALED,
@@ -147,26 +147,26 @@ enum shard_refusal {
     SHARD_BEHIND,
     /* The write is refused because the keyspace orders writes by timestamp
      * (last-writer-wins) and this server's clock is wrong. */
-    SHARD_CLOCK_OFF,
+    SHARD_CLOCK_SKEWED,
     /* The log entry that the client last saw (request->position) was lost, for example in
      * a failover, and this replica will never have it. */
-    SHARD_LOST,
-    /* A cross-shard transaction has locked one of the keys. Retry when shard_freed()
+    SHARD_POSITION_LOST,
+    /* A cross-shard transaction has locked one of the keys. Retry when shard_next_wakeup()
      * returns the value of shard_request.ticket. */
-    SHARD_CLAIMED,
-    /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_parking() returns
+    SHARD_KEYS_LOCKED,
+    /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_last_lock_wait() returns
      * what the request waits for. */
-    SHARD_PARKED,
-    /* A record is being read from the disk. shard_request.fetch names the fetch. */
+    SHARD_AWAITS_LOCK,
+    /* A record is being read from the disk. shard_request.fetch_tag names the fetch. */
     SHARD_FETCHING,
 };
 
 /* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
  * share one bucket. */
-struct shard_rate {
-    uint64_t bytes_per_s; /* Rate limit in bytes per second; 0 means unlimited. */
-    uint64_t bytes;       /* Bytes that may be sent now. */
-    struct instant at;    /* Time at which `bytes` was last refilled. */
+struct shard_rate_limit {
+    uint64_t bytes_per_s;       /* Rate limit in bytes per second; 0 means unlimited. */
+    uint64_t bytes;             /* Bytes that may be sent now. */
+    struct instant refilled_at; /* Time at which `bytes` was last refilled. */
 };
 
 /* Counters for INFO and the metrics, summed over the local replicas of one keyspace. Every
@@ -174,7 +174,7 @@ struct shard_rate {
 struct shard_counts {
     /* Number of deleted collections (hashes, lists, ...) whose B+tree pages the
      * background cleanup has completely removed. */
-    uint64_t swept;
+    uint64_t collections_swept;
     uint64_t hits, misses; /* Key lookups by read commands. */
     uint64_t expired;      /* Expired keys that this server removed as leader. */
     uint64_t evicted;      /* Keys that this server evicted as leader. */
@@ -195,7 +195,7 @@ struct shard_counts {
 };
 
 /* The work of all replicas of a server, in units of about one small effect (apply.c). */
-struct shard_work {
+struct shard_work_budget {
     /* The budget for applying committed entries in one event loop iteration, and what is
      * left of it. The server refills `apply_left` in each iteration. */
     uint64_t apply_max, apply_left;
@@ -206,23 +206,23 @@ struct shard_work {
 };
 
 /* Returns how many bytes of log may accumulate before a checkpoint: twice the data in
- * memory, clamped to between `least` and 8 times `least`. Compactions rewrite the data
+ * memory, clamped to between `min_bytes` and 8 times `min_bytes`. Compactions rewrite the data
  * of each checkpoint, so a larger store waits for more changes. The
  * upper limit keeps log replay after a restart short. */
-static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_bytes)
+static inline uint64_t checkpoint_log_limit_bytes(uint64_t min_bytes, uint64_t data_bytes)
 {
-    enum { DATA_TIMES = 2, TIMES_MAX = 8 };
-    const uint64_t bytes = DATA_TIMES * data_bytes;
+    enum { DATA_FACTOR = 2, FACTOR_MAX = 8 };
+    const uint64_t bytes = DATA_FACTOR * data_bytes;
 
-    if (bytes <= least) return least;
-    return bytes < TIMES_MAX * least ? bytes : TIMES_MAX * least;
+    if (bytes <= min_bytes) return min_bytes;
+    return bytes < FACTOR_MAX * min_bytes ? bytes : FACTOR_MAX * min_bytes;
 }
 
 struct shard_config {
-    struct shard_rate *rate;     /* Snapshot rate limit; NULL if unlimited. */
-    struct shard_counts *counts; /* Counters to update; may be NULL. */
-    struct shard_work *work;     /* NULL if applying has no budget. */
-    struct site_budget *budget;  /* Shared by the server's MODE multi replicas. */
+    struct shard_rate_limit *rate;  /* Snapshot rate limit; NULL if unlimited. */
+    struct shard_counts *counts;    /* Counters to update; may be NULL. */
+    struct shard_work_budget *work; /* NULL if applying has no budget. */
+    struct site_budget *budget;     /* Shared by the server's MODE multi replicas. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
     struct script_cache *scripts; /* The server's script cache. */
@@ -234,12 +234,12 @@ struct shard_config {
     struct raft_settings raft;
     struct kv kv;
     struct mem *mem;
-    struct store_read_cache *kept; /* Read cache shared by all shards; may be NULL. */
-    struct store_shared *shared;   /* See store/fetch.h; may be NULL. */
+    struct store_read_cache *read_cache; /* Read cache shared by all shards; may be NULL. */
+    struct store_shared *shared;         /* See store/fetch.h; may be NULL. */
     /* Maximum keys per storage engine transaction in a checkpoint; 0 means unlimited. */
     uint32_t checkpoint_part_keys;
-    /* Memtable size that triggers a checkpoint; see is_table_large(). */
-    uint64_t table_bytes_max;
+    /* Memtable size that triggers a checkpoint; see is_memtable_large(). */
+    uint64_t memtable_bytes_max;
     /* Bytes of checkpointed entries that the log keeps for lagging followers. */
     uint64_t log_keep_bytes;
     uint64_t snapshot_piece_bytes;
@@ -259,16 +259,16 @@ struct shard_config {
     int64_t clock_skew_ms;       /* Assumed maximum difference between two servers' clocks. */
     /* The bug fields are deliberate bugs for the simulator. All are false in
      * production. */
-    bool bug_once_unlogged; /* Bug: request ids are remembered only by the leader. */
+    bool bug_dedup_unlogged; /* Bug: request ids are remembered only by the leader. */
     /* Bug: a client's log position is compared with the log by index only, ignoring the
      * term. */
     bool bug_position_index;
     /* Bug: a checkpoint that is only partly written is treated as complete. */
-    bool bug_part_is_whole, bug_flags_trusted;
+    bool bug_accepts_partial_checkpoint, bug_flags_trusted;
     /* Bug: a follower skips logged changes to keys that have expired by its own clock. */
     bool bug_expires_alone;
     /* Bug: a follower keeps showing uncommitted entries of a deposed leader. */
-    bool bug_received_kept;
+    bool bug_keeps_uncommitted;
     bool bug_apply_unlimited; /* Bug: applying entries ignores the budget. */
     /* Bugs: a read, or a checkpoint, sees a part of a large entry. */
     bool bug_partial_read, bug_partial_checkpoint;
@@ -290,8 +290,8 @@ struct shard_config {
     bool bug_lists_locked; /* Bug: a script's KEYS ignores transaction locks. */
     /* Bugs in repair.c: a diverged replica serves reads, a restart forgets that it has
      * diverged, and a digest is taken after the log index that was asked for. */
-    bool bug_diverged_serves, bug_verdict_unsaved, bug_digest_late;
-    struct site_bugs bugs;
+    bool bug_diverged_serves, bug_divergence_unsaved, bug_digest_late;
+    struct site_bugs site_bugs;
     struct lock_bugs lock_bugs;
     struct store_bugs tree_bugs;
     struct data_mutants data_bugs;
@@ -306,11 +306,11 @@ struct store_export;
 /* A group id with this bit set names the temporary store in which a MODE multi replica
  * merges its data with another replica's full state (multi/site_state.c). No real group
  * has such an id. */
-#define SHARD_GROUP_NEXT UINT32_C(0x80000000)
+#define SHARD_GROUP_TEMPORARY UINT32_C(0x80000000)
 
 /* Creates a replica from its checkpoint in the storage engine. Without a checkpoint the
- * replica is empty and waits for a leader's snapshot or log. Next, call shard_restore()
- * for each recovered WAL record in order, and then shard_begin(). */
+ * replica is empty and waits for a leader's snapshot or log. Next, call shard_restore_wal_record()
+ * for each recovered WAL record in order, and then shard_start(). */
 struct shard *shard_new(const struct shard_config *config, struct instant now);
 /* Makes this replica one of the initial voters of a new group. Each of them starts at log
  * index 1 with the same membership `config`. If `first` is true, the replica starts an
@@ -319,38 +319,39 @@ struct shard *shard_new(const struct shard_config *config, struct instant now);
  * In MODE multi each replica has a local group of which it is the only voter. There,
  * `first` means that the other replicas have no data either. Otherwise the replica must
  * catch up before serving. */
-void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch, bool first);
+void shard_bootstrap(struct shard *s, const struct raft_config *config, uint32_t epoch, bool first);
 /* Replays one WAL record of this group during startup. */
-void shard_restore(struct shard *s, const struct wal_record *record);
+void shard_restore_wal_record(struct shard *s, const struct wal_record *record);
 /* Marks the replica as needing repair because its log may lack entries
  * (wal_out.damage). */
-void shard_doubt(struct shard *s);
+void shard_mark_needs_repair(struct shard *s);
 /* Appends the Raft hard state (term and vote) of a replica that is about to be removed.
  * Appends nothing if the replica does not know that state. */
-void shard_promises(const struct shard *s, struct buf *out);
-/* Restores the Raft term and vote that shard_promises() saved when this server's earlier
- * replica of the shard was removed. Call this before shard_restore(). If `promises` is
+void shard_save_hard_state(const struct shard *s, struct buf *out);
+/* Restores the Raft term and vote that shard_save_hard_state() saved when this server's earlier
+ * replica of the shard was removed. Call this before shard_restore_wal_record(). If `hard_state` is
  * empty or malformed, the replica is marked as needing repair. */
-void shard_return(struct shard *s, struct bytes promises);
+void shard_restore_hard_state(struct shard *s, struct bytes hard_state);
 /* Returns whether the checkpoint proves that this replica had a log although none was
- * recovered. Call it after the last shard_restore(). */
-bool shard_lacks_log(const struct shard *s);
+ * recovered. Call it after the last shard_restore_wal_record(). */
+bool shard_is_log_missing(const struct shard *s);
 /* Ends recovery and starts the replica. */
-void shard_begin(struct shard *s, struct instant now);
+void shard_start(struct shard *s, struct instant now);
 /* Applies the whole log to the store, including uncommitted entries. `sennit recover`
- * calls this instead of shard_begin() (src/server/recover.c). The replica cannot serve
+ * calls this instead of shard_start() (src/server/recover.c). The replica cannot serve
  * afterwards. */
-void shard_replay(struct shard *s);
+void shard_replay_entire_log(struct shard *s);
 /* Appends the data that a checkpoint stores beside the keys: the Raft membership and, in
  * MODE multi, the replica's version vector. */
-void shard_save(struct shard *s, const struct raft_config *config, struct buf *out);
+void shard_encode_checkpoint_extra(struct shard *s, const struct raft_config *config,
+                                   struct buf *out);
 /* Replaces shard_config.counts, the counters that the replica updates. */
-void shard_count_into(struct shard *s, struct shard_counts *counts);
+void shard_set_counts(struct shard *s, struct shard_counts *counts);
 /* Frees the replica's memory. The data on disk is unchanged. */
 void shard_free(struct shard *s);
 
 /* ---- requests ---- */
-enum { SHARD_DEDUP_MAX = 128 };
+enum { SHARD_REQUEST_ID_MAX = 128 };
 
 /* A request to evaluate: one command, or the commands of an EXEC. */
 struct shard_request {
@@ -362,8 +363,8 @@ struct shard_request {
     /* Watched keys, which must be unchanged for EXEC to run. */
     const struct shard_watch *watches;
     uint32_t n_watches;
-    /* Id from CLIENT REQUEST, at most SHARD_DEDUP_MAX bytes; empty if none. */
-    struct bytes dedup;
+    /* Id from CLIENT REQUEST, at most SHARD_REQUEST_ID_MAX bytes; empty if none. */
+    struct bytes request_id;
     /* The reply must reflect the log up to this position. With watched keys, this is the
      * position that WATCH saw. If a failover has discarded that position, all watched
      * keys count as changed. */
@@ -371,23 +372,23 @@ struct shard_request {
     struct wall_time now;
     /* Current monotonic time, used to check whether leases have ended. If 0, the time of
      * the shard's last event is used. */
-    struct instant at;
+    struct instant monotonic_now;
     /* The receive buffer that contains the arguments, if the shard may keep a reference
      * to that buffer; otherwise NULL. The shard can then build the log entry for a large
      * value inside the buffer, without copying the value. To do so, the shard may
-     * overwrite the bytes between offset `lent_at` and the value. */
-    struct block *lent;
-    size_t lent_at;
+     * overwrite the bytes between offset `borrowed_offset` and the value. */
+    struct block *borrowed_block;
+    size_t borrowed_offset;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
-    struct external_section *far;
+    struct external_section *external;
     /* The request's verification of that value (store/disk/verification.h). The shard replaces
      * the verification if necessary, and refuses the request with SHARD_BUSY. If this field is
      * NULL, the shard only refuses. */
     struct value_verification **verification;
     /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
-    uint64_t *fetch;
+    uint64_t *fetch_tag;
     /* Collects the messages that the request's PUBLISH commands send. The buffer
-     * outbox->said must be empty when the request is passed to the shard. */
+     * outbox->message_bodies must be empty when the request is passed to the shard. */
     const struct pubsub_outbox *outbox;
     /* The permissions of the client's user (data/caller.h). NULL for an unrestricted
      * user. */
@@ -395,50 +396,51 @@ struct shard_request {
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */
-    bool exec;
-    bool imports;     /* The client has sent CLIENT IMPORT ON (mirror.h). */
+    bool is_exec;
+    bool is_import;   /* The client has sent CLIENT IMPORT ON (mirror.h). */
     uint8_t pressure; /* Bits of enum shard_pressure. */
     bool log_full;    /* The disk has no space for the WAL: refuse all writes. */
     /* Applies only if `log_full` is set: a little disk space is left, so refuse only
      * commands that may add data (CF_DENYOOM). */
     bool log_low;
-    bool log_behind; /* Too much of the WAL is waiting for the disk: all writes wait. */
-    bool no_touch;   /* CLIENT NO-TOUCH: reads do not count as accesses to keys. */
-    bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
+    bool log_behind;      /* Too much of the WAL is waiting for the disk: all writes wait. */
+    bool no_touch;        /* CLIENT NO-TOUCH: reads do not count as accesses to keys. */
+    bool is_clock_skewed; /* This server's clock is wrong: refuse last-writer-wins writes. */
     /* MODE paxos: run this read as a write that changes nothing, which makes a majority
      * agree on the state that is read. This is needed, for example, when the other
      * replicas have repeatedly disagreed with the read's result. */
-    bool settles;
+    bool read_as_write;
     enum policy_read read;
     /* An id that the caller chooses for the request. If the request is refused because of
-     * locked keys (SHARD_CLAIMED), shard_freed() returns this id when the request may be
+     * locked keys (SHARD_KEYS_LOCKED), shard_next_wakeup() returns this id when the request may be
      * retried. 0 if the caller will not retry. */
     uint64_t ticket;
     /* The request is this shard's part of a cross-shard transaction and is to be prepared
-     * (txn/txn.h). `expects`, `origins` and `asked` apply only to such requests. */
-    bool claims;
+     * (txn/txn.h). `expected_replies`, `origins` and `txn_fingerprint` apply only to such
+     * requests. */
+    bool is_cross_shard;
     /* The replies that the coordinator expects from commands of this request, because it
      * based other shards' commands on them. Each is encoded as a u32 command index and
      * the reply as a blob. */
-    struct bytes expects;
+    struct bytes expected_replies;
     /* The transaction's reservation of keys (txn/reservation.h), or NULL. */
     const struct reservation_request *reservation;
     /* One blob per command, used for keyspace events. If the transaction's coordinator
      * derived the command from another client command, such as DEL from RENAME, the blob
      * is that client command's name. Otherwise the blob is empty. */
     struct bytes origins;
-    /* If the request has an id (`dedup`): a hash of the commands of the whole
+    /* If the request has an id (`request_id`): a hash of the commands of the whole
      * transaction, which detects the reuse of the id for other commands. */
-    uint64_t asked;
+    uint64_t txn_fingerprint;
     /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
      * supported. */
-    enum error_code no_locks;
+    enum error_code lock_error;
     /* Time at which the request first arrived, if that was before the current time `at`;
      * otherwise 0. Limits on waiting count from this time. */
-    struct instant since;
-    /* The requests that already wait for each lock: maps shard_parking.what to a struct
-     * shard_line. NULL if this request is first in its queue or no request waits. */
-    const struct hmap *lines;
+    struct instant arrived_at;
+    /* The requests that already wait for each lock: maps shard_last_lock_wait.wakeup_id to a struct
+     * shard_lock_queue. NULL if this request is first in its queue or no request waits. */
+    const struct hmap *lock_queues;
 };
 
 /* A watched key and the log index of its last change at the time of the WATCH. */
@@ -448,82 +450,85 @@ struct shard_watch {
 };
 
 /* Evaluates a request on the leader's newest state. Appends the replies to `reply` and
- * sets the `condition` for sending them. Any result other than SHARD_TAKEN means that
+ * sets the `condition` for sending them. Any result other than SHARD_ACCEPTED means that
  * nothing was changed or appended. */
-MUST_USE enum shard_refusal shard_run(struct shard *s, const struct shard_request *request,
-                                      struct reply *reply, struct shard_reply_condition *condition);
-/* Returns SHARD_TAKEN if the shard would accept `request` as a write now, and otherwise
+MUST_USE enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *request,
+                                              struct reply *reply,
+                                              struct shard_reply_condition *condition);
+/* Returns SHARD_ACCEPTED if the shard would accept `request` as a write now, and otherwise
  * the reason for refusing it. The request's keys are not checked. */
-MUST_USE enum shard_refusal shard_may_write(const struct shard *s,
-                                            const struct shard_request *request);
+MUST_USE enum shard_refusal shard_check_can_write(const struct shard *s,
+                                                  const struct shard_request *request);
 
 /* ---- waiting for locks ----
  *
- * LOCK ACQUIRE is refused with SHARD_PARKED if it has to wait. The caller retries the
- * request when shard_freed() returns the value that the request waits for, or when the
+ * LOCK ACQUIRE is refused with SHARD_AWAITS_LOCK if it has to wait. The caller retries the
+ * request when shard_next_wakeup() returns the value that the request waits for, or when the
  * wait times out. The caller queues parked requests in arrival order, and new requests
  * must not overtake them.
  *
- * A request that is refused with SHARD_CLAIMED waits until shard_freed() returns its
+ * A request that is refused with SHARD_KEYS_LOCKED waits until shard_next_wakeup() returns its
  * ticket. The shard itself queues these requests, per key. The caller must therefore call
- * shard_wants_no_more() when such a request ends. */
-struct shard_parking {
+ * shard_cancel_key_wait() when such a request ends. */
+struct shard_lock_wait {
     /* Hash of the awaited lock's name. A collision only causes a needless retry. */
-    uint64_t what;
+    uint64_t wakeup_id;
     struct instant until;
 };
 /* The header of a queue of requests that wait for one lock. The caller defines the
  * queue's struct and makes this header its first member. */
-struct shard_line {
+struct shard_lock_queue {
     uint32_t n; /* Number of waiting requests. */
 };
-/* Describes the last LOCK ACQUIRE that was refused with SHARD_PARKED: returns what that
+/* Describes the last LOCK ACQUIRE that was refused with SHARD_AWAITS_LOCK: returns what that
  * request waits for, usually a lock, and when the wait ends. */
-struct shard_parking shard_parking(const struct shard *s);
-/* Gets the next event that waiting requests may be retried on, and stores it in `what`.
+struct shard_lock_wait shard_last_lock_wait(const struct shard *s);
+/* Gets the next event that waiting requests may be retried on, and stores it in `wakeup_id`.
  * That is either the hash of a released lock, or the shard_request.ticket of a request
  * whose keys are no longer locked. Returns false if there is none. Call this in each
  * event loop iteration until it returns false. */
-MUST_USE bool shard_freed(struct shard *s, uint64_t *what);
+MUST_USE bool shard_next_wakeup(struct shard *s, uint64_t *wakeup_id);
 /* Removes the request with this shard_request.ticket from the queues for keys that
  * transactions have locked, so that later requests can proceed. Unknown tickets are
  * ignored. */
-void shard_wants_no_more(struct shard *s, uint64_t ticket);
+void shard_cancel_key_wait(struct shard *s, uint64_t ticket);
 /* Returns the WAIT argument of a LOCK ACQUIRE command in ms, or 0 for other commands. */
-uint64_t shard_patience(const struct command *command, const struct bytes *args, uint32_t n_args);
+uint64_t shard_lock_wait_ms(const struct command *command, const struct bytes *args,
+                            uint32_t n_args);
 /* Returns the number of held locks. Only the leader tracks this number. */
-uint64_t shard_locks(const struct shard *s);
+uint64_t shard_count_locks(const struct shard *s);
 
 /* ---- blocking commands on the leader (src/route/blocking/waiters.h) ---- */
-/* Returns the refusal that shard_run() would give if the request's keys cannot be
- * accessed now, otherwise SHARD_TAKEN. Evaluates nothing. */
-MUST_USE enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *request);
+/* Returns the refusal that shard_run_request() would give if the request's keys cannot be
+ * accessed now, otherwise SHARD_ACCEPTED. Evaluates nothing. */
+MUST_USE enum shard_refusal shard_check_can_run(struct shard *s,
+                                                const struct shard_request *request);
 /* Returns a read-only view of the leader's data, valid until the next call on the shard.
  * The view may contain uncommitted data, which must not be sent to a client. */
-const struct view *shard_view(struct shard *s, struct wall_time now);
+const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
 /* Calls `staged` for each change that the leader logs from now on, before the change is
  * committed. Blocking commands such as BLPOP use this to notice new data. Writes of
  * string values are not reported. Pass NULL to stop. */
-void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
+void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx);
 /* Returns whether the shard has already executed a request with the CLIENT REQUEST id
- * `dedup`. Returns false for an empty id. */
-bool shard_has_done(const struct shard *s, struct bytes dedup);
+ * `request_id`. Returns false for an empty id. */
+bool shard_has_request_id(const struct shard *s, struct bytes request_id);
 
 /* Sets what reads on a follower see from now on. Normally that is the applied state. With
  * READ_ANY under ACK async, reads also see the uncommitted entries that the leader has
  * sent (received.c). */
-void shard_show(struct shard *s, enum policy_read read);
+void shard_set_read_visibility(struct shard *s, enum policy_read read);
 /* Returns the last log index that reads on this follower see. */
-struct log_index shard_shown(const struct shard *s);
+struct log_index shard_visible_index(const struct shard *s);
 /* Evaluates a read on this replica, whether or not it leads. The caller must ensure that
  * the state is recent enough. Returns false, with no reply written, if the read has to
  * wait or its keys are moving to another keyspace. */
-MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *request,
-                              struct reply *reply);
+MUST_USE bool shard_read_locally(struct shard *s, const struct shard_request *request,
+                                 struct reply *reply);
 /* Returns whether a key of the request has expired by this server's clock while the
  * removal is not yet logged. Only a leader may report such a key as absent. */
-bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
+bool shard_request_has_expired_key(struct shard *s, const struct shard_request *request);
 /* A value for shard_watch.change that matches no log index, so that EXEC treats the
  * watched key as changed. */
 #define SHARD_CHANGE_NEVER UINT64_MAX
@@ -541,23 +546,24 @@ MUST_USE enum shard_refusal shard_watch(struct shard *s, const struct shard_requ
 /* Returns, in ns, a lower bound on how long a key has been unchanged and free of
  * transaction locks. `*change` is the key's result from shard_watch(); a 0 is replaced by
  * a SHARD_CHANGE_ABSENT value. Call this only on the leader. */
-uint64_t shard_unchanged(const struct shard *s, struct log_index *change);
+uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change);
 /* Proposes already encoded effects as one entry on the leader, for example changes of the
  * cluster metadata. */
 MUST_USE enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
                                                   struct shard_reply_condition *condition);
 /* Returns whether a reply condition is met, is still pending, or can never be met. */
-enum shard_condition_state shard_reply_condition(const struct shard *s,
-                                                 const struct shard_reply_condition *condition);
+enum shard_condition_state shard_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition);
 /* Releases a reply condition that the caller no longer waits for. */
-void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition);
+void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition);
 
 /* Returns the position of the entry at `index`. If that entry is no longer in memory,
  * returns a later position. */
 struct shard_position shard_position_at(const struct shard *s, struct log_index index);
 /* Returns whether this replica has reached a position, may still reach it, or never
  * will. */
-enum shard_position_state shard_position(const struct shard *s, const struct shard_position *p);
+enum shard_position_state shard_check_position(const struct shard *s,
+                                               const struct shard_position *p);
 
 /* ---- closed prefixes (close.c) ----
  *
@@ -569,65 +575,65 @@ enum shard_position_state shard_position(const struct shard *s, const struct sha
  *
  * A name stands for the prefix that meta_key_prefix() extracts. The empty name closes the
  * whole shard. */
-enum shard_closing {
-    CLOSING_NOT = 0,
-    CLOSING_WRITES, /* Writes are refused while the existing keys are counted. */
+enum shard_close_level {
+    CLOSE_NONE = 0,
+    CLOSE_WRITES, /* Writes are refused while the existing keys are counted. */
     /* Reads are refused too, because the keys belong, or will soon belong, to another
      * shard. */
-    CLOSING_ALL,
-    CLOSING_END,
+    CLOSE_ALL,
+    CLOSE_LEVEL_END,
 };
-struct shard_closed {
+struct shard_closed_prefix {
     uint32_t keyspace; /* The keyspace whose creation or removal closed the prefix. */
-    enum shard_closing level;
+    enum shard_close_level level;
     struct log_index change;
 };
 /* Looks up whether the shard refuses keys with the prefix `name`, including uncommitted
  * changes. If so, fills in `out` and returns true. */
-bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out);
+bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_closed_prefix *out);
 /* Iterates over the key prefixes that the shard refuses, and returns false at the end.
- * Start with `place` and `skip` set to 0, and do not call shard_close() during the
+ * Start with `place` and `skip` set to 0, and do not call shard_close_prefix() during the
  * iteration. `name` is valid until the next call. */
-bool shard_closed_next(struct shard *s, struct key_position *place, uint32_t *skip,
-                       struct bytes *name, struct shard_closed *out);
+bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
+                              struct bytes *name, struct shard_closed_prefix *out);
 /* Logs one entry that makes the shard refuse keys with the prefix `name`, or serve them
- * again if `level` is CLOSING_NOT. */
-MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keyspace,
-                                        enum shard_closing level);
+ * again if `level` is CLOSE_NONE. */
+MUST_USE enum shard_refusal shard_close_prefix(struct shard *s, struct bytes name,
+                                               uint32_t keyspace, enum shard_close_level level);
 
 /* Progress of shard_count_prefix(). Zero the struct before the first call. */
-struct shard_count {
+struct shard_prefix_count {
     /* Position in the store's key order at which the next call continues counting. */
     struct key_position place;
-    uint64_t keys, due; /* Live keys, and expired keys whose removal is not yet logged. */
+    uint64_t keys, expired; /* Live keys, and expired keys whose removal is not yet logged. */
     bool done;
 };
 /* Continues to count the keys with the prefix `name`, including uncommitted ones. One
  * call visits about `steps` keys. */
 void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now, uint32_t steps,
-                        struct shard_count *c);
+                        struct shard_prefix_count *c);
 
 /* Asks the leader for its commit index (Raft ReadIndex), and returns the number of this
- * round for shard_round_done(). Call this on a follower. */
-uint64_t shard_read_round(struct shard *s, struct instant now);
+ * round for shard_check_read_index(). Call this on a follower. */
+uint64_t shard_request_read_index(struct shard *s, struct instant now);
 /* Returns CONDITION_MET once the leader has replied to the ReadIndex request `round` and
  * this follower has applied the leader's commit index. Returns CONDITION_LOST if the
  * leader refused the request. */
-enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round);
+enum shard_condition_state shard_check_read_index(const struct shard *s, uint64_t round);
 /* Returns the index of the last applied entry. */
-struct log_index shard_applied(const struct shard *s);
+struct log_index shard_applied_index(const struct shard *s);
 /* Returns whether this replica has every write that was acknowledged at least
  * `lag_max_ns` ago (see Lag in raft.h). This is always true on a leader. */
-bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns);
+bool shard_is_within_lag(const struct shard *s, struct instant now, uint64_t lag_max_ns);
 /* Returns whether this replica has again applied every log entry that it may have applied
  * before the server's last restart. */
-bool shard_regained(const struct shard *s);
+bool shard_has_reapplied_log(const struct shard *s);
 /* Returns, for WAIT, how many other replicas (including learners) have the entry at `p`.
  * An entry counts once synced, or once written under DURABILITY memory. */
-uint32_t shard_copies(const struct shard *s, const struct shard_position *p);
+uint32_t shard_count_acked_replicas(const struct shard *s, const struct shard_position *p);
 /* Asks followers to acknowledge immediately instead of delaying, because a client is
  * waiting for replication. */
-void shard_hurry(struct shard *s);
+void shard_request_immediate_acks(struct shard *s);
 
 /* ---- MODE multi replicas, called sites in the code (multi/site.h) ----
  *
@@ -636,82 +642,83 @@ void shard_hurry(struct shard *s);
 
 /* Returns true for a replica in MODE multi or MODE paxos. Such a replica is the only
  * voter of a local Raft group, which serves as its log. */
-bool shard_is_site(const struct shard *s);
+bool shard_is_leaderless(const struct shard *s);
 /* Sets the options of a MODE multi or MODE paxos keyspace. The first call, made before
- * shard_found(), puts a new replica into that mode. */
-void shard_policy(struct shard *s, const struct policy *p);
+ * shard_bootstrap(), puts a new replica into that mode. */
+void shard_set_policy(struct shard *s, const struct policy *p);
 /* Returns a position that covers all data of this MODE multi replica. A SESSION client
  * that moves to another replica waits there for this position. */
-struct shard_position shard_session(struct shard *s);
+struct shard_position shard_session_position(struct shard *s);
 /* Sets the list of a MODE multi shard's replicas, including this one, and the list's
  * version. The call may be repeated with the same list. A leaving server stays on the
  * list until no replica needs its writes. */
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n);
+void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n);
 /* Returns whether this MODE multi replica has received all writes of the leaving server
  * `leaver`, and `leaver` accepts no new writes. */
-bool shard_has_all_of(const struct shard *s, struct server_id leaver);
+bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver);
 /* Returns whether all MODE multi replicas in `ids` have caught up enough to serve.
  * Another replica counts as ready only if it also uses the list of replicas that was last
- * passed to shard_sites(). This replica counts as ready once it has caught up, even if
+ * passed to shard_set_sites(). This replica counts as ready once it has caught up, even if
  * the list changes later. */
-bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
+bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
 /* Processes a message from another replica in MODE multi or MODE paxos. Returns false if
- * the message is malformed. `has_room` says whether the WAL and memory have space for
+ * the message is malformed. `has_space` says whether the WAL and memory have space for
  * other servers' writes. */
-MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                         struct block *block, bool has_room, struct instant now,
-                         struct wall_time wall);
+MUST_USE bool shard_receive_leaderless(struct shard *s, struct server_id from, struct bytes body,
+                                       struct block *block, bool has_space, struct instant now,
+                                       struct wall_time wall);
 
 /* Gets the replication status of the i-th other replica of a MODE multi shard. Returns
  * false if there is no such replica. */
-bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
-                struct causal_site *out);
+bool shard_get_site_status(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
+                           struct causal_peer_status *out);
 /* Sets `from` to the server of the i-th other replica of a MODE multi shard, and `ns` to how
  * long this replica has been missing a write that the other replica reported, or to 0.
  * Returns false if there is no such replica. */
 bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
                           struct server_id *from, uint64_t *ns);
-struct shard_site_info {
+struct shard_site_stats {
     /* Approximate number of keys whose tombstones or expired data await removal. Counting
-     * stops at the `count_most` argument of shard_site_info(). Such data is kept until
+     * stops at the `count_most` argument of shard_get_site_stats(). Such data is kept until
      * every replica has received the delete or last write. */
-    uint64_t to_forget;
-    /* How long the oldest key counted in `to_forget` has been awaiting removal. */
-    uint64_t to_forget_ms;
+    uint64_t n_tombstones;
+    /* How long the oldest key counted in `n_tombstones` has been awaiting removal. */
+    uint64_t oldest_tombstone_ms;
     /* The replica whose lack of progress delays the removal of tombstones; 0 if none. */
     struct server_id waits_for;
     /* Conflicts since startup, and in the last minute. */
-    uint64_t conflicts, conflicts_lately;
+    uint64_t conflicts, recent_conflicts;
 };
 /* Returns this MODE multi replica's tombstone and conflict statistics. Stops counting the
- * keys that await removal at `count_most`. */
-struct shard_site_info shard_site_info(struct shard *s, struct wall_time now, uint64_t count_most);
+ * keys that await removal at `count_max`. */
+struct shard_site_stats shard_get_site_stats(struct shard *s, struct wall_time now,
+                                             uint64_t count_max);
 
 /* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
 /* Returns whether the replica belongs to a MODE paxos shard. */
 bool shard_is_acceptor(const struct shard *s);
 /* Starts to acquire the hash slot of a key that a queued request will write. Returns
  * false if this replica cannot write now. */
-bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
+bool shard_acquire_slot_early(struct shard *s, struct bytes key, struct instant now);
 /* Sets the Paxos members. During a membership change a quorum also needs a majority of
  * `old`. */
-void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids, uint32_t n,
-                   const struct server_id *old, uint32_t n_old);
-/* These two functions call paxos_pause() and paxos_has_pending_writes(). */
+void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
+                             uint32_t n, const struct server_id *old, uint32_t n_old);
+/* These two functions call paxos_pause_writes() and paxos_has_pending_writes(). */
 bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old);
 bool shard_has_pending_writes(const struct shard *s);
 /* Stores the current members in `ids` and returns their number. Returns 0 during a
  * membership change. */
-uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX]);
+uint32_t shard_get_paxos_members(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the acceptor's Paxos status and counters. */
-struct paxos_info shard_agreement(const struct shard *s, struct instant now);
+struct paxos_info shard_paxos_info(const struct shard *s, struct instant now);
 /* Returns whether this replica has every write that was acknowledged before `since`. If
  * not, the replica fetches the missing writes in the following event loop iterations. */
 bool shard_has_caught_up(struct shard *s, struct instant since);
 /* Returns ERROR_NONE if the blocking command `q` may wait for an element of this type.
- * Call this before shard_has_done() and shard_confirm_keys(). */
-enum error_code shard_may_block(struct shard *s, const struct shard_request *q,
-                                enum item_type type);
+ * Call this before shard_has_request_id() and shard_confirm_keys(). */
+enum error_code shard_check_can_block(struct shard *s, const struct shard_request *q,
+                                      enum item_type type);
 /* Sets `condition` to wait until a majority confirms this replica's state of the keys of
  * the command `q`. The command is not evaluated. */
 enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_request *q,
@@ -719,112 +726,113 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
 /* Starts a sweep, in which this server acquires each hash slot from `first` to `last`.
  * Afterwards this server and a majority of the members have every write that was agreed
  * before the sweep. A membership change cancels the sweep. Returns the sweep's number for
- * shard_swept(). */
-uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last);
-/* Returns whether the pass over the hash slots that shard_sweep() started with this
+ * shard_is_slot_sweep_done(). */
+uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last);
+/* Returns whether the pass over the hash slots that shard_start_slot_sweep() started with this
  * number, or a later one, has completed. */
-bool shard_swept(const struct shard *s, uint64_t sweep);
+bool shard_is_slot_sweep_done(const struct shard *s, uint64_t sweep);
 /* Returns whether this MODE paxos replica is still acquiring the hash slots that
- * shard_sweep() asked for. */
-bool shard_sweeps(const struct shard *s);
+ * shard_start_slot_sweep() asked for. */
+bool shard_is_sweeping_slots(const struct shard *s);
 
 /* ---- maintenance, events and output ---- */
 /* Proposes the removal of some expired keys and old request ids. Call this periodically
  * on the leader. Returns true if the call made progress or more work is due. */
-bool shard_expire(struct shard *s, struct wall_time now, struct instant at);
-/* Returns whether the last log entry of shard_expire() reached its size limit, so that
- * more cleanup remains. The caller should then call shard_expire() again as soon as that
+bool shard_remove_expired(struct shard *s, struct wall_time now, struct instant at);
+/* Returns whether the last log entry of shard_remove_expired() reached its size limit, so that
+ * more cleanup remains. The caller should then call shard_remove_expired() again as soon as that
  * entry is committed. */
-bool shard_is_tidying(const struct shard *s);
+bool shard_has_cleanup_backlog(const struct shard *s);
 /* Returns the number of the shard's internal records other than locks and Paxos state.
  * These are mainly request ids and closed key prefixes. While any exist, the server must
- * call shard_expire() to remove old request ids, even if no key has a TTL. */
-uint64_t shard_remembered(const struct shard *s);
+ * call shard_remove_expired() to remove old request ids, even if no key has a TTL. */
+uint64_t shard_count_dedup_items(const struct shard *s);
 /* Returns the error for a client's write to a mirror or an import's write to another shard
  * (mirror.h), or ERROR_NONE. A client's script may run in a mirror, where its write
  * commands fail. */
 enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_request *q);
 /* Returns whether a background job of the storage engine, such as a checkpoint, is
  * running for this shard. */
-bool shard_busy(const struct shard *s);
+bool shard_has_storage_job(const struct shard *s);
 /* Returns whether this shard is waiting for a WAL write or sync. */
-bool shard_syncing(const struct shard *s);
+bool shard_is_syncing(const struct shard *s);
 
 /* Processes a Raft message from another replica. Returns false if the message is
  * malformed. */
-bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now);
-/* shard_unsent(), shard_peer_lost(), shard_peer_up(), shard_peer_silent() and
- * shard_wake() report a change in the connection to a peer. Idle groups send no
- * heartbeats and rely on these events (raft.h). Each function returns true if the event
- * concerns this shard; the caller must then call shard_end_iteration(). shard_unsent()
- * reports that this server dropped messages to the peer. */
-bool shard_unsent(struct shard *s, struct server_id peer, struct instant now);
-bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now);
-bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now);
-bool shard_peer_silent(struct shard *s, struct server_id peer, struct instant now);
-bool shard_wake(struct shard *s, struct server_id leader, struct instant now);
+bool shard_receive_raft(struct shard *s, const struct raft_msg *m, struct instant now);
+/* shard_on_messages_dropped(), shard_on_peer_lost(), shard_on_peer_up(),
+ * shard_on_peer_unreachable() and shard_on_leader_wake() report a change in the connection to a
+ * peer. Idle groups send no heartbeats and rely on these events (raft.h). Each function returns
+ * true if the event concerns this shard; the caller must then call shard_end_iteration().
+ * shard_on_messages_dropped() reports that this server dropped messages to the peer. */
+bool shard_on_messages_dropped(struct shard *s, struct server_id peer, struct instant now);
+bool shard_on_peer_lost(struct shard *s, struct server_id peer, struct instant now);
+bool shard_on_peer_up(struct shard *s, struct server_id peer, struct instant now);
+bool shard_on_peer_unreachable(struct shard *s, struct server_id peer, struct instant now);
+bool shard_on_leader_wake(struct shard *s, struct server_id leader, struct instant now);
 /* Returns whether the replica has applied only a part of a large entry. A follower cannot
  * serve reads then. */
-bool shard_is_applying(const struct shard *s);
-/* Moves the timeouts that wait for server `busy` by `ns`. See raft_excuse(). */
-void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns, struct instant now);
-/* Reports that the WAL is synced up to `durable` and written up to `written`. `alive`
+bool shard_has_partial_entry(const struct shard *s);
+/* Moves the timeouts that wait for server `busy` by `ns`. See raft_postpone_timers(). */
+void shard_postpone_timers(struct shard *s, struct server_id busy, uint64_t ns, struct instant now);
+/* Reports that the WAL is synced up to `durable` and written up to `written`. `has_progressed`
  * means that the disk has made progress since the last call, possibly only for other
  * shards. */
-void shard_durable(struct shard *s, struct lsn durable, struct lsn written, bool alive,
-                   struct instant now);
+void shard_on_wal_durable(struct shard *s, struct lsn durable, struct lsn written,
+                          bool has_progressed, struct instant now);
 /* Advances the shard's time and fires its Raft timers. */
 void shard_tick(struct shard *s, struct instant now, struct wall_time wall);
 /* Reports the end of the storage job from shard_out.job. `error` is 0 on success. */
-void shard_job_done(struct shard *s, struct kv_job *job, int error, struct instant now);
+void shard_on_job_done(struct shard *s, struct kv_job *job, int error, struct instant now);
 /* Returns whether `job` is this shard's running storage job. */
 bool shard_owns_job(const struct shard *s, const struct kv_job *job);
 /* Delivers the log entries that shard_out.load asked for. */
-void shard_loaded(struct shard *s, const struct wal_read_result *done, struct instant now);
+void shard_on_entries_loaded(struct shard *s, const struct wal_read_result *done,
+                             struct instant now);
 /* Requests a membership change. If the change removes this leader, the leader first logs
- * the locks' remaining times (txn/lock_carry.c), and shard_status() reports
+ * the locks' remaining times (txn/lock_carry.c), and shard_raft_status() reports
  * `transferring` meanwhile. The caller must then request the change again. */
 void shard_change_config(struct shard *s, const struct raft_config *next, struct instant now);
 /* Transfers leadership to `to` after logging the locks' remaining times. If `to` is 0,
  * the most up-to-date voter is chosen. */
-void shard_transfer(struct shard *s, struct server_id to, struct instant now);
+void shard_transfer_leadership(struct shard *s, struct server_id to, struct instant now);
 /* Makes the next iteration log the commit index, which the next startup uses. Call this
  * before shutdown. */
-void shard_note_commit(struct shard *s);
+void shard_log_commit_index(struct shard *s);
 /* Converts a WAL record to a Raft entry. Returns false if the record is not an entry. */
-bool shard_entry(const struct wal_record *record, struct raft_entry *out);
+bool shard_decode_wal_entry(const struct wal_record *record, struct raft_entry *out);
 /* Reports a new epoch that the meta shard has started (see Epochs in raft.h). Leaders of
  * older epochs are refused from now on. */
-void shard_fence(struct shard *s, uint32_t epoch, struct instant now);
+void shard_fence_older_epochs(struct shard *s, uint32_t epoch, struct instant now);
 /* Completes a forced failover: makes this replica the leader without an election, with
  * the membership `config`. `epoch` numbers the forced failover (see Epochs in raft.h). */
-void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *config,
-                  struct instant now);
+void shard_force_failover(struct shard *s, uint32_t epoch, const struct raft_config *config,
+                          struct instant now);
 /* Requests a checkpoint, so that the log can be truncated. */
-void shard_want_checkpoint(struct shard *s);
+void shard_request_checkpoint(struct shard *s);
 /* Requests a digest: a hash of all data applied so far, with which replicas can be
  * compared. The shard writes a checkpoint and then hashes that checkpoint. Poll
- * shard_digest() for the result. */
-void shard_want_digest(struct shard *s);
-/* Gets the hash of the shard's data that shard_want_digest() requested. Returns false if
+ * shard_get_digest() for the result. */
+void shard_request_digest(struct shard *s);
+/* Gets the hash of the shard's data that shard_request_digest() requested. Returns false if
  * the hash has not been computed yet. */
-bool shard_digest(const struct shard *s, struct store_digest *out);
+bool shard_get_digest(const struct shard *s, struct store_digest *out);
 /* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint. */
-struct store_export *shard_export(struct shard *s);
+struct store_export *shard_open_export(struct shard *s);
 
 /* The outcome of a snapshot that this replica has received, for the log. */
-struct shard_catch_up {
+struct shard_catch_up_report {
     struct server_id from; /* 0 if there is nothing to report. */
     bool failed;           /* Verification failed, and a full snapshot will follow. */
-    uint64_t received, reused, summaries; /* Sizes in bytes. */
+    uint64_t received_bytes, reused_bytes, summary_bytes; /* Sizes in bytes. */
 };
 
 /* Which entries of a replica's log the shard has kept (term_history.h). The outcome of the
  * entries between the two indexes is unknown. */
 struct log_comparison {
-    struct log_index held_upto; /* The shard has the entries up to this index. */
-    struct log_index lost_from; /* The entries from this index on are lost, unless it is 0. */
-    bool is_final;              /* A later comparison would show no more. */
+    struct log_index retained_upto; /* The shard has the entries up to this index. */
+    struct log_index lost_from;     /* The entries from this index on are lost, unless it is 0. */
+    bool is_final;                  /* A later comparison would show no more. */
 };
 
 /* The output of one event loop iteration, on which the caller must act. */
@@ -833,34 +841,34 @@ struct shard_out {
     const struct raft_msg *msgs;
     uint32_t n_msgs;
     /* Messages to the other replicas in MODE multi or MODE paxos. */
-    const struct causal_msg *letters;
-    uint32_t n_letters;
+    const struct causal_msg *leaderless_msgs;
+    uint32_t n_leaderless_msgs;
     /* A MODE multi replica whose writes are not accepted because its clock is too far
      * ahead; 0 if none. */
-    struct server_id early;
+    struct server_id clock_ahead_peer;
     /* A MODE multi replica that sent malformed data; 0 if none. */
-    struct server_id malformed;
+    struct server_id malformed_peer;
     struct kv_job *job; /* Storage job to run; NULL if none. */
     /* `job` installs a snapshot that discards uncommitted log entries which a client may
      * have seen acknowledged. The caller must save those entries before running the
      * job. */
-    bool gives_way;
+    bool discards_entries;
     struct log_comparison with_snapshot; /* Which of those entries the snapshot has. */
     /* The caller must read the entries in `load` from the WAL and pass them to
-     * shard_loaded(). */
+     * shard_on_entries_loaded(). */
     bool load_wanted;
     struct raft_load load;
     bool role_changed;
     /* A forced failover has appointed a leader that lacks entries which this replica has
      * committed. The replica has therefore diverged and must be recreated. */
-    bool apart;
-    /* If the replica has diverged (`apart`), the range of discarded log entries that are
+    bool is_diverged;
+    /* If the replica has diverged (`is_diverged`), the range of discarded log entries that are
      * no longer in memory. They are missing from `discarded` and must be read from
      * disk. */
-    struct log_index apart_from, apart_upto;
+    struct log_index diverged_from, diverged_upto;
     /* The shard is idle and sends no Raft heartbeats. The server's own heartbeats stand
      * in for them. */
-    bool quiet;
+    bool is_idle;
     /* Entries that were removed from this replica's log although a client may have seen
      * them acknowledged. The caller must save them (see struct raft_out). The array is
      * valid until the end of the next event loop iteration. */
@@ -868,13 +876,13 @@ struct shard_out {
     uint32_t n_discarded;
     bool discarded_are_lost; /* If false, the shard may have some of those entries. */
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
-    struct server_id accused;
-    struct shard_catch_up catch_up;
+    struct server_id peer_with_lost_log;
+    struct shard_catch_up_report catch_up_report;
     /* Replies that wait on this shard may now be ready, or have failed. */
     bool progressed;
     /* The WAL may drop this shard's entries up to this index; 0 if that index has not
      * advanced since it was last reported. */
-    struct log_index released;
+    struct log_index released_index;
     struct instant wake;
 };
 /* Ends an event loop iteration: appends new records to `wal`, applies committed entries
@@ -892,10 +900,10 @@ void shard_take_discarded(struct shard *s, struct shard_out *out);
 struct group_id shard_group(const struct shard *s);
 /* Returns the Raft status. `transferring` is also set while the leader logs the remaining
  * time of each lock in preparation for a leadership transfer. */
-struct raft_info shard_status(const struct shard *s);
-/* Replies with the error `o`, filling in `command` and the shard's keyspace as
+struct raft_info shard_raft_status(const struct shard *s);
+/* Replies with the error `error`, filling in `command` and the shard's keyspace as
  * error_format() does. */
-void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
+void shard_reply_error(struct shard *s, struct reply *reply, enum error_code error,
                        const char *command);
 /* Returns how many bytes of bulk data the replica may send to server `to` now. See
  * base/backpressure.h. */
@@ -907,11 +915,11 @@ struct store *shard_store(struct shard *s);
 /* Returns the leader's id, or 0 if the leader is unknown. */
 struct server_id shard_leader(const struct shard *s);
 /* Returns whether this replica is the leader and is ready to serve. */
-bool shard_leads(const struct shard *s);
+bool shard_is_ready_leader(const struct shard *s);
 /* Returns the current Raft term. */
 struct term shard_term(const struct shard *s);
 /* Returns a short description of the replica's problem for status output, or NULL if
  * there is none. */
-const char *shard_problem(const struct shard *s);
+const char *shard_describe_problem(const struct shard *s);
 /* Checks the invariants in shard_state.h and aborts if one is violated. */
-void shard_verify(const struct shard *s);
+void shard_check_invariants(const struct shard *s);

@@ -8,61 +8,61 @@
 /* ---- close.c ---- */
 /* Rebuilds the in-memory set of the key prefixes that the shard refuses, after the
  * store's contents were replaced. */
-void close_rebuild(struct shard *s);
+void closed_prefix_rebuild(struct shard *s);
 /* Adds a key prefix to the in-memory set of refused prefixes if the effect `e` closes
  * that prefix. */
-void close_note(struct shard *s, const struct effect *e);
+void closed_prefix_on_effect(struct shard *s, const struct effect *e);
 /* Returns whether every key prefix that the store lists as refused ("closed", because the
  * prefix is moving to another keyspace) is also in the in-memory set s->maybe_closed.
  * This is invariant S5 in shard_state.h. */
-bool close_is_sound(const struct shard *s);
+bool closed_prefix_set_is_valid(const struct shard *s);
 /* Returns whether the request uses a key that the shard refuses because its prefix is
  * moving to another keyspace. */
-bool close_refuses(struct shard *s, const struct shard_request *q);
+bool closed_prefix_refuses_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the shard refuses a read or write of this key because its prefix is
  * moving to another keyspace. */
-bool close_refuses_key(struct shard *s, struct bytes key, bool writes);
+bool closed_prefix_refuses_key(struct shard *s, struct bytes key, bool writes);
 
 /* ---- txn/txn.c ---- */
 /* Frees the in-memory transaction state. */
-void txn_free(struct shard *s);
+void txn_free_state(struct shard *s);
 /* Rebuilds the in-memory state of cross-shard transactions from their records in the
  * store, after the store's contents were replaced. */
-void txn_rebuild(struct shard *s);
+void txn_rebuild_state(struct shard *s);
 /* Updates the in-memory state of cross-shard transactions if the effect `e`, whether
  * committed or not, changes a transaction's record. `inherited` means that an earlier
  * leader logged the effect. */
-void txn_note(struct shard *s, struct log_index index, const struct effect *e, bool inherited);
+void txn_on_effect(struct shard *s, struct log_index index, const struct effect *e, bool inherited);
 /* Drops the parts of the cross-shard transaction state that are valid for only one leader
  * term, such as the queues of waiting requests. Called when this replica stops
  * leading. */
-void txn_term_ends(struct shard *s);
+void txn_on_step_down(struct shard *s);
 /* Wakes the waiting requests whose keys are now unlocked, or all waiting requests if
  * `all` is true. */
-void txn_wake(struct shard *s, bool all);
+void txn_wake_waiters(struct shard *s, bool all);
 /* Returns whether the request must wait for a transaction's lock on a key, or for earlier
  * requests that wait for the same key. If so, a leader queues the request under
  * q->ticket. */
-bool txn_is_behind(struct shard *s, const struct shard_request *q);
+bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q);
 /* Returns whether the request must wait because of cross-shard transactions. This calls
- * txn_is_behind(), unless the shard has no such transactions and the request is not part
+ * txn_queue_if_blocked(), unless the shard has no such transactions and the request is not part
  * of one. */
-static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q)
+static inline bool txn_delays_request(struct shard *s, const struct shard_request *q)
 {
-    return (q->claims || s->claims != NULL) && txn_is_behind(s, q);
+    return (q->is_cross_shard || s->txns != NULL) && txn_queue_if_blocked(s, q);
 }
 /* Returns whether a script must wait for a transaction lock on a key that the script did
  * not declare. If so, queues the request. */
-bool txn_meets(struct shard *s, struct bytes key, bool writes);
+bool txn_delays_script_key(struct shard *s, struct bytes key, bool writes);
 /* Returns whether a script that lists keys must wait, which is the case while a
  * transaction has a write lock on any key of the shard. If so, queues the request. */
-bool txn_meets_any_write(struct shard *s);
+bool txn_delays_all_keys_access(struct shard *s);
 /* Returns whether the log entry at `index` applies the writes of a cross-shard
  * transaction that is already committed. Readers need not wait for this entry: if it is
  * lost, the next leader finds the PREPARED record and applies the same writes. */
-bool txn_has_decided(const struct shard *s, struct log_index index);
+bool txn_is_commit_entry(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
-bool txn_has_claimed(const struct shard *s, struct bytes key);
+bool txn_is_key_locked(const struct shard *s, struct bytes key);
 /* Returns the time at which this shard prepared the transaction, which must be PREPARED.
  * Returns 0 if that happened below feature level 4, or if the record is corrupt. */
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
@@ -77,7 +77,7 @@ static inline void entry_time_advance(struct shard *s, struct wall_time now)
 /* ---- expiry.c ---- */
 /* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
  * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
-void expiry_sweep_dead(struct shard *s, uint64_t staged_max);
+void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max);
 
 /* ---- notifications.c ---- */
 /* Starts or restarts collecting keyspace events for an evaluation. */
@@ -91,30 +91,30 @@ static inline void notifications_begin(struct shard *s)
 /* Queues the keyspace events of the current request. If `wrote` is true, they are
  * published after the current log entry is committed. Otherwise they wait only for
  * earlier events. */
-void notifications_hold(struct shard *s, bool wrote);
+void notifications_queue_events(struct shard *s, bool wrote);
 /* Creates the `expired` keyspace event for a key that a MODE multi replica is removing
  * now. */
-void notifications_site_expired(struct shard *s, struct bytes key);
+void notifications_on_site_expiry(struct shard *s, struct bytes key);
 /* Returns whether changed keys must be recorded for client-side caching. */
-static inline bool notifications_is_tracked(const struct shard *s)
+static inline bool notifications_is_tracking(const struct shard *s)
 {
-    return UNLIKELY(s->config.notifications != NULL && s->config.notifications->tracked);
+    return UNLIKELY(s->config.notifications != NULL && s->config.notifications->is_tracking);
 }
 /* Records the key of an effect as changed. Call this only if
- * notifications_is_tracked(). */
-void notifications_note(struct shard *s, const struct effect *e);
+ * notifications_is_tracking(). */
+void notifications_record_change(struct shard *s, const struct effect *e);
 /* Records that a key with a TTL was read, so that its expiry invalidates client caches.
- * Call this only if notifications_is_tracked(). */
-void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms);
+ * Call this only if notifications_is_tracking(). */
+void notifications_track_expiry(struct shard *s, struct bytes key, int64_t expires_at_ms);
 
 /* ---- txn/backup_hold.c ---- */
 /* Cancels this shard's part in a multi-shard backup, if there is one, so that
  * transactions can be prepared again. */
-void hold_end(struct shard *s);
+void backup_hold_end(struct shard *s);
 /* Returns whether the memtable must be frozen now for a backup. */
-bool hold_is_due(const struct shard *s);
+bool backup_hold_needs_freeze(const struct shard *s);
 /* Opens the checkpoint that was just written for reading, if a backup waits for it. */
-void hold_copy(struct shard *s);
+void backup_hold_open_export(struct shard *s);
 
 /* ---- checkpoint.c ---- */
 /* Requests a checkpoint of an idle shard if that would free enough memory. */
@@ -123,33 +123,33 @@ void checkpoint_on_idle(struct shard *s);
  * checkpoint (digest), or deleting obsolete data from the storage engine. */
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out);
 /* Handles the end of a checkpoint job. */
-void checkpoint_done(struct shard *s, int error);
+void checkpoint_on_job_done(struct shard *s, int error);
 /* Returns the index up to which the log may be truncated. */
-struct log_index log_floor(const struct shard *s);
+struct log_index shard_log_truncation_limit(const struct shard *s);
 
 /* ---- transfer.c ---- */
 /* Starts to send a snapshot to a follower, after writing a checkpoint if none exists. */
-void transfer_wanted(struct shard *s, struct server_id to);
+void transfer_start_sending(struct shard *s, struct server_id to);
 /* Starts the snapshot transfers to followers that were waiting for a checkpoint to be
  * written. */
-void transfer_ready(struct shard *s);
+void transfer_on_checkpoint_ready(struct shard *s);
 /* Handles a follower's reply to a snapshot piece. Returns false if the reply is
  * malformed. */
-bool transfer_reply(struct shard *s, const struct raft_msg *m);
+bool transfer_on_reply(struct shard *s, const struct raft_msg *m);
 /* Handles a lost connection to `peer`. Rewinds the snapshot transfer to that peer to the
  * last acknowledged byte, or ends the transfer if this replica no longer leads. */
-void transfer_peer_lost(struct shard *s, struct server_id peer);
+void transfer_on_peer_lost(struct shard *s, struct server_id peer);
 /* Queues the snapshot pieces that may be sent now. */
 void transfer_on_iteration(struct shard *s);
 /* Handles a snapshot piece from the leader. Returns false if the piece is malformed. */
-bool transfer_receive(struct shard *s, const struct raft_msg *m);
+bool transfer_on_piece(struct shard *s, const struct raft_msg *m);
 /* Handles a snapshot piece that this replica does not accept. */
-void transfer_unneeded(struct shard *s, const struct raft_msg *m);
+void transfer_on_unneeded_piece(struct shard *s, const struct raft_msg *m);
 /* Takes `bytes` from the server's rate limit. Returns false if the data must wait. */
-bool transfer_rate_take(struct shard *s, uint64_t bytes);
+bool transfer_consume_rate(struct shard *s, uint64_t bytes);
 /* Returns a reply to the snapshot `base` from the server `to`. */
-struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
-                                   const struct store_base *base, uint8_t flags);
+struct raft_msg transfer_make_reply(struct shard *s, struct server_id to,
+                                    const struct store_base *base, uint8_t flags);
 /* Starts to install a snapshot, given its first piece, which begins with the Raft
  * membership. Sets `rest` to the bytes after the membership. Returns false if the piece
  * is malformed. */
@@ -163,42 +163,43 @@ void transfer_install_abort(struct shard *s);
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
 /* Handles the end of a storage job that wrote part of a received snapshot to disk. If the
  * snapshot is now complete, makes it the replica's state. */
-void transfer_install_done(struct shard *s, int error);
+void transfer_on_install_job_done(struct shard *s, int error);
 /* Aborts the incoming snapshot if this replica can now catch up from its log instead. */
-void transfer_overtaken(struct shard *s, struct log_index commit);
+void transfer_abort_if_log_suffices(struct shard *s, struct log_index commit);
 /* Closes all outgoing snapshots, and the session of an incoming one. */
 void transfer_end_all(struct shard *s);
 /* Returns when transfer_on_iteration() must run again, or 0 if no snapshot is being
  * sent. */
-struct instant transfer_wake(const struct shard *s);
+struct instant transfer_wake_time(const struct shard *s);
 
 /* Implements view.check_key_listing (listing.c). Returns the error for a script that may not list
  * the keys matching `glob`. Sets `begin` and `end` to the range of the key order to
  * scan. */
-enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_position *begin,
-                              struct key_position *end);
+enum error_code listing_check_allowed(void *ctx, const struct bytes *glob,
+                                      struct key_position *begin, struct key_position *end);
 
 /* ---- command_view.c ---- */
 /* Sets up s->view, through which commands access a new replica. */
-void evaluation_open(struct shard *s);
+void evaluation_init_view(struct shard *s);
 /* Updates the options in s->view that depend on the cluster's feature level, which says
  * which features all servers support. */
 void evaluation_refresh_view(struct shard *s);
 /* Adds an effect to the current entry in the way that the shard's mode requires. */
-void shard_emit(struct shard *s, const struct effect *e);
+void shard_emit_effect(struct shard *s, const struct effect *e);
 /* Returns the log index of the key's last change, which WATCH records, or 0 if the key is
  * absent. */
-struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall_time now);
+struct log_index evaluation_key_change_index(struct shard *s, struct bytes key,
+                                             struct wall_time now);
 /* Records that the reply shows this item, or its absence. The reply then waits until that
  * state is committed. */
-void evaluation_saw(struct shard *s, bool found, const struct item *item);
+void evaluation_record_read(struct shard *s, bool found, const struct item *item);
 /* Appends the effect `e` to the current log entry, and applies `staged` to this replica's
  * uncommitted state. The two differ in MODE multi and MODE paxos, where the stored form
  * is not the logged form. */
-void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
+void shard_append_and_stage(struct shard *s, const struct effect *e, const struct effect *staged);
 /* Appends an effect to the current log entry. The caller must apply the change to the
  * store itself. */
-void shard_log(struct shard *s, const struct effect *e);
+void shard_append_effect(struct shard *s, const struct effect *e);
 
 /* ---- evaluate.c ---- */
 /* Returns whether the request has a script that must wait for the next event loop
@@ -208,49 +209,54 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
  * false if a script was stopped; this function has then undone all changes. */
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                              bool may_write_now);
-/* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
-void evaluation_begin(struct shard *s, struct wall_time now);
+/* Begins a new log entry. Add effects with shard_emit_effect(), then call
+ * evaluation_end_entry(). */
+void evaluation_begin_entry(struct shard *s, struct wall_time now);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
  * happen before the reply is sent, such as the commit of that entry. */
-void evaluation_end(struct shard *s, enum policy_read read,
-                    struct shard_reply_condition *condition);
+void evaluation_end_entry(struct shard *s, enum policy_read read,
+                          struct shard_reply_condition *condition);
 /* Returns the reason why the request cannot be evaluated now, such as locked keys, or
- * SHARD_TAKEN if it can. */
-MUST_USE enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q);
+ * SHARD_ACCEPTED if it can. */
+MUST_USE enum shard_refusal evaluation_check_can_run(struct shard *s,
+                                                     const struct shard_request *q);
 /* Evaluates this shard's part of a cross-shard transaction and returns the vote. The
  * commands' replies are appended to `reply`. Their changes are appended to `effects` and
  * then undone in the store. */
-enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, struct reply *reply,
-                             struct buf *effects);
-/* Records the applied index with the current time, so that shard_unchanged() can tell how
+enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct buf *effects);
+/* Records the applied index with the current time, so that shard_key_unchanged_ns() can tell how
  * long a key has been unchanged. `applied` is the index from before this event loop
  * iteration. */
-void evaluation_mark(struct shard *s, struct log_index applied);
+void evaluation_sample_applied(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
-bool evaluation_is_past(struct shard *s, struct bytes key, struct wall_time now);
+bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now);
 /* Several requests may share one log entry. No further request is added once the entry
  * exceeds this size. */
-enum { SHARED_BYTES = 16 << 10 };
+enum { SHARED_ENTRY_BYTES_MAX = 16 << 10 };
 /* Returns how much an entry counts towards a per-iteration work limit. A larger entry
  * counts more, because several requests may share it. */
 static inline uint32_t entry_weight(struct bytes payload)
 {
     enum { REQUEST_BYTES = 256 };
 
-    return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) / REQUEST_BYTES;
+    return 1 +
+           (uint32_t)(payload.len < SHARED_ENTRY_BYTES_MAX ? payload.len : SHARED_ENTRY_BYTES_MAX) /
+               REQUEST_BYTES;
 }
 /* Proposes the log entry that several requests of this iteration share, if there is one.
- * evaluation_begin() also does this. */
-void evaluation_close(struct shard *s);
+ * evaluation_begin_entry() also does this. */
+void evaluation_flush_shared_entry(struct shard *s);
 
 /* Runs the commands if no watched key has changed and all FENCE tokens are valid. Returns
  * false if one of these checks fails or a script was stopped. */
-bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
-                    bool may_write_now);
+bool evaluation_run_checked(struct shard *s, const struct shard_request *q, struct reply *reply,
+                            bool may_write_now);
 
-/* Like evaluation_run(), but also stores the request's CLIENT REQUEST id and reply, so
+/* Like evaluation_run_checked(), but also stores the request's CLIENT REQUEST id and reply, so
  * that a retry is not executed again. */
-bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct reply *reply);
+bool evaluation_run_and_record_id(struct shard *s, const struct shard_request *q,
+                                  struct reply *reply);
 
 /* ---- paxos/ ----
  *
@@ -261,56 +267,57 @@ void acceptor_free(struct shard *s); /* Frees the MODE paxos state, if there is 
 void acceptor_new(struct shard *s);
 /* Restores a MODE paxos replica from a checkpoint. `saved` is the output of
  * acceptor_save(). Returns false if the checkpoint belongs to a shard of another mode. */
-bool acceptor_open(struct shard *s, struct cursor saved);
+bool acceptor_load_checkpoint(struct shard *s, struct cursor saved);
 /* Appends the byte that marks a checkpoint as belonging to a MODE paxos replica. */
 void acceptor_save(const struct shard *s, struct buf *out);
 /* Reports to the Paxos state machine that the connection to a peer was lost (`lost`),
  * established (`up`), or lost and established again. */
-void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up);
+void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
 /* Resets the MODE paxos state that describes the current log entry, for a new entry. */
-void acceptor_begin(struct shard *s);
+void acceptor_begin_entry(struct shard *s);
 /* Returns whether the key is in the hash slot of the current request. */
-bool acceptor_has(const struct shard *s, struct bytes key);
+bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key);
 /* Adds an effect to the current log entry, and applies it to the uncommitted state. The
  * changed key is stored together with the entry's Paxos ballot. */
-void acceptor_emit(struct shard *s, const struct effect *e);
+void acceptor_emit_effect(struct shard *s, const struct effect *e);
 /* Records a key that a MODE paxos read has looked up, so that the other replicas can
  * confirm the result. */
-void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
+void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const struct item *item);
 /* Records that a MODE paxos request has scanned the store's key order from `from` to
  * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
  * that this replica has missed no write in that range. */
-void acceptor_walked(struct shard *s, struct key_position from, const struct key_position *to);
+void acceptor_record_scan(struct shard *s, struct key_position from, const struct key_position *to);
 /* Returns the position by which a client identifies a MODE paxos write: the hash slot and
- * its last accepted ballot. `saw` is shard_reply_condition.saw, which in this mode holds
- * the hash slot plus 1. */
-struct shard_position acceptor_position(const struct shard *s, struct log_index saw);
+ * its last accepted ballot. `reply_index` is shard_reply_condition.reply_index, which in this mode
+ * holds the hash slot plus 1. */
+struct shard_position acceptor_position(const struct shard *s, struct log_index reply_index);
 /* Reports a newly logged entry to the Paxos core, which replicates the entry if this
  * server wrote it. */
-void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
-                     struct block *block);
+void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload,
+                              struct block *block);
 /* Applies an entry during log replay. */
-void acceptor_replay(struct shard *s, const struct raft_entry *entry);
+void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry);
 /* Returns whether all servers support collections in MODE paxos. */
-bool acceptor_has_collections(const struct shard *s);
+bool acceptor_supports_collections(const struct shard *s);
 /* Returns whether the current request has made a collection larger than MODE paxos
  * allows. The caller must then undo the request. */
 bool acceptor_exceeds_limits(struct shard *s);
-/* Implements shard_run() for MODE paxos. */
-enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q, struct reply *reply,
-                                struct shard_reply_condition *condition);
+/* Implements shard_run_request() for MODE paxos. */
+enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_request *q,
+                                        struct reply *reply,
+                                        struct shard_reply_condition *condition);
 /* Implements shard_watch() for MODE paxos. */
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
                                   struct log_index *changes,
                                   struct shard_reply_condition *condition);
-/* Implements shard_reply_condition() for MODE paxos. */
-enum shard_condition_state acceptor_condition(const struct shard *s,
-                                              const struct shard_reply_condition *condition);
-/* Implements shard_expire() for MODE paxos. */
-bool acceptor_expire(struct shard *s, struct wall_time now);
-/* Implements shard_hear() for MODE paxos. */
+/* Implements shard_check_reply_condition() for MODE paxos. */
+enum shard_condition_state acceptor_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition);
+/* Implements shard_remove_expired() for MODE paxos. */
+bool acceptor_remove_expired(struct shard *s, struct wall_time now);
+/* Implements shard_receive_leaderless() for MODE paxos. */
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
-                      struct block *block, bool has_room);
+                      struct block *block, bool has_space);
 /* Advances the Paxos core and adds its messages and wake-up time to `out`. */
 void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
@@ -320,77 +327,77 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out);
  * create or free that state. */
 /* Restores a MODE multi replica from the data of site_save(). Returns false if the format
  * is unknown. */
-MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index base);
+MUST_USE bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index base);
 void site_free(struct shard *s); /* Frees the MODE multi state, if there is any. */
 /* Appends the MODE multi replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
  * of the previous entry, such as whether that entry was local. */
-void site_begin(struct shard *s, struct wall_time now);
+void site_begin_entry(struct shard *s, struct wall_time now);
 /* Returns whether another replica's entry is only partly applied (multi/site_remote.c).
  * Requests must wait until that entry is complete. */
-bool site_is_applying(const struct shard *s);
+bool site_has_partial_entry(const struct shard *s);
 /* Completes a partly applied entry immediately, regardless of the budget. */
 void site_finish_entry(struct shard *s);
 /* Marks the current log entry as local, so that it is not sent to the other MODE multi
  * replicas. */
-void site_stays_here(struct shard *s);
+void site_mark_entry_local(struct shard *s);
 /* Converts a command's effect into CRDT writes and adds them to the current entry. */
-void site_emit(struct shard *s, const struct effect *e);
+void site_emit_effect(struct shard *s, const struct effect *e);
 /* Writes the number of changes that a finished log entry (`payload`) contains into that
  * entry's replication header. */
-void site_count(struct shard *s, struct bytes payload);
+void site_set_entry_effect_count(struct shard *s, struct bytes payload);
 /* Reports a newly logged entry to the replication core and moves its effects to the
  * memtable. */
-void site_logged(struct shard *s, struct log_index at);
+void site_on_entry_logged(struct shard *s, struct log_index at);
 /* Adds the replica incarnation that wrote `entry` to the table of known writers, which is
  * needed to decode stored values (W2 in multi/site.h). */
-void site_note_writer(struct shard *s, const struct raft_entry *entry);
+void site_register_writer(struct shard *s, const struct raft_entry *entry);
 /* Applies an entry during log replay. */
-void site_replay(struct shard *s, const struct raft_entry *entry);
+void site_replay_entry(struct shard *s, const struct raft_entry *entry);
 /* Reports to MODE multi replication that the log will be discarded, so that the applied
- * entries can no longer be sent to other replicas. shard_replay() calls this after
+ * entries can no longer be sent to other replicas. shard_replay_entire_log() calls this after
  * applying the whole log. */
-void site_log_ends(struct shard *s);
-/* Keeps in memory the log entries that site_load_log() requested and the server has read
- * from the WAL, so that site_entry() can return them. */
-void site_loaded(struct shard *s, const struct wal_read_result *done);
-/* Implements shard_expire() for MODE multi, including tombstone removal. */
-bool site_expire(struct shard *s, struct wall_time now);
+void site_on_log_discarded(struct shard *s);
+/* Keeps in memory the log entries that site_request_wal_read() requested and the server has read
+ * from the WAL, so that site_get_log_entry() can return them. */
+void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
+/* Implements shard_remove_expired() for MODE multi, including tombstone removal. */
+bool site_remove_expired(struct shard *s, struct wall_time now);
 /* Returns the index up to which the log may be truncated. That is the checkpoint's index
  * `base`, or a lower index while this replica fetches another replica's whole state and
  * must replay older entries afterwards. */
-struct log_index site_log_floor(const struct shard *s, struct log_index base);
+struct log_index site_log_truncation_limit(const struct shard *s, struct log_index base);
 /* Combines the log index of a key's last change with a number that identifies this run of
  * the server. WATCH needs this in MODE multi and MODE paxos, where each replica has its
  * own log. */
-struct log_index site_change(const struct shard *s, struct log_index change);
+struct log_index site_tag_change_index(const struct shard *s, struct log_index change);
 /* Returns the position of this MODE multi replica's own last durable write. */
-struct shard_position site_position(const struct shard *s);
-/* Implements shard_position() for MODE multi. */
-enum shard_position_state site_position_state(const struct shard *s,
+struct shard_position site_durable_position(const struct shard *s);
+/* Implements shard_check_position() for MODE multi. */
+enum shard_position_state site_check_position(const struct shard *s,
                                               const struct shard_position *p);
 /* Returns a storage job that hashes the data in this MODE multi replica's last
  * checkpoint, so that replicas can be compared. Returns NULL if the store already has a
  * job, or the checkpoint is only partly written. */
-struct kv_job *site_digest(struct shard *s);
-/* Frees the decoder for CRDT values that site_digest() created for its hashing job. */
-void site_digest_done(struct shard *s);
-/* Implements shard_copies() for MODE multi. */
-uint32_t site_copies(const struct shard *s, const struct shard_position *p);
+struct kv_job *site_create_digest_job(struct shard *s);
+/* Frees the decoder for CRDT values that site_create_digest_job() created for its hashing job. */
+void site_on_digest_done(struct shard *s);
+/* Implements shard_count_acked_replicas() for MODE multi. */
+uint32_t site_count_acked_replicas(const struct shard *s, const struct shard_position *p);
 /* Reports to MODE multi replication that the connection to a peer was lost (`lost`),
  * established (`up`), or lost and established again. */
-void site_peer(struct shard *s, struct server_id peer, bool lost, bool up);
+void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
 /* Advances replication and state transfer, and adds their messages and wake-up time to
  * `out`. */
 void site_on_iteration(struct shard *s, struct shard_out *out);
 
 /* Looks up a key and returns the value that commands see. Returns false if the key is
  * absent or only a tombstone. */
-bool site_find(struct shard *s, struct bytes key, struct item *item);
+bool site_find_key(struct shard *s, struct bytes key, struct item *item);
 /* Converts a stored MODE multi item, which may hold several concurrent versions, to the
  * single value that commands see. */
-void site_show(struct shard *s, struct bytes key, struct item *item);
+void site_resolve_value(struct shard *s, struct bytes key, struct item *item);
 
 /* ---- txn/dedup.c ---- */
 /* Returns whether a request with this CLIENT REQUEST id was already executed. If so,
@@ -400,86 +407,86 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
 /* Returns whether the shard can store another request id. */
 bool dedup_has_space(const struct shard *s);
 /* Adds the request's id and reply to the current entry. */
-void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
-                  struct bytes answer);
+void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t resp_version,
+                        struct bytes encoded_reply);
 /* Samples the applied index, from which the age of request ids is derived. */
-void dedup_age(struct shard *s, struct instant now);
+void dedup_sample_applied(struct shard *s, struct instant now);
 /* Continues the scan over the remembered request ids, and adds to the current log entry a
  * delete for each id that has been kept long enough. */
-void dedup_sweep(struct shard *s);
+void dedup_remove_old_ids(struct shard *s);
 
 /* ---- txn/lock.c ---- */
-void lock_begin(struct shard *s); /* Initializes the lock state of a new replica. */
+void lock_init_state(struct shard *s); /* Initializes the lock state of a new replica. */
 /* Forgets the end times of all locks when leadership ends. */
-void lock_end(struct shard *s);
+void lock_reset_state(struct shard *s);
 /* Frees the in-memory lock state. */
-void lock_free(struct shard *s);
+void lock_free_state(struct shard *s);
 /* Removes locks whose TTL has run out. The leader calls this before it sends the
  * iteration's entries. */
 void lock_on_iteration(struct shard *s);
 /* Returns when lock_on_iteration() must run again, or 0. On a new leader, first starts a
  * timer for each lock in the store. */
-struct instant lock_wake(struct shard *s);
+struct instant lock_wake_time(struct shard *s);
 /* Returns whether a ready leader has a timer (lease) for exactly the locks in the store
  * (invariant S6 in shard_state.h). */
-bool lock_is_sound(const struct shard *s);
-/* Queues `what` for shard_freed() to return. `what` is the hash of a released lock, or
- * the ticket of a request that may be retried. */
-void shard_note_freed(struct shard *s, uint64_t what);
+bool lock_leases_are_valid(const struct shard *s);
+/* Queues `wakeup_id` for shard_next_wakeup() to return. `wakeup_id` is the hash of a released lock,
+ * or the ticket of a request that may be retried. */
+void shard_queue_wakeup(struct shard *s, uint64_t wakeup_id);
 /* Returns whether the request is a LOCK ACQUIRE that has to wait, usually because the
- * lock is held. The caller then refuses the request with SHARD_PARKED. */
-bool lock_parks(struct shard *s, const struct shard_request *q);
+ * lock is held. The caller then refuses the request with SHARD_AWAITS_LOCK. */
+bool lock_acquire_must_wait(struct shard *s, const struct shard_request *q);
 /* Restarts the timers (leases) of the locks that the request had released, after its
  * changes were undone. */
-void lock_undone(struct shard *s, const struct shard_request *q);
+void lock_on_rollback(struct shard *s, const struct shard_request *q);
 /* Checks the request's FENCE commands. Returns ERROR_NONE if each names the current token
  * of its lock. */
-enum error_code lock_fences(struct shard *s, const struct shard_request *q);
+enum error_code lock_check_fences(struct shard *s, const struct shard_request *q);
 /* Executes a LOCK or FENCE command. This implements view.lock; `ctx` is the shard. */
-void lock_run(void *ctx, const struct command_call *call);
-/* Adds the remaining time of at most `most` locks to the current log entry. Starts at the
+void lock_run_command(void *ctx, const struct command_call *call);
+/* Adds the remaining time of at most `locks_max` locks to the current log entry. Starts at the
  * scan position (`place`, `skip`) and advances it. Returns false after the last lock. */
-bool lock_emit_remaining(struct shard *s, struct key_position *place, uint32_t *skip,
-                         uint32_t most);
+bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
+                               uint32_t locks_max);
 
 /* ---- txn/lock_carry.c ---- */
 /* Returns true if a leadership transfer to `to` must wait until this leader has logged
  * how much time each lock (LOCK ACQUIRE) has left. The shard then starts the transfer by
  * itself. */
-bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
+bool lock_handoff_delays_transfer(struct shard *s, struct server_id to);
 /* Returns true if the membership `next` removes this leader, and the change must wait
  * until the leader has logged how much time each lock (LOCK ACQUIRE) has left. The caller
  * must request the change again later. */
-bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
+bool lock_handoff_delays_config_change(struct shard *s, const struct raft_config *next);
 /* While this leader prepares to give up leadership, logs how much time each lock of the
  * next batch has left. Call this before raft_end_iteration(). */
-void lock_carry_on_iteration(struct shard *s);
-/* Returns when lock_carry_on_iteration() must run again, or 0 if this leader is not
+void lock_handoff_on_iteration(struct shard *s);
+/* Returns when lock_handoff_on_iteration() must run again, or 0 if this leader is not
  * logging the remaining times of its locks. */
-struct instant lock_carry_wake(const struct shard *s);
+struct instant lock_handoff_wake_time(const struct shard *s);
 
 /* ---- received.c ---- */
 /* Drops the uncommitted entries that this follower has made visible to reads. */
-void received_forget(struct shard *s);
+void uncommitted_drop_entries(struct shard *s);
 /* If there is a new leader, drops the previous leader's uncommitted entries that this
  * follower has made visible to reads. */
-void received_follow(struct shard *s);
+void uncommitted_drop_if_new_leader(struct shard *s);
 /* Returns whether this follower has already made the entry visible to reads, before its
  * commit. If so, subtracts the entry's size from s->received.bytes. Call this when the
  * entry is about to be applied. */
-bool received_is_staged(struct shard *s, const struct raft_entry *entry);
+bool uncommitted_take_if_staged(struct shard *s, const struct raft_entry *entry);
 
 /* ---- apply.c ---- */
 /* Applies entries up to `commit`, as far as the budget of this iteration allows. */
 void apply_committed(struct shard *s, struct log_index commit);
 /* Applies the rest of a partly applied entry, regardless of the budget. */
-void apply_finish(struct shard *s);
+void apply_finish_partial_entry(struct shard *s);
 /* Returns whether the entry may need more work than one iteration allows. */
-bool apply_is_large(const struct shard *s, const struct raft_entry *entry);
+bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry);
 
 /* ---- shard.c ---- */
 /* Queues a Raft message. The message is sent once the log writes that it depends on
- * (m->after) are durable. */
+ * (m->next) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);
 
 /* ---- counts.c ---- */

@@ -22,7 +22,7 @@ struct term_ends {
 
 /* ---- encoding ---- */
 
-static bool decode(struct cursor in, struct term_ends *out)
+static bool decode_term_ends(struct cursor in, struct term_ends *out)
 {
     struct term_end end = {0};
     uint64_t terms, entries;
@@ -37,7 +37,7 @@ static bool decode(struct cursor in, struct term_ends *out)
     return true;
 }
 
-static void encode(struct buf *out, const struct term_end *ends, uint32_t n)
+static void encode_term_ends(struct buf *out, const struct term_end *ends, uint32_t n)
 {
     struct term_end before = {0};
 
@@ -47,39 +47,39 @@ static void encode(struct buf *out, const struct term_end *ends, uint32_t n)
     }
 }
 
-static bool decode_saved(struct cursor saved, struct term_ends *out)
+static bool decode_saved_history(struct cursor saved, struct term_ends *out)
 {
     uint8_t format;
 
     out->n = 0;
-    return !get_u8(&saved, &format) || (format == SAVED_HISTORY && decode(saved, out));
+    return !get_u8(&saved, &format) || (format == SAVED_HISTORY && decode_term_ends(saved, out));
 }
 
 /* ---- the replica's own history ---- */
 
 /* Fills `out` with the terms that have ended, followed by that of the last applied entry. */
-static void get_own(const struct shard *s, struct term_ends *out)
+static void get_own_history(const struct shard *s, struct term_ends *out)
 {
-    const bool is_valid = decode(cursor_of(buf_bytes(&s->ended_terms)), out);
+    const bool is_valid = decode_term_ends(cursor_of(buf_bytes(&s->ended_terms)), out);
 
     check(is_valid && out->n < TERMS_MAX);
     if (s->applied.v > 0) out->at[out->n++] = (struct term_end){s->applied_term, s->applied};
 }
 
-static bool has_history(const struct shard *s)
+static bool keeps_term_history(const struct shard *s)
 {
-    return !shard_is_site(s) && s->config.group.v != META_GROUP;
+    return !shard_is_leaderless(s) && s->config.group.v != META_GROUP;
 }
 
 void term_history_end_term(struct shard *s)
 {
     struct term_ends own;
 
-    if (!has_history(s)) return;
-    get_own(s, &own);
+    if (!keeps_term_history(s)) return;
+    get_own_history(s, &own);
     const uint32_t dropped = own.n == TERMS_MAX;
     s->ended_terms.len = 0;
-    encode(&s->ended_terms, own.at + dropped, own.n - dropped);
+    encode_term_ends(&s->ended_terms, own.at + dropped, own.n - dropped);
 }
 
 static bool has_entry(const struct term_ends *ends, const struct shard_position *p)
@@ -89,64 +89,65 @@ static bool has_entry(const struct term_ends *ends, const struct shard_position 
     return false;
 }
 
-bool term_history_has(const struct shard *s, const struct shard_position *p)
+bool term_history_has_entry(const struct shard *s, const struct shard_position *p)
 {
     struct term_ends own;
 
-    get_own(s, &own);
+    get_own_history(s, &own);
     return has_entry(&own, p);
 }
 
-bool term_history_of_leader_has(struct bytes history, const struct shard_position *p)
+bool term_history_leader_has_entry(struct bytes history, const struct shard_position *p)
 {
     struct term_ends ends;
 
-    if (!decode(cursor_of(history), &ends) || ends.n == 0) return false;
+    if (!decode_term_ends(cursor_of(history), &ends) || ends.n == 0) return false;
     return p->term.v >= ends.at[ends.n - 1].term.v || has_entry(&ends, p);
 }
 
-void shard_put_term_history(const struct shard *s, struct buf *out)
+void shard_encode_term_history(const struct shard *s, struct buf *out)
 {
     struct term_ends own;
 
-    get_own(s, &own);
-    encode(out, own.at, own.n);
+    get_own_history(s, &own);
+    encode_term_ends(out, own.at, own.n);
 }
 
 void term_history_save(const struct shard *s, struct buf *out)
 {
     const struct meta *m = s->config.meta;
 
-    if (!has_history(s) || m == NULL || m->cluster.feature < META_FEATURE_HOLDINGS) return;
+    if (!keeps_term_history(s) || m == NULL || m->cluster.feature_level < META_FEATURE_HOLDINGS)
+        return;
     buf_put_u8(out, SAVED_HISTORY);
-    shard_put_term_history(s, out);
+    shard_encode_term_history(s, out);
 }
 
 bool term_history_is_valid(struct cursor saved)
 {
     struct term_ends ends;
 
-    return decode_saved(saved, &ends);
+    return decode_saved_history(saved, &ends);
 }
 
 void term_history_load(struct shard *s, struct cursor saved)
 {
     struct term_ends ends;
-    const bool is_valid = decode_saved(saved, &ends);
+    const bool is_valid = decode_saved_history(saved, &ends);
 
     check(is_valid);
     s->ended_terms.len = 0;
     /* The last term is that of the checkpoint, and has not ended. */
-    if (ends.n > 0) encode(&s->ended_terms, ends.at, ends.n - 1);
+    if (ends.n > 0) encode_term_ends(&s->ended_terms, ends.at, ends.n - 1);
 }
 
 /* ---- comparing ---- */
 
 /* Returns the highest index in the log that is at most `limit.index` and whose term is at most
  * `limit.term`. Returns the log's base if there is none. */
-static struct log_index last_within(const struct raft *raft, struct term_end limit)
+static struct log_index last_index_within(const struct raft *raft, struct term_end limit)
 {
-    uint64_t low = raft_base(raft).v, high = raft_last(raft).v;
+    uint64_t low = raft_base_index(raft).v, high = raft_last_index(raft).v;
 
     if (limit.index.v < high) high = limit.index.v;
     while (low < high) {
@@ -160,42 +161,43 @@ static struct log_index last_within(const struct raft *raft, struct term_end lim
 }
 
 /* Returns the last index at which the log agrees with `ends`, or 0 if none is known. */
-static struct log_index last_held(const struct raft *raft, const struct term_ends *ends)
+static struct log_index last_matching_index(const struct raft *raft, const struct term_ends *ends)
 {
     for (uint32_t i = ends->n; i-- > 0;) {
         const struct term_end end = ends->at[i];
-        const struct log_index at = last_within(raft, end);
+        const struct log_index at = last_index_within(raft, end);
         if (at.v <= end.index.v && raft_term_at(raft, at).v == end.term.v) return at;
     }
     return (struct log_index){0};
 }
 
-/* Returns the first index after `held` whose entry can never be committed, or 0. An entry
+/* Returns the first index after `matching` whose entry can never be committed, or 0. An entry
  * that is older than the history proves nothing, and one that is newer may still commit. */
-static struct log_index first_lost(const struct raft *raft, const struct term_ends *ends,
-                                   struct log_index held)
+static struct log_index first_lost_index(const struct raft *raft, const struct term_ends *ends,
+                                         struct log_index matching)
 {
     const struct term_end oldest = ends->at[0], newest = ends->at[ends->n - 1];
-    const struct log_index base = raft_base(raft), last = raft_last(raft);
+    const struct log_index base = raft_base_index(raft), last = raft_last_index(raft);
 
-    for (struct log_index at = {(held.v > base.v ? held.v : base.v) + 1}; at.v <= last.v;) {
+    for (struct log_index at = {(matching.v > base.v ? matching.v : base.v) + 1}; at.v <= last.v;) {
         const struct term term = raft_term_at(raft, at);
         const bool is_older = term.v < oldest.term.v && at.v < oldest.index.v;
         const bool is_newer = term.v >= newest.term.v && at.v > newest.index.v;
         if (!is_older && !is_newer) return at;
-        at.v = last_within(raft, (struct term_end){term, last}).v + 1;
+        at.v = last_index_within(raft, (struct term_end){term, last}).v + 1;
     }
     return (struct log_index){0};
 }
 
-static void compare(const struct raft *raft, const struct term_ends *ends, struct log_comparison *c)
+static void compare_log_with_history(const struct raft *raft, const struct term_ends *ends,
+                                     struct log_comparison *c)
 {
-    const struct log_index held = last_held(raft, ends), last = raft_last(raft);
-    const struct log_index lost = first_lost(raft, ends, held);
+    const struct log_index matching = last_matching_index(raft, ends), last = raft_last_index(raft);
+    const struct log_index lost = first_lost_index(raft, ends, matching);
 
-    if (held.v > c->held_upto.v) c->held_upto = held;
+    if (matching.v > c->retained_upto.v) c->retained_upto = matching;
     if (lost.v != 0 && (c->lost_from.v == 0 || lost.v < c->lost_from.v)) c->lost_from = lost;
-    c->is_final |= held.v == last.v || lost.v != 0 ||
+    c->is_final |= matching.v == last.v || lost.v != 0 ||
                    raft_term_at(raft, last).v < ends->at[0].term.v;
 }
 
@@ -204,8 +206,9 @@ bool shard_compare_term_history(const struct shard *s, struct bytes history, uin
 {
     struct term_ends ends;
 
-    if (!decode(cursor_of(history), &ends)) return false;
-    if (ends.n > 0 && term_epoch(ends.at[ends.n - 1].term) >= epoch) compare(s->raft, &ends, c);
+    if (!decode_term_ends(cursor_of(history), &ends)) return false;
+    if (ends.n > 0 && term_epoch(ends.at[ends.n - 1].term) >= epoch)
+        compare_log_with_history(s->raft, &ends, c);
     return true;
 }
 
@@ -216,10 +219,11 @@ struct log_comparison term_history_compare_snapshot(const struct shard *s)
     struct log_comparison c = {0};
     struct raft_config config;
     struct term_ends ends;
-    const bool is_valid = raft_config_get(&saved, &config) && decode_saved(saved, &ends);
+    const bool is_valid = raft_config_decode_next(&saved, &config) &&
+                          decode_saved_history(saved, &ends);
 
     check(is_valid);
     if (ends.n == 0) ends.at[ends.n++] = (struct term_end){base->term, base->index};
-    compare(s->raft, &ends, &c);
+    compare_log_with_history(s->raft, &ends, &c);
     return c;
 }

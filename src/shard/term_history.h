@@ -14,7 +14,7 @@
 #include "shard/shard.h"
 
 /* Appends the replica's history to `out`. */
-void shard_put_term_history(const struct shard *s, struct buf *out);
+void shard_encode_term_history(const struct shard *s, struct buf *out);
 /* Compares the replica's log with the `history` of another replica, and adds the result to
  * `c`. Ignores a history that ends before `epoch`, because a forced failover may have
  * discarded its entries. Returns false if `history` is malformed. */
@@ -24,11 +24,11 @@ MUST_USE bool shard_compare_term_history(const struct shard *s, struct bytes his
 /* ---- for use within src/shard ---- */
 /* Returns whether a leader's `history` includes the entry at `p`. Entries of the leader's own
  * term and of later terms always count as included. Returns false if `history` is malformed. */
-bool term_history_of_leader_has(struct bytes history, const struct shard_position *p);
+bool term_history_leader_has_entry(struct bytes history, const struct shard_position *p);
 /* Records that the last applied entry is the last one of its term. */
 void term_history_end_term(struct shard *s);
 /* Returns whether the history shows that the entry at `p` was applied. */
-bool term_history_has(const struct shard *s, const struct shard_position *p);
+bool term_history_has_entry(const struct shard *s, const struct shard_position *p);
 /* Appends the history to a checkpoint's metadata, after the membership. */
 void term_history_save(const struct shard *s, struct buf *out);
 /* Returns whether `saved`, the rest of a checkpoint's metadata, is empty or a valid history. */

@@ -27,49 +27,49 @@ enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
 
 /* ---- sender ---- */
 
-static struct shard_sender *sender_of(struct shard *s, struct server_id to)
+static struct outgoing_snapshot *find_sender(struct shard *s, struct server_id to)
 {
     for (uint32_t i = 0; i < s->n_senders; i++)
         if (s->senders[i].to.v == to.v) return &s->senders[i];
     return NULL;
 }
 
-/* Returns an unused struct shard_sender, or NULL. There is one for each snapshot that the
+/* Returns an unused struct outgoing_snapshot, or NULL. There is one for each snapshot that the
  * Raft core may send concurrently. */
-static struct shard_sender *sender_free(struct shard *s)
+static struct outgoing_snapshot *find_unused_sender(struct shard *s)
 {
     if (s->n_senders == 0) {
         s->n_senders = RAFT_SNAPSHOTS_MAX;
         s->senders = mem_alloc_zeroed(s->config.mem, s->n_senders * sizeof *s->senders);
         for (uint32_t i = 0; i < s->n_senders; i++)
-            s->senders[i].window = buf_new(s->config.mem);
+            s->senders[i].send_buffer = buf_new(s->config.mem);
     }
-    return sender_of(s, (struct server_id){0});
+    return find_sender(s, (struct server_id){0});
 }
 
-static void postpone_resend(const struct shard *s, struct shard_sender *x)
+static void postpone_resend(const struct shard *s, struct outgoing_snapshot *x)
 {
-    x->resend.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * NS_PER_MS, RESEND_ROUND_TRIPS,
-                                              shard_peer_rtt_ns(s, x->to));
+    x->resend_at.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * NS_PER_MS, RESEND_ROUND_TRIPS,
+                                                 shard_peer_rtt_ns(s, x->to));
 }
 
 /* Restarts a snapshot transfer from the beginning of the newest checkpoint. */
-static void sender_rewind(struct shard *s, struct shard_sender *x)
+static void restart_sender(struct shard *s, struct outgoing_snapshot *x)
 {
     snapshot_sender_close(s, x);
     snapshot_sender_open(s, x);
-    x->acked = x->sent = x->ahead = 0;
-    x->moved = s->now;
-    x->end_read = false;
-    x->window.len = 0;
-    if (x->snap == NULL) {
+    x->acked = x->sent = x->receiver_offset = 0;
+    x->last_progress_at = s->now;
+    x->has_read_all = false;
+    x->send_buffer.len = 0;
+    if (x->snapshot == NULL) {
         s->want_checkpoint = true;
         return;
     }
-    const struct store_base base = store_snapshot_base(x->snap);
-    buf_put_blob(&x->window, base.extra);
+    const struct store_base base = store_snapshot_base(x->snapshot);
+    buf_put_blob(&x->send_buffer, base.extra);
     postpone_resend(s, x);
-    if (x->session != NULL) x->resend = s->now; /* The offer is due. */
+    if (x->session != NULL) x->resend_at = s->now; /* The offer is due. */
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_READY, .now = s->now};
     ev.peer = x->to;
     ev.index = base.index;
@@ -77,27 +77,27 @@ static void sender_rewind(struct shard *s, struct shard_sender *x)
     raft_step(s->raft, &ev);
 }
 
-static void sender_end(struct shard *s, struct shard_sender *x, bool ok)
+static void end_sender(struct shard *s, struct outgoing_snapshot *x, bool ok)
 {
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_SENT, .now = s->now};
     ev.peer = x->to;
     ev.ok = ok;
     snapshot_sender_close(s, x);
     x->to.v = 0;
-    buf_free(&x->window);
+    buf_free(&x->send_buffer);
     raft_step(s->raft, &ev);
 }
 
-static void sender_start(struct shard *s, struct shard_sender *x)
+static void start_sender(struct shard *s, struct outgoing_snapshot *x)
 {
-    sender_rewind(s, x);
-    if (x->snap != NULL && s->config.counts != NULL) s->config.counts->snapshots_sent++;
+    restart_sender(s, x);
+    if (x->snapshot != NULL && s->config.counts != NULL) s->config.counts->snapshots_sent++;
 }
 
-void transfer_wanted(struct shard *s, struct server_id to)
+void transfer_start_sending(struct shard *s, struct server_id to)
 {
-    if (sender_of(s, to) != NULL) return;
-    struct shard_sender *x = sender_free(s);
+    if (find_sender(s, to) != NULL) return;
+    struct outgoing_snapshot *x = find_unused_sender(s);
     /* No sender is free if all are still sending snapshots to former members of the
      * group. In that case, report to the Raft core that this transfer has failed. */
     if (x == NULL) {
@@ -106,27 +106,28 @@ void transfer_wanted(struct shard *s, struct server_id to)
         return;
     }
     x->to = to;
-    x->heard = s->now;
-    x->snap = NULL;
+    x->last_reply_at = s->now;
+    x->snapshot = NULL;
     /* Send the existing checkpoint. If there is none, request one first. */
     if (store_checkpoint_base(s->store).index.v != 0)
-        sender_start(s, x);
+        start_sender(s, x);
     else
         s->want_checkpoint = true;
 }
 
-void transfer_ready(struct shard *s)
+void transfer_on_checkpoint_ready(struct shard *s)
 {
     for (uint32_t i = 0; i < s->n_senders; i++)
-        if (s->senders[i].to.v != 0 && s->senders[i].snap == NULL) sender_start(s, &s->senders[i]);
+        if (s->senders[i].to.v != 0 && s->senders[i].snapshot == NULL)
+            start_sender(s, &s->senders[i]);
 }
 
-void transfer_peer_lost(struct shard *s, struct server_id peer)
+void transfer_on_peer_lost(struct shard *s, struct server_id peer)
 {
-    struct shard_sender *x = sender_of(s, peer);
+    struct outgoing_snapshot *x = find_sender(s, peer);
     if (x == NULL) return;
-    if (s->lead_term.v == 0) {
-        sender_end(s, x, false);
+    if (s->leader_term.v == 0) {
+        end_sender(s, x, false);
         return;
     }
     x->sent = x->acked; /* Resend the unacknowledged bytes once the connection is back. */
@@ -136,139 +137,141 @@ void transfer_end_all(struct shard *s)
 {
     for (uint32_t i = 0; i < s->n_senders; i++) {
         snapshot_sender_close(s, &s->senders[i]);
-        buf_free(&s->senders[i].window);
+        buf_free(&s->senders[i].send_buffer);
     }
     snapshot_receiver_free(s);
 }
 
 /* Drops the bytes that the receiver already has from the front of the send buffer
- * (x->window). */
-static void sender_advance(struct shard *s, struct shard_sender *x)
+ * (x->send_buffer). */
+static void drop_acked_bytes(struct shard *s, struct outgoing_snapshot *x)
 {
-    const uint64_t more = x->ahead > x->acked ? x->ahead - x->acked : 0;
-    const size_t n = more < x->window.len ? (size_t)more : x->window.len;
+    const uint64_t more = x->receiver_offset > x->acked ? x->receiver_offset - x->acked : 0;
+    const size_t n = more < x->send_buffer.len ? (size_t)more : x->send_buffer.len;
     if (n == 0) return;
-    buf_remove_prefix(&x->window, n);
+    buf_remove_prefix(&x->send_buffer, n);
     x->acked += n;
     if (x->sent < x->acked) x->sent = x->acked;
-    x->moved = s->now;
+    x->last_progress_at = s->now;
     postpone_resend(s, x);
 }
 
-static void on_plain_reply(struct shard *s, struct shard_sender *x, uint64_t offset)
+static void on_plain_reply(struct shard *s, struct outgoing_snapshot *x, uint64_t offset)
 {
     if (offset < x->acked) { /* The receiver has restarted the snapshot transfer. */
         if (s->config.counts != NULL) s->config.counts->snapshots_restarted++;
-        sender_rewind(s, x);
+        restart_sender(s, x);
         return;
     }
-    if (offset > x->ahead) x->ahead = offset;
-    sender_advance(s, x);
+    if (offset > x->receiver_offset) x->receiver_offset = offset;
+    drop_acked_bytes(s, x);
 }
 
-bool transfer_reply(struct shard *s, const struct raft_msg *m)
+bool transfer_on_reply(struct shard *s, const struct raft_msg *m)
 {
-    struct shard_sender *x = sender_of(s, m->from);
-    if (x == NULL || x->snap == NULL) return true;
-    if (m->index.v != store_snapshot_base(x->snap).index.v || !snapshot_sender_expects(x, m))
+    struct outgoing_snapshot *x = find_sender(s, m->from);
+    if (x == NULL || x->snapshot == NULL) return true;
+    if (m->index.v != store_snapshot_base(x->snapshot).index.v ||
+        !snapshot_sender_expects_reply(x, m))
         return true; /* The reply belongs to an earlier snapshot, so ignore it. */
-    x->heard = s->now;
-    if (m->flags & (RAFT_REJECT | RAFT_DONE))
-        sender_end(s, x, (m->flags & RAFT_REJECT) == 0);
+    x->last_reply_at = s->now;
+    if (m->flags & (RAFT_REJECT | RAFT_LAST_CHUNK))
+        end_sender(s, x, (m->flags & RAFT_REJECT) == 0);
     else if (x->session != NULL)
-        return snapshot_sender_reply(s, x, m);
+        return snapshot_sender_on_reply(s, x, m);
     else
         on_plain_reply(s, x, m->offset);
     return true;
 }
 
-/* Returns the offset in the store's snapshot stream at which the send buffer (x->window)
+/* Returns the offset in the store's snapshot stream at which the send buffer (x->send_buffer)
  * ends. The transmitted stream has the encoded Raft membership in front of the store's
  * stream, so that length is subtracted. */
-static uint64_t stream_offset(const struct shard_sender *x)
+static uint64_t stream_offset(const struct outgoing_snapshot *x)
 {
-    const struct bytes extra = store_snapshot_base(x->snap).extra;
+    const struct bytes extra = store_snapshot_base(x->snapshot).extra;
     uint64_t head = extra.len + 1;
     for (uint64_t v = extra.len; v >= 0x80; v >>= 7)
         head++;
-    return x->acked + x->window.len - head;
+    return x->acked + x->send_buffer.len - head;
 }
 
-static void fill_window(struct shard *s, struct shard_sender *x)
+static void fill_send_buffer(struct shard *s, struct outgoing_snapshot *x)
 {
     const size_t piece = s->config.snapshot_piece_bytes;
-    while (!x->end_read && !store_snapshot_failed(x->snap) &&
-           x->window.len + piece <= piece * s->config.snapshot_pieces_max)
-        store_snapshot_read(x->snap, stream_offset(x), piece, &x->window, &x->end_read);
+    while (!x->has_read_all && !store_snapshot_failed(x->snapshot) &&
+           x->send_buffer.len + piece <= piece * s->config.snapshot_pieces_max)
+        store_snapshot_read(x->snapshot, stream_offset(x), piece, &x->send_buffer,
+                            &x->has_read_all);
 }
 
 /* ---- rate limit ---- */
 
 /* A burst of snapshot data is at most 1/10 of the bytes allowed per second, or one piece
  * if that is larger. */
-enum { RATE_PARTS = 10 };
+enum { BURSTS_PER_SECOND = 10 };
 
-static uint64_t rate_burst(const struct shard *s)
+static uint64_t rate_burst_bytes(const struct shard *s)
 {
     const uint64_t piece = s->config.snapshot_piece_bytes;
-    const uint64_t part = s->config.rate->bytes_per_s / RATE_PARTS;
+    const uint64_t part = s->config.rate->bytes_per_s / BURSTS_PER_SECOND;
 
     return part > piece ? part : piece;
 }
 
-static void rate_fill(struct shard *s)
+static void refill_rate_limit(struct shard *s)
 {
-    struct shard_rate *r = s->config.rate;
-    const uint64_t burst = rate_burst(s);
-    uint64_t ns = s->now.ns - r->at.ns;
+    struct shard_rate_limit *r = s->config.rate;
+    const uint64_t burst = rate_burst_bytes(s);
+    uint64_t ns = s->now.ns - r->refilled_at.ns;
 
     if (ns > NS_PER_SEC) ns = NS_PER_SEC;
     const uint64_t more = ns * (r->bytes_per_s / 1000) / NS_PER_MS;
-    /* Less than one byte has accrued. Keep the time of the last refill (`at`) unchanged,
+    /* Less than one byte has accrued. Keep the time of the last refill (`refilled_at`) unchanged,
      * so that fractions of a byte accumulate. */
-    if (more == 0 && r->at.ns != 0) return;
+    if (more == 0 && r->refilled_at.ns != 0) return;
     r->bytes = r->bytes + more < burst ? r->bytes + more : burst;
-    r->at = s->now;
+    r->refilled_at = s->now;
 }
 
-bool transfer_rate_take(struct shard *s, uint64_t bytes)
+bool transfer_consume_rate(struct shard *s, uint64_t bytes)
 {
-    struct shard_rate *r = s->config.rate;
+    struct shard_rate_limit *r = s->config.rate;
 
     if (r == NULL || r->bytes_per_s == 0) return true;
-    rate_fill(s);
+    refill_rate_limit(s);
     if (r->bytes < bytes) return false;
     r->bytes -= bytes;
     return true;
 }
 
-/* Queues the unsent part of the send buffer (x->window). If `ask_again` is set and all
+/* Queues the unsent part of the send buffer (x->send_buffer). If `should_probe` is set and all
  * bytes are acknowledged, sends an empty last piece to ask whether the follower has
  * finished installing the snapshot. */
-static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
+static void send_pieces(struct shard *s, struct outgoing_snapshot *x, bool should_probe)
 {
-    const struct store_base base = store_snapshot_base(x->snap);
-    const uint64_t held = x->acked + x->window.len;
+    const struct store_base base = store_snapshot_base(x->snapshot);
+    const uint64_t buffered_end = x->acked + x->send_buffer.len;
     uint64_t space = shard_send_space(s, x->to);
-    ask_again = ask_again && x->end_read && x->acked == held;
-    while (x->sent < held || ask_again) {
-        ask_again = false;
-        const uint64_t left = held - x->sent;
+    should_probe = should_probe && x->has_read_all && x->acked == buffered_end;
+    while (x->sent < buffered_end || should_probe) {
+        should_probe = false;
+        const uint64_t left = buffered_end - x->sent;
         const uint64_t len = left < s->config.snapshot_piece_bytes ? left
                                                                    : s->config.snapshot_piece_bytes;
-        const bool last = x->end_read && x->sent + len == held;
-        x->paced = space == 0 || !transfer_rate_take(s, len);
-        if (x->paced) return;
+        const bool last = x->has_read_all && x->sent + len == buffered_end;
+        x->is_rate_limited = space == 0 || !transfer_consume_rate(s, len);
+        if (x->is_rate_limited) return;
         const struct raft_msg m = {
             .kind = RAFT_SNAPSHOT,
-            .flags = last ? RAFT_DONE : 0,
+            .flags = last ? RAFT_LAST_CHUNK : 0,
             .from = s->config.self,
             .to = x->to,
-            .term = s->lead_term,
+            .term = s->leader_term,
             .index = base.index,
             .log_term = base.term,
             .offset = x->sent,
-            .data = {x->window.at + (x->sent - x->acked), len},
+            .data = {x->send_buffer.at + (x->sent - x->acked), len},
         };
         shard_queue_message(s, &m);
         x->sent += len;
@@ -279,54 +282,56 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
 
 void transfer_on_iteration(struct shard *s)
 {
-    if (s->lead_term.v == 0) return;
+    if (s->leader_term.v == 0) return;
     for (uint32_t i = 0; i < s->n_senders; i++) {
-        struct shard_sender *x = &s->senders[i];
+        struct outgoing_snapshot *x = &s->senders[i];
         if (x->to.v == 0) continue;
         if (x->session != NULL) {
-            if (!snapshot_sender_step(s, x)) sender_end(s, x, false);
+            if (!snapshot_sender_step(s, x)) end_sender(s, x, false);
             continue;
         }
-        if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to) ||
-            (x->snap != NULL && s->now.ns > x->moved.ns + STUCK_MS * NS_PER_MS)) {
-            sender_end(s, x, false);
+        if (s->now.ns > x->last_reply_at.ns + catch_up_timeout_ns(s, x->to) ||
+            (x->snapshot != NULL && s->now.ns > x->last_progress_at.ns + STUCK_MS * NS_PER_MS)) {
+            end_sender(s, x, false);
             continue;
         }
-        if (x->snap == NULL) continue;
+        if (x->snapshot == NULL) continue;
         /* Pieces that wait for a slow link are not lost. */
         if (shard_send_space(s, x->to) == 0) {
-            x->heard = s->now;
+            x->last_reply_at = s->now;
             postpone_resend(s, x);
-            x->paced = false;
+            x->is_rate_limited = false;
             continue;
         }
-        const bool again = s->now.ns >= x->resend.ns;
-        if (again) {
+        const bool should_resend = s->now.ns >= x->resend_at.ns;
+        if (should_resend) {
             x->sent = x->acked;
             postpone_resend(s, x);
         }
-        fill_window(s, x);
-        sender_advance(s, x);
-        if (x->ahead > x->acked)
+        fill_send_buffer(s, x);
+        drop_acked_bytes(s, x);
+        if (x->receiver_offset > x->acked)
             /* The sender is skipping data that the receiver already has. It sends nothing
              * meanwhile, so the lack of replies must not cause a timeout. */
-            x->heard = s->now;
+            x->last_reply_at = s->now;
         else
-            send_pieces(s, x, again);
+            send_pieces(s, x, should_resend);
     }
 }
 
-struct instant transfer_wake(const struct shard *s)
+struct instant transfer_wake_time(const struct shard *s)
 {
-    struct instant wake = snapshot_receiver_wake(s);
+    struct instant wake = snapshot_receiver_wake_time(s);
     for (uint32_t i = 0; i < s->n_senders; i++) {
-        const struct shard_sender *x = &s->senders[i];
+        const struct outgoing_snapshot *x = &s->senders[i];
         if (x->to.v == 0) continue;
-        uint64_t at = x->snap != NULL ? x->resend.ns
-                                      : x->heard.ns + catch_up_patience_ns(s, x->to) + 1;
-        if (x->snap != NULL && x->paced) at = s->now.ns + NS_PER_SEC / RATE_PARTS / 4;
-        if (x->snap != NULL && x->ahead > x->acked && !x->end_read) at = s->now.ns;
-        if (x->session != NULL) at = snapshot_sender_wake(s, x).ns;
+        uint64_t at = x->snapshot != NULL ? x->resend_at.ns
+                                          : x->last_reply_at.ns + catch_up_timeout_ns(s, x->to) + 1;
+        if (x->snapshot != NULL && x->is_rate_limited)
+            at = s->now.ns + NS_PER_SEC / BURSTS_PER_SECOND / 4;
+        if (x->snapshot != NULL && x->receiver_offset > x->acked && !x->has_read_all)
+            at = s->now.ns;
+        if (x->session != NULL) at = snapshot_sender_wake_time(s, x).ns;
         if (wake.ns == 0 || at < wake.ns) wake.ns = at;
     }
     return wake;
@@ -334,8 +339,8 @@ struct instant transfer_wake(const struct shard *s)
 
 /* ---- receiver ---- */
 
-struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
-                                   const struct store_base *base, uint8_t flags)
+struct raft_msg transfer_make_reply(struct shard *s, struct server_id to,
+                                    const struct store_base *base, uint8_t flags)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
@@ -350,10 +355,10 @@ struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
     };
 }
 
-static void answer(struct shard *s, uint8_t flags)
+static void send_install_reply(struct shard *s, uint8_t flags)
 {
-    const struct shard_install *in = &s->install;
-    struct raft_msg m = transfer_reply_for(s, in->from, &in->base, flags);
+    const struct incoming_snapshot *in = &s->install;
+    struct raft_msg m = transfer_make_reply(s, in->from, &in->base, flags);
 
     m.offset = in->received;
     shard_queue_message(s, &m);
@@ -363,7 +368,7 @@ static void answer(struct shard *s, uint8_t flags)
 static void request_restart(struct shard *s, const struct raft_msg *m)
 {
     const struct store_base base = {.index = m->index, .term = m->log_term};
-    const struct raft_msg reply = transfer_reply_for(s, m->from, &base, 0);
+    const struct raft_msg reply = transfer_make_reply(s, m->from, &base, 0);
 
     shard_queue_message(s, &reply);
 }
@@ -373,11 +378,11 @@ void transfer_install_abort(struct shard *s)
     snapshot_receiver_free(s);
     store_install_abort(s->store);
     s->install.active = false;
-    s->install.whole = false;
+    s->install.is_complete = false;
     s->install.backlog.len = 0;
 }
 
-void transfer_overtaken(struct shard *s, struct log_index commit)
+void transfer_abort_if_log_suffices(struct shard *s, struct log_index commit)
 {
     struct raft_entry e;
     if (!s->install.active || s->job != NULL || commit.v <= s->applied.v) return;
@@ -389,17 +394,17 @@ void transfer_overtaken(struct shard *s, struct log_index commit)
 
 bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
 {
-    struct shard_install *in = &s->install;
+    struct incoming_snapshot *in = &s->install;
     struct cursor c = cursor_of(m->data);
     struct bytes extra;
     struct raft_config config;
     if (!get_blob(&c, &extra)) return false;
     struct cursor saved = cursor_of(extra);
-    if (!raft_config_get(&saved, &config) || !term_history_is_valid(saved)) return false;
+    if (!raft_config_decode_next(&saved, &config) || !term_history_is_valid(saved)) return false;
     in->extra.len = 0;
     buf_put(&in->extra, extra.at, extra.len);
     in->active = true;
-    in->whole = false;
+    in->is_complete = false;
     in->from = m->from;
     in->base = (struct store_base){m->index, m->log_term, buf_bytes(&in->extra)};
     in->backlog.len = 0;
@@ -411,15 +416,15 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
 
 bool transfer_is_installing(const struct shard *s, const struct raft_msg *m)
 {
-    const struct shard_install *in = &s->install;
+    const struct incoming_snapshot *in = &s->install;
 
     return in->active && in->from.v == m->from.v && in->base.index.v == m->index.v &&
            in->base.term.v == m->log_term.v;
 }
 
-static void receive_plain(struct shard *s, const struct raft_msg *m)
+static void receive_plain_piece(struct shard *s, const struct raft_msg *m)
 {
-    struct shard_install *in = &s->install;
+    struct incoming_snapshot *in = &s->install;
     struct bytes bytes = m->data;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += bytes.len;
     if (s->receiver != NULL || !transfer_is_installing(s, m)) {
@@ -430,8 +435,8 @@ static void receive_plain(struct shard *s, const struct raft_msg *m)
         }
         if (!transfer_install_begin(s, m, &bytes)) return;
     } else {
-        if (m->offset != in->received || in->whole) {
-            answer(s, 0);
+        if (m->offset != in->received || in->is_complete) {
+            send_install_reply(s, 0);
             return;
         }
         in->received += m->data.len;
@@ -440,59 +445,61 @@ static void receive_plain(struct shard *s, const struct raft_msg *m)
     /* Do not acknowledge the piece while much received data is still unwritten, which
      * slows down the sender. An empty piece is only a liveness check and always gets a
      * reply. */
-    if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes) answer(s, 0);
+    if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes)
+        send_install_reply(s, 0);
 }
 
-bool transfer_receive(struct shard *s, const struct raft_msg *m)
+bool transfer_on_piece(struct shard *s, const struct raft_msg *m)
 {
-    if (m->flags & (RAFT_OFFER | RAFT_DIFFERENTIAL)) return snapshot_receiver_receive(s, m);
-    receive_plain(s, m);
+    if (m->flags & (RAFT_OFFERS_DIFFERENTIAL | RAFT_DIFFERENTIAL))
+        return snapshot_receiver_on_message(s, m);
+    receive_plain_piece(s, m);
     return true;
 }
 
 /* A late rejection of an append can make the leader send a snapshot that this replica
  * already has. Without a reply, the leader would wait for its timeout, and would not
  * promote a learner meanwhile. */
-void transfer_unneeded(struct shard *s, const struct raft_msg *m)
+void transfer_on_unneeded_piece(struct shard *s, const struct raft_msg *m)
 {
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     const struct store_base base = {.index = m->index, .term = m->log_term};
 
-    if (info.term.v != m->term.v || info.leader.v != m->from.v || info.apart) return;
+    if (info.term.v != m->term.v || info.leader.v != m->from.v || info.is_diverged) return;
     if (m->index.v > info.commit.v) return;
-    const struct raft_msg reply = transfer_reply_for(s, m->from, &base, RAFT_DONE);
+    const struct raft_msg reply = transfer_make_reply(s, m->from, &base, RAFT_LAST_CHUNK);
     shard_queue_message(s, &reply);
 }
 
 /* Passes the received snapshot bytes to the store. Call this only while the store has no
  * earlier snapshot data waiting to be written to disk. */
-static void feed(struct shard *s)
+static void pass_backlog_to_store(struct shard *s)
 {
-    struct shard_install *in = &s->install;
-    if (in->backlog.len == 0 || in->whole) return;
+    struct incoming_snapshot *in = &s->install;
+    if (in->backlog.len == 0 || in->is_complete) return;
     const bool paced = s->receiver == NULL && in->backlog.len > s->config.snapshot_piece_bytes;
     switch (store_install_receive(s->store, buf_bytes(&in->backlog))) {
     case STORE_INSTALL_MORE: break;
-    case STORE_INSTALL_COMPLETE: in->whole = true; break;
+    case STORE_INSTALL_COMPLETE: in->is_complete = true; break;
     case STORE_INSTALL_INVALID:
-        snapshot_receiver_report(s, false);
-        answer(s, RAFT_REJECT);
+        snapshot_receiver_report_result(s, false);
+        send_install_reply(s, RAFT_REJECT);
         transfer_install_abort(s);
         return;
     }
     in->backlog.len = 0;
-    if (paced) answer(s, 0);
+    if (paced) send_install_reply(s, 0);
 }
 
 static void start_install_job(struct shard *s, struct shard_out *out)
 {
-    struct shard_install *in = &s->install;
+    struct incoming_snapshot *in = &s->install;
     if (!in->active || s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;
     s->retry_at.ns = 0;
     struct kv_job *job = store_install_job(s->store);
     if (job == NULL) {
-        feed(s);
+        pass_backlog_to_store(s);
         if (!in->active) return;
         job = store_install_job(s->store);
     }
@@ -500,10 +507,11 @@ static void start_install_job(struct shard *s, struct shard_out *out)
     s->job = job;
     s->job_kind = SHARD_JOB_INSTALL;
     out->job = job;
-    out->gives_way = in->whole && raft_gives_way(s->raft, in->base.index, in->base.term);
-    if (out->gives_way) out->with_snapshot = term_history_compare_snapshot(s);
+    out->discards_entries = in->is_complete &&
+                            raft_snapshot_discards_acked(s->raft, in->base.index, in->base.term);
+    if (out->discards_entries) out->with_snapshot = term_history_compare_snapshot(s);
     /* After this job, a restart no longer finds the entries that were truncated earlier. */
-    if (in->whole && out->n_discarded == 0) shard_take_discarded(s, out);
+    if (in->is_complete && out->n_discarded == 0) shard_take_discarded(s, out);
 }
 
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
@@ -511,13 +519,13 @@ void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
     snapshot_receiver_step(s);
     start_install_job(s, out);
     snapshot_receiver_send(s);
-    out->catch_up = s->catch_up;
-    s->catch_up.from.v = 0;
+    out->catch_up_report = s->catch_up_report;
+    s->catch_up_report.from.v = 0;
 }
 
-void transfer_install_done(struct shard *s, int error)
+void transfer_on_install_job_done(struct shard *s, int error)
 {
-    struct shard_install *in = &s->install;
+    struct incoming_snapshot *in = &s->install;
     if (!in->active) return;
     if (error != 0) {
         /* Writing the snapshot failed. The replica's old state is intact, and the sender
@@ -525,22 +533,22 @@ void transfer_install_done(struct shard *s, int error)
          * space is available, even if no further snapshot arrives. */
         s->disk_full = s->want_checkpoint = true;
         s->retry_at.ns = s->now.ns + NS_PER_SEC;
-        answer(s, RAFT_REJECT);
+        send_install_reply(s, RAFT_REJECT);
         transfer_install_abort(s);
         return;
     }
     s->disk_full = false;
     if (!store_poll_installed(s->store)) return;
-    received_forget(s);
-    close_rebuild(s);
-    txn_rebuild(s);
+    uncommitted_drop_entries(s);
+    closed_prefix_rebuild(s);
+    txn_rebuild_state(s);
 
     struct raft_config config;
     struct cursor saved = cursor_of(in->base.extra);
-    const bool ok = raft_config_get(&saved, &config);
+    const bool ok = raft_config_decode_next(&saved, &config);
     check(ok);
     term_history_load(s, saved);
-    struct raft_event ev = {.kind = RAFT_INSTALLED, .now = s->now};
+    struct raft_event ev = {.kind = RAFT_SNAPSHOT_INSTALLED, .now = s->now};
     ev.index = in->base.index;
     ev.term = in->base.term;
     ev.config = &config;
@@ -556,9 +564,9 @@ void transfer_install_done(struct shard *s, int error)
     s->log_base_wanted = true;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
     s->log_base_clears = info.last.v == in->base.index.v;
-    snapshot_receiver_report(s, true);
+    snapshot_receiver_report_result(s, true);
     snapshot_receiver_free(s);
-    answer(s, RAFT_DONE);
+    send_install_reply(s, RAFT_LAST_CHUNK);
     in->active = false;
     if (s->config.on_reset != NULL) s->config.on_reset(s->config.ctx);
 }

@@ -193,7 +193,7 @@ static void end_reservations(struct transaction *x)
     x->reserver = NULL;
 }
 
-void attempt_end(struct server *s, struct transaction *x, enum txn_end end)
+void attempt_end(struct server *s, struct transaction *x, enum txn_decision end)
 {
     struct round *c = x->round;
 

@@ -61,7 +61,7 @@ void attempt_ask(struct server *s, struct transaction *x, uint32_t i);
  * asked concurrently. */
 void attempt_ask_next(struct server *s, struct transaction *x);
 /* Ends the current attempt: sends the decision `end`, and releases the reservations. */
-void attempt_end(struct server *s, struct transaction *x, enum txn_end end);
+void attempt_end(struct server *s, struct transaction *x, enum txn_decision end);
 /* Makes the following attempts wait for locked keys. */
 void attempt_note_conflict(struct transaction *x);
 /* Counts an attempt from which the plan has learned a reply that it did not know yet. */

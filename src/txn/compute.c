@@ -280,7 +280,8 @@ static bool are_in_one_shard(const struct plan *p, const struct sources *s)
     const struct meta *m = &p->server->meta;
 
     for (uint32_t i = 1; i < s->n; i++)
-        if (meta_route(m, p->database, s->at[i].key) != meta_route(m, p->database, s->at[0].key))
+        if (meta_shard_for_key(m, p->database, s->at[i].key) !=
+            meta_shard_for_key(m, p->database, s->at[0].key))
             return false;
     return true;
 }

@@ -64,12 +64,12 @@ static bool is_abandoned(const void *ctx, const struct txn_id *id, struct instan
     return s->now.ns >= since.ns + late_ns || is_orphan(s, id);
 }
 
-static bool is_due(const struct server *s, const struct txn_open *o)
+static bool is_due(const struct server *s, const struct open_txn *o)
 {
-    if (o->asked.ns != 0 && s->now.ns < o->asked.ns + server_timeout_ns(s, AGAIN_MS, 4))
+    if (o->queried_at.ns != 0 && s->now.ns < o->queried_at.ns + server_timeout_ns(s, AGAIN_MS, 4))
         return false;
     if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + FORGET_MS * NS_PER_MS;
-    return o->left || is_abandoned(s, &o->txn.id, o->since);
+    return o->is_in_doubt || is_abandoned(s, &o->txn.id, o->since);
 }
 
 /* Returns the index of `group` in the record's list of shards, or the length of that list
@@ -87,34 +87,34 @@ static uint32_t index_of(const struct txn *txn, struct group_id group)
     return from < to ? from : txn_n_groups(txn);
 }
 
-static bool has_heard_all(const struct txn_open *o)
+static bool has_heard_all(const struct open_txn *o)
 {
-    return o->n_heard == txn_n_groups(&o->txn);
+    return o->n_reported == txn_n_groups(&o->txn);
 }
 
 /* ---- handling replies ---- */
 
 static void settle_here(struct server *s, struct group_state *gs, const struct txn_id *id,
-                        enum txn_end end)
+                        enum txn_decision end)
 {
     struct shard_reply_condition condition;
 
-    if (shard_settle(gs->shard, id, end, &condition) != SHARD_TAKEN) return;
+    if (shard_txn_resolve(gs->shard, id, end, &condition) != SHARD_ACCEPTED) return;
     group_state_touch(s, gs);
 }
 
 static void heard(struct server *s, struct group_state *gs, const struct txn_id *id,
                   struct group_id from, enum txn_state state)
 {
-    struct txn_open *o = shard_open(gs->shard, id);
+    struct open_txn *o = shard_txn_find(gs->shard, id);
 
     if (o == NULL) return;
     if (o->state == TXN_PREPARED && state != TXN_PREPARED) {
-        settle_here(s, gs, id, state == TXN_DONE ? TXN_COMMITS : TXN_ENDS);
+        settle_here(s, gs, id, state == TXN_DONE ? TXN_COMMIT : TXN_ABORT);
         return;
     }
     if (o->state == TXN_DONE && state == TXN_PREPARED) {
-        txn_settle(s, from, id, TXN_COMMITS);
+        txn_settle(s, from, id, TXN_COMMIT);
         return;
     }
     const uint32_t n = txn_n_groups(&o->txn), i = index_of(&o->txn, from);
@@ -122,21 +122,22 @@ static void heard(struct server *s, struct group_state *gs, const struct txn_id 
     const bool waits_for_hub = o->state == TXN_PREPARED && index_of(&o->txn, gs->group) == n &&
                                s->config.mutant != MUTANT_txn_trusts_hub;
     if (i == n || waits_for_hub) return;
-    o->n_heard += !o->heard[i];
-    o->heard[i] = true;
-    if (o->state == TXN_PREPARED && has_heard_all(o)) settle_here(s, gs, id, TXN_COMMITS);
+    o->n_reported += !o->has_reported[i];
+    o->has_reported[i] = true;
+    if (o->state == TXN_PREPARED && has_heard_all(o)) settle_here(s, gs, id, TXN_COMMIT);
 }
 
 static void forget(struct server *s, struct group_state *gs)
 {
     struct txn_id *ids = mem_alloc(s->mem, ASKS_MAX * sizeof *ids);
-    const struct txn_open *o;
+    const struct open_txn *o;
     uint64_t at = 0;
     uint32_t n = 0;
 
-    while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
+    while (n < ASKS_MAX && (o = shard_txn_next(gs->shard, &at)) != NULL)
         if (o->state == TXN_DONE && has_heard_all(o)) ids[n++] = o->txn.id;
-    if (n > 0 && shard_forget(gs->shard, ids, n) == SHARD_TAKEN) group_state_touch(s, gs);
+    if (n > 0 && shard_txn_remove_done(gs->shard, ids, n) == SHARD_ACCEPTED)
+        group_state_touch(s, gs);
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
@@ -145,7 +146,7 @@ static void forget(struct server *s, struct group_state *gs)
 static bool are_states(struct bytes reply, uint32_t n)
 {
     for (uint32_t i = 0; i < reply.len; i++)
-        if (reply.at[i] < TXN_NOTHING || reply.at[i] >= TXN_STATE_END) return false;
+        if (reply.at[i] < TXN_NO_RECORD || reply.at[i] >= TXN_STATE_END) return false;
     return reply.len == n;
 }
 
@@ -180,11 +181,11 @@ static void ask(struct server *s, struct group_state *gs, struct asks *asks)
 
     buf_reserve(&text, (size_t)n * TXN_ASK_BYTES);
     for (uint32_t i = 0; i < n; i++) {
-        struct txn_open *o = shard_open(gs->shard, &asks->ids[i]);
+        struct open_txn *o = shard_txn_find(gs->shard, &asks->ids[i]);
         args[i] = (struct bytes){text.at + text.len, TXN_ASK_BYTES};
         txn_encode(&text, &(struct txn){.id = asks->ids[i]});
         buf_put_u8(&text, o->state == TXN_PREPARED);
-        o->asked = s->now;
+        o->queried_at = s->now;
     }
     forward_encode(&r->body, &f);
     forward_put_command(&r->body, args, n);
@@ -202,7 +203,7 @@ static void ask(struct server *s, struct group_state *gs, struct asks *asks)
  * transactions. */
 static bool is_gone(const struct server *s, struct group_id group)
 {
-    return group.v < s->meta.cluster.next_group && meta_shard(&s->meta, group) == NULL;
+    return group.v < s->meta.cluster.next_group_id && meta_shard(&s->meta, group) == NULL;
 }
 
 static int by_shard(const void *a, const void *b)
@@ -221,12 +222,12 @@ static void ask_shard(struct server *s, struct group_state *gs, const struct txn
     uint32_t open = 0;
 
     for (size_t i = 0; i < n; i++)
-        open += shard_open(gs->shard, &ids[questions[i].txn]) != NULL;
+        open += shard_txn_find(gs->shard, &ids[questions[i].txn]) != NULL;
     if (open == 0 || meta_shard(&s->meta, questions->to) == NULL) return;
     struct asks *asks = mem_alloc(s->mem, sizeof *asks + open * sizeof *asks->ids);
     *asks = (struct asks){.from = gs->group, .to = questions->to};
     for (size_t i = 0; i < n; i++)
-        if (shard_open(gs->shard, &ids[questions[i].txn]) != NULL)
+        if (shard_txn_find(gs->shard, &ids[questions[i].txn]) != NULL)
             asks->ids[asks->n++] = ids[questions[i].txn];
     ask(s, gs, asks);
 }
@@ -238,10 +239,10 @@ static void ask_about(struct server *s, struct group_state *gs, const struct txn
     size_t n = 0;
 
     for (uint32_t i = 0; i < n_ids && n < QUESTIONS_MAX; i++) {
-        const struct txn_open *o = shard_open(gs->shard, &ids[i]);
+        const struct open_txn *o = shard_txn_find(gs->shard, &ids[i]);
         for (uint32_t k = 0; o != NULL && k < txn_n_groups(&o->txn); k++) {
             const struct question question = {txn_group(&o->txn, k), i};
-            if (o->heard[k]) continue;
+            if (o->has_reported[k]) continue;
             buf_put(&all, &question, sizeof question);
             n++;
         }
@@ -260,17 +261,17 @@ static void ask_about(struct server *s, struct group_state *gs, const struct txn
  * shard, and "no record" for participating shards that were dropped. */
 static void hear_known(struct server *s, struct group_state *gs, const struct txn_id *id)
 {
-    const struct txn_open *o = shard_open(gs->shard, id);
+    const struct open_txn *o = shard_txn_find(gs->shard, id);
 
     /* Count this shard's own state like a report from another shard. If no other shard
      * takes part, that already decides the outcome. */
     heard(s, gs, id, gs->group, o->state);
-    o = shard_open(gs->shard, id);
+    o = shard_txn_find(gs->shard, id);
     for (uint32_t i = 0; o != NULL && i < txn_n_groups(&o->txn); i++) {
         const struct group_id group = txn_group(&o->txn, i);
         if (!is_gone(s, group)) continue;
-        heard(s, gs, id, group, TXN_NOTHING);
-        o = shard_open(gs->shard, id);
+        heard(s, gs, id, group, TXN_NO_RECORD);
+        o = shard_txn_find(gs->shard, id);
     }
 }
 
@@ -278,17 +279,17 @@ void doubt_sweep(struct server *s, struct group_state *gs)
 {
     uint32_t prepared, n = 0;
     uint64_t at = 0;
-    const struct txn_open *o;
+    const struct open_txn *o;
 
     if (!group_state_leads(gs)) return;
     if (shard_end_reservations(gs->shard, is_abandoned, s)) {
         group_state_touch(s, gs);
         group_state_watch(s, gs);
     }
-    if (shard_n_open(gs->shard, &prepared) == 0) return;
-    const struct log_index committed = shard_status(gs->shard).commit;
+    if (shard_txn_count(gs->shard, &prepared) == 0) return;
+    const struct log_index committed = shard_raft_status(gs->shard).commit;
     struct txn_id *ids = mem_alloc(s->mem, ASKS_MAX * sizeof *ids);
-    while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
+    while (n < ASKS_MAX && (o = shard_txn_next(gs->shard, &at)) != NULL)
         if (o->change.v <= committed.v && is_due(s, o)) ids[n++] = o->txn.id;
     for (uint32_t i = 0; i < n; i++)
         hear_known(s, gs, &ids[i]);
@@ -309,22 +310,23 @@ static void note_group(struct doubts *d, struct group_id group)
     if (i == d->n_groups && i < sizeof d->groups / sizeof *d->groups) d->n_groups++;
 }
 
-static void note_late(struct doubts *d, const struct txn_open *o, struct group_id own)
+static void note_late(struct doubts *d, const struct open_txn *o, struct group_id own)
 {
     d->late++;
     for (uint32_t i = 0; i < txn_n_groups(&o->txn); i++)
-        if (txn_group(&o->txn, i).v != own.v && !o->heard[i]) note_group(d, txn_group(&o->txn, i));
+        if (txn_group(&o->txn, i).v != own.v && !o->has_reported[i])
+            note_group(d, txn_group(&o->txn, i));
 }
 
 void doubts_add(const struct server *s, const struct group_state *gs, struct doubts *d)
 {
-    const struct txn_open *o;
+    const struct open_txn *o;
     uint32_t prepared = 0;
     uint64_t at = 0;
 
-    if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
+    if (group_state_leads(gs)) (void)shard_txn_count(gs->shard, &prepared);
     d->prepared += prepared;
-    while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
+    while (prepared > 0 && (o = shard_txn_next(gs->shard, &at)) != NULL)
         if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + server_timeout_ns(s, LATE_MS, 4))
             note_late(d, o, gs->group);
 }

@@ -64,7 +64,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     const struct bytes dedup = client_ctx_dedup(c);
 
     p->server = s;
-    p->level_4 = s->meta.cluster.feature >= META_FEATURE_RESERVE;
+    p->level_4 = s->meta.cluster.feature_level >= META_FEATURE_TXN_RESERVATIONS;
     p->limits = p->level_4 ? &limits_4 : &limits_3;
     p->resp = c->resp;
     p->exec = exec;
@@ -137,10 +137,11 @@ struct plan_part *plan_part_of(const struct plan *p, struct group_id group)
 void plan_claim(struct plan *p, struct bytes key, bool writes)
 {
     const struct meta *m = &p->server->meta;
-    const struct meta_shard *shard = p->lists_claims ? meta_route(m, p->database, key) : NULL;
+    const struct meta_shard *shard = p->lists_claims ? meta_shard_for_key(m, p->database, key)
+                                                     : NULL;
 
-    if (shard == NULL || meta_has_sites(m, shard)) return;
-    const struct plan_claim claim = {shard->group, txn_claim(key, writes)};
+    if (shard == NULL || meta_shard_is_leaderless(m, shard)) return;
+    const struct plan_claim claim = {shard->group, txn_claim_for_key(key, writes)};
     buf_put(&p->claims, &claim, sizeof claim);
 }
 
@@ -162,7 +163,7 @@ void plan_claim_all(struct plan *p, const struct plan_call *call)
  * if necessary. Returns NULL if the plan has failed. */
 static struct plan_part *part_of(struct plan *p, struct bytes key)
 {
-    const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
+    const struct meta_shard *shard = meta_shard_for_key(&p->server->meta, p->database, key);
 
     /* No shard is found for the key if this server has not received the cluster metadata
      * yet. */
@@ -470,7 +471,7 @@ static enum error_code look_over(struct plan *p, const struct client_ctx *c)
     if (p->locks) return ERROR_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
-        if (meta_has_sites(m, meta_shard(m, part->group))) {
+        if (meta_shard_is_leaderless(m, meta_shard(m, part->group))) {
             p->wrong_mode = part->group;
             return ERROR_TXN_MODE;
         }

@@ -35,7 +35,7 @@ struct plan_limits { /* The limits of one feature level. */
 
 struct plan_claim { /* A key that the transaction may read or write. */
     struct group_id group;
-    uint64_t claim; /* From txn_claim(). */
+    uint64_t claim; /* From txn_claim_for_key(). */
 };
 
 struct plan_part { /* The commands and watched keys that one shard executes. */
@@ -69,7 +69,7 @@ struct plan_part { /* The commands and watched keys that one shard executes. */
 
 struct plan {
     struct server *server;
-    /* The cluster had reached META_FEATURE_RESERVE when the plan was created. */
+    /* The cluster had reached META_FEATURE_TXN_RESERVATIONS when the plan was created. */
     bool level_4;
     const struct plan_limits *limits;
     uint8_t resp;

@@ -119,7 +119,7 @@ static void release(struct target *t)
 {
     const struct txn_id id = id_of(t);
 
-    if (t->number != 0) txn_settle(t->reserver->server, t->group, &id, TXN_ENDS);
+    if (t->number != 0) txn_settle(t->reserver->server, t->group, &id, TXN_ABORT);
     t->number = t->read = 0;
 }
 
@@ -259,7 +259,7 @@ static uint8_t take_reply(struct reserver *r, struct target *t)
     const uint8_t vote = t->reply.len > 0 ? t->reply.at[0] : 0;
     const struct plan_part *part = plan_part_of(r->plan, t->group);
 
-    if (vote == TXN_RESERVED && part != NULL)
+    if (vote == TXN_VOTE_RESERVED && part != NULL)
         (void)plan_learn(r->plan, (uint32_t)(part - r->plan->parts),
                          (struct bytes){t->reply.at + 1, t->reply.len - 1});
     t->replied = false;
@@ -275,9 +275,9 @@ static enum reserve_result take_replies(struct reserver *r)
     for (uint32_t i = r->next; i-- > 0;) {
         if (!target_at(r, i)->replied) continue;
         const uint8_t vote = take_reply(r, target_at(r, i));
-        if (vote == TXN_RESERVED) continue;
-        if (vote == TXN_HELD) return RESERVE_HELD;
-        if (vote != TXN_CLAIMED) return RESERVE_FAILED;
+        if (vote == TXN_VOTE_RESERVED) continue;
+        if (vote == TXN_VOTE_BACKUP_HOLD) return RESERVE_HELD;
+        if (vote != TXN_VOTE_KEYS_LOCKED) return RESERVE_FAILED;
         if (r->waited) return RESERVE_CLAIMED;
         refused = i;
         r->batch = 1;

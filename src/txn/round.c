@@ -34,12 +34,12 @@ void round_free(struct server *s, struct round *c)
 bool call_said_yes(const struct call *c)
 {
     return c->request == NULL && c->outcome == ERROR_NONE && c->reply.len > 0 &&
-           c->reply.at[0] == TXN_YES;
+           c->reply.at[0] == TXN_VOTE_YES;
 }
 
 bool call_said_known(const struct call *c)
 {
-    return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_KNOWN;
+    return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_VOTE_DUPLICATE;
 }
 
 static bool is_uncertain(const struct call *c)
@@ -53,17 +53,17 @@ static bool is_uncertain(const struct call *c)
 }
 
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
- * shard whose vote is unknown may have prepared. It gets TXN_LEFT, which makes it ask the
+ * shard whose vote is unknown may have prepared. It gets TXN_IN_DOUBT, which makes it ask the
  * other shards for the outcome (X2 in transact.h). */
 static void send_decision(struct server *s, const struct round *c, const struct call *call)
 {
     const struct group_id group = call->group;
 
-    if (c->end == TXN_COMMITS || !call->sent || call->request != NULL) return;
+    if (c->end == TXN_COMMIT || !call->sent || call->request != NULL) return;
     if (call_said_yes(call))
         txn_settle(s, group, &c->id, c->end);
     else if (is_uncertain(call))
-        txn_settle(s, group, &c->id, TXN_LEFT);
+        txn_settle(s, group, &c->id, TXN_IN_DOUBT);
 }
 
 void round_call_done(struct server *s, struct request *r, const struct forward_reply *reply,
@@ -87,10 +87,10 @@ void round_call_done(struct server *s, struct request *r, const struct forward_r
     if (c->n_out == 0) round_free(s, c);
 }
 
-void round_leave(struct server *s, struct round *c, enum txn_end end)
+void round_leave(struct server *s, struct round *c, enum txn_decision end)
 {
     c->is_detached = true;
-    c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMITS;
+    c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMIT;
     for (uint32_t i = 0; i < c->n; i++)
         send_decision(s, c, &c->of[i]);
     if (c->n_out == 0) round_free(s, c);
@@ -118,7 +118,7 @@ static bool is_good(const struct round *c, const struct call *call)
     if (c->kind == FORWARD_PREPARE) return call_said_yes(call) || call_said_known(call);
     if (c->kind == FORWARD_EXEC)
         return reply->len > 1 && reply->at[0] == '*' && reply->at[1] != '-';
-    return reply->len > TXN_LOOK_HEAD && reply->at[0] == TXN_YES;
+    return reply->len > TXN_LOOK_HEAD && reply->at[0] == TXN_VOTE_YES;
 }
 
 enum verdict round_verdict(const struct round *c, const struct call **no)
@@ -137,7 +137,8 @@ enum verdict round_verdict(const struct round *c, const struct call **no)
 
 /* If the message is lost, the shards resolve the transaction among themselves
  * (in_doubt.c). */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id, enum txn_end end)
+void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
+                enum txn_decision end)
 {
     struct request *r = request_new(s, FORWARD_RESOLVE, group, 2);
     const struct forward f = {.kind = FORWARD_RESOLVE, .resp_version = 2, .n_commands = 1};

@@ -26,9 +26,9 @@ struct round {
      * after the last shard has replied. */
     bool is_detached;
     /* The decision to send to shards whose yes vote arrives after the transaction has
-     * stopped waiting for this attempt (`is_detached`). If the value is TXN_COMMITS, nothing is
+     * stopped waiting for this attempt (`is_detached`). If the value is TXN_COMMIT, nothing is
      * sent, because no decision is needed or it was already sent. */
-    enum txn_end end;
+    enum txn_decision end;
     uint32_t n_out;
     /* The shard that is prepared first, so that the commands for the other shards can be
      * derived from its replies; 0 if none. */
@@ -57,7 +57,7 @@ void round_call_done(struct server *s, struct request *r, const struct forward_r
 /* Detaches an attempt (`c`) from its transaction and sends the decision `end` to the
  * shards. round_call_done() handles later replies and frees `c`; the caller must not use `c`
  * again. */
-void round_leave(struct server *s, struct round *c, enum txn_end end);
+void round_leave(struct server *s, struct round *c, enum txn_decision end);
 /* Returns the entry of c->of for the next shard to ask, or NULL if all were asked. The
  * shard c->first comes first, and the rest follow in group id order. */
 const struct call *round_next_call(const struct round *c);

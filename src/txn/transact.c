@@ -56,7 +56,7 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
 
 const char *txn_error_text(const struct plan *p, enum error_code o, char out[ERROR_FORMAT_MAX])
 {
-    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode), out);
+    return keyspace_error_format(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode), out);
 }
 
 /* Ends the transaction with the error `o` from plan_make(). Returns true, like
@@ -77,7 +77,7 @@ static bool replan(struct server *s, struct transaction *x)
 {
     const struct client_ctx *client_ctx = x->task.answer->client_ctx;
 
-    attempt_end(s, x, TXN_ENDS);
+    attempt_end(s, x, TXN_ABORT);
     x->last = ERROR_TXNABORT;
     task_pause(s, s->now);
     x->plan->lists_claims |= x->reserves;
@@ -151,7 +151,7 @@ static bool answer(struct server *s, struct transaction *x)
     struct round *c = x->round;
 
     if (is_known_in_part(c)) {
-        attempt_end(s, x, TXN_ENDS);
+        attempt_end(s, x, TXN_ABORT);
         return task_fail(&x->task, ERROR_REQUEST_DONE);
     }
     if (learn_unchecked(x)) {
@@ -165,8 +165,8 @@ static bool answer(struct server *s, struct transaction *x)
     publish(s, x);
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
-        txn_settle(s, c->of[i].group, &c->id, TXN_COMMITS);
-    attempt_end(s, x, TXN_COMMITS);
+        txn_settle(s, c->of[i].group, &c->id, TXN_COMMIT);
+    attempt_end(s, x, TXN_COMMIT);
     return true;
 }
 
@@ -197,7 +197,7 @@ static void note_hold(const struct server *s, struct transaction *x)
 static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
     if (why == ERROR_NOLEADER) note_leader_change(s, x);
-    attempt_end(s, x, TXN_ENDS);
+    attempt_end(s, x, TXN_ABORT);
     x->last = why;
     s->stats.transaction_conflicts += why == ERROR_TXNABORT;
     x->begins.ns = s->now.ns + (PAUSE_MS * NS_PER_MS << x->doubled);
@@ -208,14 +208,14 @@ static bool retry(struct server *s, struct transaction *x, enum error_code why)
 
 static bool end(struct server *s, struct transaction *x, enum error_code o)
 {
-    attempt_end(s, x, TXN_ENDS);
+    attempt_end(s, x, TXN_ABORT);
     return task_fail(&x->task, o);
 }
 
 static bool is_changed(struct server *s, struct transaction *x)
 {
     reply_null_array(&(struct reply){&x->task.answer->bytes, x->task.resp});
-    attempt_end(s, x, TXN_ENDS);
+    attempt_end(s, x, TXN_ABORT);
     return true;
 }
 
@@ -254,7 +254,7 @@ static void learn_others(struct transaction *x)
 {
     for (uint32_t i = 0; i < x->round->n; i++) {
         const struct buf *reply = &x->round->of[i].reply;
-        if (reply->len > 0 && reply->at[0] == TXN_OTHER)
+        if (reply->len > 0 && reply->at[0] == TXN_VOTE_REPLY_DIFFERS)
             (void)plan_learn(x->plan, i, replies_of(x, i));
     }
 }
@@ -272,8 +272,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         if (++x->reads == READS_MAX && x->plan->level_4) attempt_note_conflict(x);
         return retry(s, x, ERROR_TXNABORT);
     }
-    if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
-    if (votes && reply.at[0] == TXN_OTHER) {
+    if (votes && reply.at[0] == TXN_VOTE_WATCH_CHANGED) return is_changed(s, x);
+    if (votes && reply.at[0] == TXN_VOTE_REPLY_DIFFERS) {
         x->unstable |= !x->plan->unknown;
         /* Reserved keys do not change, so the reply is probably random. */
         x->is_sequential |= x->reserver != NULL && x->unstable;
@@ -285,17 +285,17 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         learn_others(x);
         return replan(s, x);
     }
-    if (votes && reply.at[0] == TXN_LONG) return end(s, x, x->plan->limits->writes_much);
-    if (votes && reply.at[0] == TXN_HELD) note_hold(s, x);
-    if (votes && (reply.at[0] == TXN_CLAIMED || reply.at[0] == TXN_HELD))
+    if (votes && reply.at[0] == TXN_VOTE_TOO_LARGE) return end(s, x, x->plan->limits->writes_much);
+    if (votes && reply.at[0] == TXN_VOTE_BACKUP_HOLD) note_hold(s, x);
+    if (votes && (reply.at[0] == TXN_VOTE_KEYS_LOCKED || reply.at[0] == TXN_VOTE_BACKUP_HOLD))
         return claimed(s, x, no->group);
-    /* After TXN_REFUSED, the error follows the vote byte. */
-    const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0;
+    /* After TXN_VOTE_ERROR, the error follows the vote byte. */
+    const size_t from = votes && reply.at[0] == TXN_VOTE_ERROR ? 1 : 0;
     if (from == 0 && is_transient(no))
         return retry(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
     if (no->outcome != ERROR_NONE) return end(s, x, no->outcome);
     buf_put(&x->task.answer->bytes, reply.at + from, reply.len - from);
-    attempt_end(s, x, TXN_ENDS);
+    attempt_end(s, x, TXN_ABORT);
     return true;
 }
 
@@ -396,10 +396,10 @@ static enum shard_position_state check_session(struct server *s, struct transact
     for (uint32_t i = 0; source_positions_matter(s, c) && i < x->plan->n_parts; i++) {
         const enum shard_position_state state = source_positions_check(s, c,
                                                                        x->plan->parts[i].group);
-        if (state == POSITION_AHEAD) x->last = ERROR_STALE;
-        if (state != POSITION_HERE) return state;
+        if (state == POSITION_NOT_REACHED) x->last = ERROR_STALE;
+        if (state != POSITION_REACHED) return state;
     }
-    return POSITION_HERE;
+    return POSITION_REACHED;
 }
 
 static uint64_t last_cutover(const struct meta *m)
@@ -462,7 +462,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (s->now.ns < x->begins.ns) task_pause(s, x->begins);
     if (s->now.ns < x->begins.ns || has_earlier(t->answer)) return false;
     const enum shard_position_state session = check_session(s, x);
-    if (session != POSITION_HERE) return session == POSITION_LOST && task_fail(t, ERROR_LOST);
+    if (session != POSITION_REACHED) return session == POSITION_LOST && task_fail(t, ERROR_LOST);
     if (!x->reserves || attempt_reads_without_locks(x)) {
         attempt_begin(s, x);
         return false;
@@ -489,7 +489,7 @@ static bool step(struct server *s, struct task *t)
     case VERDICT_YES: return c->kind == FORWARD_TXN_READ ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
     case VERDICT_UNCERTAIN:
-        attempt_end(s, x, bug ? TXN_ENDS : TXN_LEFT);
+        attempt_end(s, x, bug ? TXN_ABORT : TXN_IN_DOUBT);
         return task_fail(t,
                          x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN : ERROR_NOQUORUM);
     case VERDICT_OPEN: break;
@@ -507,7 +507,7 @@ static void transaction_end(struct server *s, struct task *t)
 {
     struct transaction *x = transaction_of(t);
 
-    attempt_end(s, x, TXN_LEFT);
+    attempt_end(s, x, TXN_IN_DOUBT);
     if (x->busy != NULL) x->busy->route->n_refused--;
     plan_free(x->plan);
 }
@@ -566,5 +566,5 @@ void transact_request(struct server *s, const struct request *r, struct forward 
 
 bool transact_is_allowed(const struct server *s)
 {
-    return s->meta.cluster.feature >= META_FEATURE_TXN && s->config.limits.cross_shard != 0;
+    return s->meta.cluster.feature_level >= META_FEATURE_TXN && s->config.limits.cross_shard != 0;
 }

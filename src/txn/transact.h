@@ -55,4 +55,5 @@ void doubts_add(const struct server *s, const struct group_state *gs, struct dou
 
 /* ---- internal to src/txn ---- */
 /* Sends a transaction's outcome to a shard. */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id, enum txn_end end);
+void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
+                enum txn_decision end);

@@ -148,7 +148,7 @@ struct report_row {
 
 struct report_site {
     /* Number of deleted or expired keys whose tombstones await removal, and how long the
-     * oldest has waited. struct shard_site_info explains these fields, `waits_for` and
+     * oldest has waited. struct shard_site_stats explains these fields, `waits_for` and
      * the conflict counters. */
     uint64_t n_tombstones, oldest_tombstone_ms;
     struct server_id waits_for;

@@ -25,7 +25,7 @@ static void log_add(struct site *s, struct bytes payload, const struct stamp *st
 
     *e = buf_new(&s->mem);
     buf_put(e, payload.at, payload.len);
-    causal_logged(s->core, (struct log_index){s->last}, stamp);
+    causal_on_logged(s->core, (struct log_index){s->last}, stamp);
 }
 
 static void put_payload(struct buf *out, const struct stamp *stamp)
@@ -51,12 +51,13 @@ static bool take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
+static enum causal_lookup_result entry_at(void *ctx, struct log_index index,
+                                          struct causal_entry *out)
 {
     const struct site *s = ctx;
 
     out->payload = buf_bytes(&s->log[index.v]);
-    return CAUSAL_THERE;
+    return CAUSAL_ENTRY_FOUND;
 }
 
 static void write_one(struct site *s, struct wall_time wall)
@@ -65,7 +66,7 @@ static void write_one(struct site *s, struct wall_time wall)
     struct stamp stamp;
 
     if (s->last == ENTRIES_MAX) return;
-    causal_stamp(s->core, wall, &stamp);
+    causal_next_stamp(s->core, wall, &stamp);
     put_payload(&payload, &stamp);
     log_add(s, buf_bytes(&payload), &stamp);
     buf_free(&payload);
@@ -92,16 +93,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct causal_config config = {
         .mem = &s.mem,
         .self = {1},
-        .start = 1,
-        .beat_ns = NS_PER_SEC,
-        .ask_ns = 100 * NS_PER_MS,
-        .seen_ns = 5 * NS_PER_MS,
-        .resend_ns = NS_PER_SEC,
-        .ahead_us_max = 1000000,
-        .flight_bytes_max = 4096,
+        .incarnation = 1,
+        .status_interval_ns = NS_PER_SEC,
+        .missing_timeout_ns = 100 * NS_PER_MS,
+        .ack_interval_ns = 5 * NS_PER_MS,
+        .resend_interval_ns = NS_PER_SEC,
+        .clock_ahead_max_us = 1000000,
+        .in_flight_bytes_max = 4096,
         .message_bytes_max = 1024,
-        .mark_entries = 2,
-        .take = take,
+        .span_entries_max = 2,
+        .deliver = take,
         .entry_at = entry_at,
         .ctx = &s,
     };
@@ -113,19 +114,19 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     uint8_t from;
 
     s.core = causal_new(&config, (struct bytes){0}, (struct log_index){0});
-    causal_begin(s.core, now);
-    causal_members(s.core, 1, ids, SITES, true);
+    causal_finish_recovery(s.core, now);
+    causal_set_members(s.core, 1, ids, SITES, true);
     for (uint32_t i = 0; i < SITES; i++)
-        causal_peer_up(s.core, ids[i], now);
+        causal_on_peer_connected(s.core, ids[i], now);
     while (get_u8(&in, &from) && get_blob(&in, &body)) {
         now.ns += 200 * NS_PER_MS;
         wall.ms += 200;
         const struct server_id peer = {from % 4u + 1};
         if (!causal_receive(s.core, peer, body, NULL, now, wall)) write_one(&s, wall);
-        if (from & 4) causal_durable(s.core, (struct log_index){s.last});
+        if (from & 4) causal_on_durable(s.core, (struct log_index){s.last});
         causal_end_iteration(s.core, now, wall, (from & 8) != 0, &out);
     }
-    causal_durable(s.core, (struct log_index){s.last});
+    causal_on_durable(s.core, (struct log_index){s.last});
     check_saved(&s, &config);
     causal_free(s.core);
     for (uint64_t i = 1; i <= s.last; i++)

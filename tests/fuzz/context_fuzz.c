@@ -16,11 +16,11 @@ static void look_at(const struct shard *s, struct bytes text)
     struct buf again = buf_new(s->config.mem);
     struct site_context context;
 
-    if (site_context(s, BYTES_OF("key"), text, &context) && text.len > 0) {
+    if (site_context_parse(s, BYTES_OF("key"), text, &context) && text.len > 0) {
         check(context.n <= SITE_CONTEXT_MAX);
-        site_context_put(s, BYTES_OF("key"), &context, &again);
+        site_context_format(s, BYTES_OF("key"), &context, &again);
         check(bytes_equal(buf_bytes(&again), text));
-        check(!site_context(s, BYTES_OF("yek"), text, &context));
+        check(!site_context_parse(s, BYTES_OF("yek"), text, &context));
     }
     buf_free(&again);
 }

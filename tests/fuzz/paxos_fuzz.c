@@ -16,24 +16,24 @@ struct member {
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static enum paxos_took log_it(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result log_it(void *ctx, const struct paxos_stamp *s)
 {
     struct member *m = ctx;
 
-    paxos_logged(m->core, (struct log_index){++m->last}, s, s->ballot.number % 3 == 0);
-    return PAXOS_TOOK;
+    paxos_on_logged(m->core, (struct log_index){++m->last}, s, s->ballot.number % 3 == 0);
+    return PAXOS_LOG_OK;
 }
 
-static enum paxos_took take_write(void *ctx, const struct paxos_stamp *s, struct bytes payload,
-                                  struct block *block)
+static enum paxos_log_result take_write(void *ctx, const struct paxos_stamp *s,
+                                        struct bytes payload, struct block *block)
 {
     (void)block;
-    return payload.len % 7 == 6 ? PAXOS_SENSELESS : log_it(ctx, s);
+    return payload.len % 7 == 6 ? PAXOS_LOG_MALFORMED : log_it(ctx, s);
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
+static enum paxos_log_result take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
-    return state.len % 7 == 6 ? PAXOS_LACKS : log_it(ctx, s);
+    return state.len % 7 == 6 ? PAXOS_LOG_VALUE_MISSING : log_it(ctx, s);
 }
 
 static void put_known(void *ctx, uint32_t bucket, struct buf *out)
@@ -67,12 +67,12 @@ static const struct paxos_log log_of_member = {log_it,    take_write, take_state
 
 static void ask(struct member *m, uint32_t bucket, struct instant now)
 {
-    paxos_drop(m->core, paxos_read(m->core, bucket, BYTES_OF("k"), now));
-    if (!paxos_owns(m->core, bucket, now)) return;
-    const struct paxos_stamp s = paxos_next(m->core, bucket);
+    paxos_ticket_release(m->core, paxos_confirm_read(m->core, bucket, BYTES_OF("k"), now));
+    if (!paxos_try_acquire(m->core, bucket, now)) return;
+    const struct paxos_stamp s = paxos_next_stamp(m->core, bucket);
     (void)log_it(m, &s);
     /* Keep the ticket, so that the write can become in doubt. paxos_free() frees it. */
-    (void)paxos_wrote(m->core, &s, BYTES_OF("w"), NULL);
+    (void)paxos_propose_write(m->core, &s, BYTES_OF("w"), NULL);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -83,7 +83,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct paxos_config config = {.mem = &mem,
                                         .self = ids[0],
                                         .resend_ns = 100,
-                                        .pause_ns = 1,
+                                        .backoff_ns = 1,
                                         .log = &log_of_member,
                                         .ctx = &m};
     struct instant now = {1};
@@ -91,9 +91,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     uint8_t from, len;
 
     m.core = paxos_new(&config);
-    paxos_members(m.core, 1, ids, 3, NULL, 0);
-    paxos_peer_up(m.core, ids[1]);
-    paxos_peer_up(m.core, ids[2]);
+    paxos_set_members(m.core, 1, ids, 3, NULL, 0);
+    paxos_on_peer_connected(m.core, ids[1]);
+    paxos_on_peer_connected(m.core, ids[2]);
     struct cursor in = {data, data + size};
     while (get_u8(&in, &from) && get_u8(&in, &len)) {
         const size_t n = len < cursor_remaining(&in) ? len : cursor_remaining(&in);
@@ -103,9 +103,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         (void)paxos_receive(m.core, ids[1 + from % 2], letter, NULL, now);
         ask(&m, from % 4, now);
         paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128}, now);
-        if (from % 8 != 0) paxos_durable(m.core, (struct log_index){m.last});
+        if (from % 8 != 0) paxos_on_durable(m.core, (struct log_index){m.last});
         paxos_end_iteration(m.core, now, &out);
-        paxos_verify(m.core);
+        paxos_check_invariants(m.core);
     }
     paxos_free(m.core);
     check(mem.used == 0);

@@ -18,9 +18,9 @@ static void turn(struct raft *raft, struct raft_event event)
 
     raft_step(raft, &event);
     raft_end_iteration(raft, event.now, &out);
-    if (out.mark > 0) {
-        raft_step(raft,
-                  &(struct raft_event){.kind = RAFT_DURABLE, .now = event.now, .mark = out.mark});
+    if (out.write_seq > 0) {
+        raft_step(raft, &(struct raft_event){
+                            .kind = RAFT_DURABLE, .now = event.now, .write_seq = out.write_seq});
         raft_end_iteration(raft, event.now, &out);
     }
 }

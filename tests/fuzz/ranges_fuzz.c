@@ -31,8 +31,8 @@ static uint32_t decode(struct mem *mem, struct bytes edits)
     struct cursor in = cursor_of(edits);
     struct bytes record;
 
-    while (range_can_decode(&d, (struct bytes){in.at, cursor_remaining(&in)}, 1 << 20))
-        for ((void)range_decode(&d, &in, 4, 1 << 20); range_take_record(&d, &record); n++)
+    while (range_can_apply_edits(&d, (struct bytes){in.at, cursor_remaining(&in)}, 1 << 20))
+        for ((void)range_apply_edits(&d, &in, 4, 1 << 20); range_take_record(&d, &record); n++)
             check(record.len > 0 && record.len <= 16);
     range_decoder_free(&d);
     return n;
@@ -47,7 +47,7 @@ static void encode(struct mem *mem, struct bytes summaries)
     struct range_encoder e = range_encoder_new(mem, (struct record_source){next_record, &at}, 0);
     struct buf edits = buf_new(mem);
     for (in = cursor_of(summaries); !e.is_done;)
-        (void)range_encode(&e, &in, true, 4, &edits);
+        (void)range_encode_edits(&e, &in, true, 4, &edits);
     check(decode(mem, buf_bytes(&edits)) <= RECORDS);
     range_encoder_free(&e);
     buf_free(&edits);
@@ -55,20 +55,20 @@ static void encode(struct mem *mem, struct bytes summaries)
 
 static void receive(struct mem *mem, struct bytes messages)
 {
-    struct channel c = channel_new(mem, false);
+    struct duplex c = duplex_new(mem, false);
     struct buf reply = buf_new(mem);
     struct cursor in = cursor_of(messages);
     struct bytes message;
 
     buf_put(&c.out.buf, "outgoing", 8);
-    while (get_blob(&in, &message) && channel_receive(&c, message)) {
+    while (get_blob(&in, &message) && duplex_receive(&c, message)) {
         check(c.received <= c.receive_limit && c.acked <= c.sent && c.sent <= 8);
-        channel_consume(&c, byte_queue_len(&c.in) / 2, CHANNEL_WINDOW_MIN);
+        duplex_consume(&c, byte_queue_len(&c.in) / 2, DUPLEX_WINDOW_MIN);
         reply.len = 0;
-        channel_put_message(&c, (size_t)channel_sendable(&c), &reply);
+        duplex_encode_message(&c, (size_t)duplex_sendable_bytes(&c), &reply);
     }
     buf_free(&reply);
-    channel_free(&c);
+    duplex_free(&c);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -17,7 +17,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 /* ---- cluster metadata ---- */
 
 /* Appends the effect that stores the decoded `value` again, if `value` decodes. */
-static void rewrite_record(struct buf *out, enum record_kind kind, struct bytes value)
+static void rewrite_record(struct buf *out, enum meta_record_kind kind, struct bytes value)
 {
     struct meta_cluster cluster;
     struct meta_server server;
@@ -38,7 +38,7 @@ static void rewrite_record(struct buf *out, enum record_kind kind, struct bytes 
 static void check_rewrite(struct mem *mem, struct bytes key, struct bytes value)
 {
     struct buf once = buf_new(mem), twice = buf_new(mem);
-    struct record_key decoded;
+    struct meta_record_key decoded;
     struct effect e;
 
     if (record_key_decode(key, &decoded)) rewrite_record(&once, decoded.kind, value);
@@ -62,11 +62,11 @@ static void check_lookups(const struct meta *m)
         check(meta_shard(m, m->shards[i]->group) == m->shards[i]);
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        check(meta_keyspace_named(m, meta_text_bytes(&k->name)) == k);
+        check(meta_keyspace_by_name(m, meta_text_bytes(&k->name)) == k);
         policy_print(&options, &k->policy);
     }
     for (uint32_t database = 0; database < N_DATABASES; database++) {
-        const struct meta_shard *s = meta_route(m, (uint8_t)database, BYTES_OF("k:a"));
+        const struct meta_shard *s = meta_shard_for_key(m, (uint8_t)database, BYTES_OF("k:a"));
         check(s == NULL || meta_shard(m, s->group) == s);
     }
     buf_free(&options);
@@ -80,7 +80,7 @@ static void fuzz_metadata(struct mem *mem, struct bytes input)
     struct cursor in = cursor_of(input);
     struct meta m;
 
-    meta_init(&m, mem, META_FEATURE);
+    meta_init(&m, mem, META_FEATURE_LEVEL_MAX);
     while (get_blob(&in, &e.key) && get_blob(&in, &e.value)) {
         e.kind = e.value.len > 0 ? EFFECT_PUT : EFFECT_DELETE;
         check_rewrite(mem, e.key, e.value);
@@ -180,10 +180,10 @@ static void fuzz_raft_records(struct mem *mem, struct bytes input)
 {
     static struct raft_config config;
     struct buf again = buf_new(mem);
-    struct raft_state state;
+    struct raft_hard_state state;
 
-    if (raft_state_decode(input, &state)) {
-        raft_state_encode(&again, &state);
+    if (raft_hard_state_decode(input, &state)) {
+        raft_hard_state_encode(&again, &state);
         check(bytes_equal(buf_bytes(&again), input));
     }
     again.len = 0;
@@ -198,7 +198,7 @@ static void fuzz_raft_records(struct mem *mem, struct bytes input)
 static void fuzz_lock(struct mem *mem, struct bytes input)
 {
     struct buf encoded = buf_new(mem);
-    struct lock lock, again;
+    struct lock_record lock, again;
 
     if (!lock_decode(input, &lock)) return;
     lock_encode(&encoded, &lock);
@@ -232,12 +232,12 @@ static void fuzz_transaction(struct mem *mem, struct bytes input)
     uint32_t part;
 
     (void)mem;
-    if (!get_blob(&in, &key) || !txn_read_key(key, &id, &part)) return;
+    if (!get_blob(&in, &key) || !txn_parse_item_key(key, &id, &part)) return;
     check(part != 0 || txn_id_hash(&id) == hash64(key));
-    if (!txn_read_done((struct bytes){in.at, cursor_remaining(&in)}, &groups)) return;
+    if (!txn_parse_done_record((struct bytes){in.at, cursor_remaining(&in)}, &groups)) return;
     const size_t len = (size_t)(groups.at - in.at) + groups.len;
     check(len <= cursor_remaining(&in) && groups.len % sizeof(uint32_t) == 0);
-    check(!txn_read_done((struct bytes){in.at, len - 1}, &groups));
+    check(!txn_parse_done_record((struct bytes){in.at, len - 1}, &groups));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -22,7 +22,7 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
 {
     struct cursor in = cursor_of(batch->logged);
     struct reshard_batch again;
-    struct lock lock;
+    struct lock_record lock;
     struct effect e;
 
     check(reshard_entry_is_batch(batch->logged));
@@ -31,13 +31,13 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
         check((e.flags & EFFECT_SYSTEM) == 0 && e.kind != EFFECT_FLUSH);
     check(cursor_remaining(&in) == 0);
     for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;) {
-        check((e.flags & EFFECT_SYSTEM) != 0 && batch_takes_system_effect(&e));
+        check((e.flags & EFFECT_SYSTEM) != 0 && batch_allows_system_effect(&e));
         if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK) check(lock_decode(e.value, &lock));
     }
     check(cursor_remaining(&in) == 0);
 
-    stream_record_put(encoded, &batch->record);
-    check(encoded->len == batch_head_bytes(&batch->record));
+    stream_record_encode(encoded, &batch->record);
+    check(encoded->len == batch_header_bytes(&batch->record));
     check(reshard_batch_decode(buf_bytes(encoded), &again));
     check(again.record.id == batch->record.id && again.record.sequence == batch->record.sequence &&
           again.record.round == batch->record.round && again.record.flags == batch->record.flags);
@@ -50,7 +50,7 @@ static void fuzz_message(struct mem *mem, struct bytes input)
 
     if (!reshard_message_decode(input, &message)) return;
     if (message.is_reply) {
-        reshard_message_put_reply(&encoded, &message.reply);
+        reshard_message_encode_reply(&encoded, &message.reply);
         check(bytes_equal(buf_bytes(&encoded), input));
     } else {
         check_batch(&message.batch, &encoded);
@@ -90,14 +90,14 @@ static void check_origins(const struct meta *m, struct group_list sources,
 
     for (size_t i = 0; i < sizeof ends / sizeof *ends; i++) {
         const struct group_id group = {destinations.first.v + ends[i]};
-        check(meta_reshard_origin(m, group, &origin) && origin.sources.n > 0);
+        check(meta_reshard_find_origin(m, group, &origin) && origin.sources.n > 0);
         check(origin.sources.at + origin.sources.n <= sources.at + sources.n);
     }
 }
 
 static void put_record(struct buf *effects, const struct meta *m)
 {
-    const struct reshard_record record = reshard_record_of(m);
+    const struct reshard_record record = reshard_record_from_meta(m);
 
     reshard_record_put(effects, m, &record);
 }
@@ -138,8 +138,8 @@ static void fuzz_cutover(struct meta *m, struct bytes input)
     const struct meta_cutover *c = m->cutovers;
     check_origins(m, c->sources, c->destinations);
     for (uint32_t i = 0; i < c->sources.n; i++)
-        check(meta_reshard_heirs(m, c->sources.at[i]).n <= c->destinations.n);
-    reshard_cutover_put(&encoded, c);
+        check(meta_reshard_successor_shards(m, c->sources.at[i]).n <= c->destinations.n);
+    reshard_append_cutover_put(&encoded, c);
     check(bytes_equal(value_of(&encoded), input));
     reshard_cutover_remove(m, first);
     check(m->n_cutovers == 0);
@@ -154,7 +154,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     fuzz_message(&mem, input);
     fuzz_reports(input);
-    meta_init(&meta, &mem, META_FEATURE);
+    meta_init(&meta, &mem, META_FEATURE_LEVEL_MAX);
     fuzz_cutover(&meta, input);
     fuzz_record(&meta, input);
     meta_free(&meta);

@@ -76,7 +76,7 @@ static void check_multi_cursor(struct mem *mem, struct bytes id)
     struct buf again = buf_new(mem);
 
     if (site_feed_cursor_parse(id, (struct group_id){1}, &c)) {
-        site_feed_cursor_put(&again, &c, (struct group_id){1});
+        site_feed_cursor_format(&again, &c, (struct group_id){1});
         check(bytes_equal(buf_bytes(&again), id));
     }
     site_feed_cursor_free(&c);

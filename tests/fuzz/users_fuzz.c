@@ -14,8 +14,8 @@ static struct buf restore(struct meta *m, struct bytes record, struct bytes payl
     const struct bytes args[] = {BYTES_OF("ACL"), BYTES_OF("RESTORE"), payload};
     struct buf effects = buf_new(m->mem), reply = buf_new(m->mem);
 
-    meta_users_command(m, record, payload.len % 2 == 1, args, 3, &(struct meta_change){&effects},
-                       &(struct reply){&reply, 2});
+    meta_eval_acl_command(m, record, payload.len % 2 == 1, args, 3, &(struct meta_change){&effects},
+                          &(struct reply){&reply, 2});
     check(reply.at[0] == '*' || (reply.at[0] == '-' && effects.len == 0));
     buf_free(&reply);
     return effects;
@@ -28,7 +28,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct effect stored;
     struct meta m;
 
-    meta_init(&m, &mem, META_FEATURE);
+    meta_init(&m, &mem, META_FEATURE_LEVEL_MAX);
     struct buf effects = restore(&m, BYTES_OF(""), payload);
     struct cursor in = cursor_of(buf_bytes(&effects));
     if (effect_decode(&in, &stored) == EFFECT_OK) {

@@ -67,7 +67,7 @@ static struct bytes find_user(const struct buf *dump, const char *name)
 {
     struct meta_user user;
 
-    for (struct cursor in = meta_users_open(buf_bytes(dump)); meta_users_next(&in, &user);)
+    for (struct cursor in = meta_users_cursor(buf_bytes(dump)); meta_users_next(&in, &user);)
         if (bytes_equal(user.name, bytes_of_str(name))) return user.encoded;
     return BYTES_OF("");
 }

@@ -42,8 +42,8 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
 {
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(gs->shard, &seal))
-        return is_cleaning(&s->meta, RESHARD_ADOPT) ? meta_reshard_prefix(&s->meta)
+    if (!shard_reshard_find_seal(gs->shard, &seal))
+        return is_cleaning(&s->meta, RESHARD_ADOPT) ? meta_reshard_adopted_prefix(&s->meta)
                                                     : (struct bytes){NULL, 0};
     if (meta_reshard_round_state(&s->meta, gs->group, seal.round, seal.prefix) !=
         RESHARD_ROUND_CUT_OVER)
@@ -56,22 +56,23 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
 static bool step_adopted(struct server *s, struct group_state *gs, struct bytes prefix,
                          bool *has_advanced)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, prefix);
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, prefix);
     const bool keeps_copies = s->config.mutant == MUTANT_reshard_reopens_adopted;
-    struct shard_closed closed;
+    struct shard_closed_prefix closed;
     struct shard_seal seal;
 
-    if (k != NULL && k->state != KEYSPACE_CREATING && !k->policy.numbered) {
+    if (k != NULL && k->state != KEYSPACE_CREATING && !k->policy.is_numbered_db) {
         const struct bytes name = meta_text_bytes(&k->name);
-        const bool is_closed = shard_closed(gs->shard, name, &closed) && closed.keyspace >= k->id;
-        if (!is_closed && shard_close(gs->shard, name, k->id, CLOSING_ALL) != SHARD_TAKEN)
+        const bool is_closed = shard_find_closed_prefix(gs->shard, name, &closed) &&
+                               closed.keyspace >= k->id;
+        if (!is_closed && shard_close_prefix(gs->shard, name, k->id, CLOSE_ALL) != SHARD_ACCEPTED)
             return false;
         *has_advanced = !is_closed;
     }
     if (!keeps_copies && !shard_reshard_delete_moved(gs->shard, has_advanced)) return false;
-    const bool was_sealed = shard_reshard_seal(gs->shard, &seal);
+    const bool was_sealed = shard_reshard_find_seal(gs->shard, &seal);
     const bool is_done = shard_reshard_unseal(gs->shard);
-    *has_advanced |= was_sealed && !shard_reshard_seal(gs->shard, &seal);
+    *has_advanced |= was_sealed && !shard_reshard_find_seal(gs->shard, &seal);
     return is_done;
 }
 
@@ -79,14 +80,14 @@ static bool step_adopted(struct server *s, struct group_state *gs, struct bytes 
 static bool step_replaced(struct server *s, struct group_state *gs)
 {
     bool has_advanced = shard_reshard_log_final(gs->shard);
-    const struct log_index final = shard_reshard_final(gs->shard);
-    const bool is_empty = final.v != 0 && final.v <= shard_applied(gs->shard).v &&
-                          (shard_locks(gs->shard) == 0 ||
+    const struct log_index final = shard_reshard_final_index(gs->shard);
+    const bool is_empty = final.v != 0 && final.v <= shard_applied_index(gs->shard).v &&
+                          (shard_count_locks(gs->shard) == 0 ||
                            shard_reshard_delete_moved(gs->shard, &has_advanced));
     uint32_t prepared;
 
     if (has_advanced) group_state_touch(s, gs);
-    return is_empty && shard_n_open(gs->shard, &prepared) == 0;
+    return is_empty && shard_txn_count(gs->shard, &prepared) == 0;
 }
 
 /* Advances the cleanup of one shard. Returns true if the shard needs no further steps. */
@@ -96,10 +97,10 @@ static bool step(struct server *s, struct group_id group)
     const struct meta_shard *record = meta_shard(&s->meta, group);
     enum reshard_kind kind = RESHARD_SHARDS;
 
-    if (record == NULL || meta_is_former(record) || !group_state_leads(gs)) return true;
+    if (record == NULL || meta_is_former_shard(record) || !group_state_leads(gs)) return true;
     if (meta_reshard_is_staged(&s->meta, record)) {
         /* `sennit recover` replaces a lost source with an empty shard, which is dropped. */
-        const bool is_source = meta_reshard_cutover_from(&s->meta, group) != NULL;
+        const bool is_source = meta_reshard_cutover_of_source(&s->meta, group) != NULL;
         if (is_source && !step_replaced(s, gs)) return false;
     } else {
         if (shard_reshard_restore_seal(gs->shard)) group_state_touch(s, gs);
@@ -123,7 +124,7 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++)
         if (group_state_leads(server_group_state_find(s, shard->group)))
             buf_put(groups, &shard->group, sizeof shard->group);
 }
@@ -136,12 +137,12 @@ static bool has_lost_majority(const struct server *s, const struct group_state *
     uint32_t n_removed = 0;
 
     if (gs == NULL || gs->shard == NULL) return false;
-    const struct raft_info info = shard_status(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
     if (!info.needs_repair || info.leader.v != 0 ||
         !raft_members_has_voter(&info.config, s->identity.server))
         return false;
     for (uint32_t i = 0; i < info.config.n_voters; i++)
-        n_removed += meta_was_removed(&s->meta, info.config.voters[i]);
+        n_removed += meta_server_was_removed(&s->meta, info.config.voters[i]);
     return n_removed > 0 && 2 * (n_removed + 1) >= info.config.n_voters;
 }
 
@@ -153,13 +154,13 @@ static void visit_former_shards(struct server *s)
     uint32_t n_reports = 0;
 
     for (uint32_t i = 0; n_reports < EXPIRED_REPORTS_MAX &&
-                         (shard = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL;
+                         (shard = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (!has_lost_majority(s, gs)) {
             if (!group_state_leads(gs) || !step_replaced(s, gs)) continue;
             const struct log_index first = wal_first_index(s->wal, gs->group);
-            if (first.v != 0 && first.v <= shard_reshard_final(gs->shard).v) continue;
+            if (first.v != 0 && first.v <= shard_reshard_final_index(gs->shard).v) continue;
         }
         reshard_report_expired(s, gs->group);
         n_reports++;

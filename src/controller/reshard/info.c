@@ -69,10 +69,10 @@ void reshard_log_step(struct server *s, const struct meta_reshard *before)
 static uint32_t put_fields(struct server *s, struct bytes name, struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
-    const struct meta_keyspace *k = meta_reshard_adopting(&s->meta, name);
+    const struct meta_keyspace *k = meta_reshard_adopting_keyspace(&s->meta, name);
     const struct reshard_progress progress = reshard_progress(s);
 
-    if (k == NULL) k = meta_keyspace_named(&s->meta, name);
+    if (k == NULL) k = meta_keyspace_by_name(&s->meta, name);
     if (k == NULL || (k->id != r->keyspace && k->id != r->source) ||
         (r->phase == RESHARD_IDLE && !r->cancelled))
         return 0;
@@ -97,7 +97,7 @@ void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pair
     struct reply inner = {&elements, 2};
     int64_t n;
 
-    meta_command(&s->meta, NULL, args, 3, NULL, &inner);
+    meta_eval_keyspace_command(&s->meta, NULL, args, 3, NULL, &inner);
     more_pairs += put_fields(s, name, &inner);
     struct cursor in = cursor_of(buf_bytes(&elements));
     if (reply_read_header(&in, '*', &n))

@@ -106,7 +106,7 @@ static const struct meta_shard *source_at(const struct meta *m, uint32_t i)
 {
     const bool is_staged = m->reshard.phase == RESHARD_CLEANING && m->staging.id != 0;
 
-    return meta_shard_of(m, is_staged ? m->staging.id : m->reshard.source, i);
+    return meta_keyspace_shard_at(m, is_staged ? m->staging.id : m->reshard.source, i);
 }
 
 /* ---- reports ---- */
@@ -118,7 +118,7 @@ static void store_report(struct server *s, struct reshard_leader *l,
 
     if (shard == NULL || report->staging != l->staging) return;
     l->is_full |= report->state == RESHARD_STATE_NO_SPACE;
-    const uint32_t i = meta_reshard_index_of_slot(shard->slot_first, l->n_sources);
+    const uint32_t i = meta_shard_index_for_slot(shard->slot_first, l->n_sources);
     struct source_state *source = &l->sources[i];
     if (source_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
         source->report.state == RESHARD_STATE_CLEANED)
@@ -197,9 +197,9 @@ static bool are_destinations_usable(const struct server *s)
 {
     const struct meta_shard *d;
 
-    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL; i++)
-        if (!has_majority(s, d) ||
-            (meta_unborn(d) && count_alive(s, d->learners, d->n_learners) < d->n_learners))
+    for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
+        if (!has_majority(s, d) || (meta_shard_is_unstarted(d) &&
+                                    count_alive(s, d->learners, d->n_learners) < d->n_learners))
             return false;
     return true;
 }
@@ -210,7 +210,7 @@ static bool are_destinations_usable(const struct server *s)
  * continue. */
 static bool step_failure(struct server *s, struct reshard_leader *l, struct meta_change *change)
 {
-    const struct meta_judge judge = reconcile_judge(s);
+    const struct meta_observer judge = reconcile_judge(s);
     const struct reshard_report *restart = restart_report(l);
     const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * NS_PER_MS;
 
@@ -253,9 +253,9 @@ static void step_copying(struct server *s, const struct reshard_leader *l,
             return;
     }
     /* Only settled destinations have all the replicas that the keyspace asks for. */
-    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, l->staging, i)) != NULL; i++)
+    for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, l->staging, i)) != NULL; i++)
         if (!d->settled) return;
-    meta_reshard_seal(&s->meta, change);
+    meta_reshard_begin_seal_round(&s->meta, change);
 }
 
 /* Returns the index of a source that has not reported the END of the running round, or
@@ -285,7 +285,7 @@ static bool has_new_source_leader(const struct reshard_leader *l)
 
 static void step_sealing(struct server *s, struct reshard_leader *l, struct meta_change *change)
 {
-    const struct meta_judge judge = reconcile_judge(s);
+    const struct meta_observer judge = reconcile_judge(s);
     const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) * (2 + backoff_steps(l)) /
                               2;
     const uint32_t unended = first_unended(s, l);
@@ -293,7 +293,7 @@ static void step_sealing(struct server *s, struct reshard_leader *l, struct meta
     if (unended == l->n_sources) {
         meta_reshard_cut_over(&s->meta, &judge, change);
     } else if (has_new_source_leader(l)) {
-        meta_reshard_abandon(&s->meta, change);
+        meta_reshard_abandon_round(&s->meta, change);
     } else if (has_passed(s, l->phase_at, limit_ns)) {
         server_log(s, LOG_WARNING,
                    "resharding of keyspace '%s': the cutover is postponed, because shard %u "
@@ -301,7 +301,7 @@ static void step_sealing(struct server *s, struct reshard_leader *l, struct meta
                    s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
                    (unsigned long long)l->round, (unsigned long long)(limit_ns / NS_PER_MS));
         l->n_abandoned++;
-        meta_reshard_abandon(&s->meta, change);
+        meta_reshard_abandon_round(&s->meta, change);
     }
 }
 
@@ -344,7 +344,7 @@ void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_
     const bool has_expired = reshard_report_decode(&first, &report) &&
                              report.state == RESHARD_STATE_EXPIRED;
 
-    if (has_expired) meta_former_drop(&s->meta, report.group, change);
+    if (has_expired) meta_drop_former_shard(&s->meta, report.group, change);
     if (l == NULL || has_expired) {
         reply_ok(reply);
         return;

@@ -12,7 +12,7 @@ struct confirmation {
     struct server_id to;
     struct group_id destination;
     struct batch_reply reply;
-    struct shard_import import;
+    struct shard_import_result import;
 };
 
 static struct confirmation *confirmations(const struct server *s, size_t *n)
@@ -33,7 +33,7 @@ static void send_reply(struct server *s, const struct confirmation *c)
     }
     struct buf *body = peer_say(s, c->to, c->destination, MESSAGE_RESHARD, &start);
     if (body == NULL) return;
-    reshard_message_put_reply(body, &c->reply);
+    reshard_message_encode_reply(body, &c->reply);
     peer_said_urgent(s, c->to, start);
 }
 
@@ -66,7 +66,7 @@ static void await_commit(struct server *s, const struct confirmation *c, bool is
 static bool has_space(const struct server *s, const struct group_state *gs,
                       const struct reshard_batch *batch)
 {
-    const uint8_t holds = PRESSURE_FULL | PRESSURE_HOLDS_GROWTH;
+    const uint8_t holds = PRESSURE_FULL | PRESSURE_DELAYS_GROWTH;
 
     return wal_has_space(s->wal) &&
            ((batch->record.flags & STREAM_IS_END) != 0 || (request_pressure(s, gs) & holds) == 0);
@@ -88,8 +88,8 @@ void reshard_receive_batch(struct server *s, struct server_id from, struct group
         send_not_leader(s, &c, replica);
         return;
     }
-    const struct log_index last = raft_last(shard_raft(replica));
-    c.import = shard_import(replica, batch, block, has_space(s, gs, batch));
+    const struct log_index last = raft_last_index(shard_raft(replica));
+    c.import = shard_import_batch(replica, batch, block, has_space(s, gs, batch));
     c.reply.status = c.import.status;
     c.reply.sequence = c.import.sequence;
     c.reply.has_position = c.import.has_position;

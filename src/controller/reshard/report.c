@@ -181,8 +181,8 @@ static const struct meta_shard *full_destination(const struct server *s)
 
     if ((s->wal_full == 0 && s->store_lacks == 0) || !meta_reshard_is_copying(&s->meta))
         return NULL;
-    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL; i++)
-        if (meta_server_has(d, s->identity.server)) return d;
+    for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
+        if (meta_shard_has_member(d, s->identity.server)) return d;
     return NULL;
 }
 

@@ -82,7 +82,7 @@ void reshard_senders_on_load(struct server *s, const struct wal_read_result *don
     const struct group_state *gs = server_group_state_find(s,
                                                            (struct group_id){(uint32_t)done->tag});
 
-    if (gs != NULL && gs->shard != NULL) shard_source_on_load(gs->shard, done);
+    if (gs != NULL && gs->shard != NULL) shard_source_on_entries_loaded(gs->shard, done);
     wake_by(s, s->now);
 }
 
@@ -93,7 +93,7 @@ static bool can_reach(const struct server *s, struct server_id id)
     return id.v == s->identity.server.v || peer_reachable(s, id);
 }
 
-/* Sets x->to to the best guess for the destination's leader. A local replica reports a new
+/* Sets x->leader to the best guess for the destination's leader. A local replica reports a new
  * leader first. Without one, the voters are tried in turn, and name the leader. */
 static void choose_leader(struct server *s, struct reshard_stream *x)
 {
@@ -102,13 +102,13 @@ static void choose_leader(struct server *s, struct reshard_stream *x)
 
     if (replica != NULL && shard_leader(replica).v != x->local_leader.v) {
         x->local_leader = shard_leader(replica);
-        if (x->local_leader.v != 0 && x->local_leader.v != x->to.v)
+        if (x->local_leader.v != 0 && x->local_leader.v != x->leader.v)
             reshard_stream_redirect(x, x->local_leader, s->now);
     }
-    if (x->to.v != 0 && !can_reach(s, x->to))
+    if (x->leader.v != 0 && !can_reach(s, x->leader))
         reshard_stream_redirect(x, (struct server_id){0}, s->now);
-    if (x->to.v == 0 && record != NULL && record->n_voters > 0)
-        x->to = record->voters[x->tries++ % record->n_voters];
+    if (x->leader.v == 0 && record != NULL && record->n_voters > 0)
+        x->leader = record->voters[x->n_tries++ % record->n_voters];
 }
 
 static void send_batch(struct server *s, struct reshard_stream *x, struct block *batch)
@@ -116,26 +116,26 @@ static void send_batch(struct server *s, struct reshard_stream *x, struct block 
     const struct bytes bytes = buf_bytes(&batch->bytes);
     size_t start;
 
-    if (x->to.v == s->identity.server.v) {
+    if (x->leader.v == s->identity.server.v) {
         struct reshard_message message = {.reply.pass = x->pass};
         check(reshard_batch_decode(bytes, &message.batch));
-        reshard_receive_batch(s, x->to, x->destination, &message, batch);
+        reshard_receive_batch(s, x->leader, x->destination, &message, batch);
         return;
     }
-    struct buf *body = peer_say(s, x->to, x->destination, MESSAGE_RESHARD, &start);
+    struct buf *body = peer_say(s, x->leader, x->destination, MESSAGE_RESHARD, &start);
     if (body == NULL) {
-        reshard_stream_redirect(x, x->to, s->now);
+        reshard_stream_redirect(x, x->leader, s->now);
         return;
     }
     reshard_message_begin_batch(body, x->pass);
     if (bytes.len >= BATCH_LARGE_BYTES) {
-        peer_said_around(s, x->to, start,
+        peer_said_around(s, x->leader, start,
                          &(struct external_section){
                              .block = batch, .len = bytes.len, .insert_offset = body->len});
         return;
     }
     buf_put(body, bytes.at, bytes.len);
-    peer_said(s, x->to, start);
+    peer_said(s, x->leader, start);
 }
 
 static void send_batches(struct server *s, struct shard *source)
@@ -223,7 +223,7 @@ static void end_copy(struct server *s, struct group_id source)
 }
 
 static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
-                       struct source_turn *turn)
+                       struct source_step_limits *turn)
 {
     struct reshard_senders *senders = s->controller->reshard_senders;
     struct source_status status;
@@ -236,7 +236,7 @@ static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
     if (status.must_step) group_state_retry(s, gs);
     if (status.load_from.v != 0)
         wal_read(s->wal, RESHARD_READ_TAG | gs->group.v, gs->group, status.load_from,
-                 shard_applied(gs->shard), LOAD_BYTES);
+                 shard_applied_index(gs->shard), LOAD_BYTES);
     wake_by(s, status.wake);
     send_batches(s, gs->shard);
     report(s, gs, &status);
@@ -262,9 +262,9 @@ void reshard_senders_on_iteration(struct server *s)
 
     const struct group_list sources = s->meta.reshard.sources;
     const uint32_t first = senders->first, n_led = senders->n_led;
-    struct source_turn turn = {.now = s->now,
-                               .budget_bytes = (int64_t)s->work.apply_max * BYTES_PER_UNIT,
-                               .tail_window_bytes = tail_window_bytes(s, n_led)};
+    struct source_step_limits turn = {.now = s->now,
+                                      .budget_bytes = (int64_t)s->work.apply_max * BYTES_PER_UNIT,
+                                      .tail_window_bytes = tail_window_bytes(s, n_led)};
     senders->n_led = 0;
     for (uint32_t i = 0; i < sources.n; i++) {
         const uint32_t at = (first + i) % sources.n;

@@ -204,7 +204,7 @@ void space_check_message(struct server *s, struct server_id from, const struct r
 static void add_destination(struct space_check *c, const struct meta_shard *shard)
 {
     for (uint32_t i = 0; i < c->n_disks; i++)
-        if (meta_server_has(shard, c->disks[i].server))
+        if (meta_shard_has_member(shard, c->disks[i].server))
             c->disks[i].slots += shard->slot_last - shard->slot_first + 1u;
 }
 
@@ -214,12 +214,12 @@ static bool plan(struct server *s, struct space_check *c)
 {
     struct buf effects = buf_new(s->mem), reply = buf_new(s->mem);
     struct meta_shard shard;
-    struct record_key key;
+    struct meta_record_key key;
     struct effect e;
     bool reshards = false;
 
-    meta_command(&s->meta, NULL, c->args, c->n_args, &(struct meta_change){&effects},
-                 &(struct reply){&reply, 2});
+    meta_eval_keyspace_command(&s->meta, NULL, c->args, c->n_args, &(struct meta_change){&effects},
+                               &(struct reply){&reply, 2});
     struct cursor in = cursor_of(buf_bytes(&effects));
     while (effect_decode(&in, &e) == EFFECT_OK && record_key_decode(e.key, &key)) {
         reshards |= key.kind == RECORD_RESHARD;
@@ -254,14 +254,14 @@ static struct space_check *check_new(struct server *s, const struct bytes *args,
 
 struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
 {
-    if (!s->meta.founded || s->meta.n_servers == 0) return NULL;
+    if (!s->meta.has_cluster || s->meta.n_servers == 0) return NULL;
 
     struct space_check *c = check_new(s, args, n_args);
     if (!plan(s, c)) {
         space_check_free(s, c);
         return NULL;
     }
-    const struct meta_keyspace *altered = meta_keyspace_named(&s->meta, args[2]);
+    const struct meta_keyspace *altered = meta_keyspace_by_name(&s->meta, args[2]);
     c->source = altered != NULL ? altered->id : KEYSPACE_DEFAULT;
     if (altered == NULL) c->count.prefix = c->args[2];
     c->id = prng_next(&s->prng);
@@ -319,7 +319,7 @@ static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
     const struct meta_shard *shard;
     uint64_t bytes = 0;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, c->source, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, c->source, i)) != NULL; i++) {
         struct disk *d = holder_of(c, shard);
         if (d == NULL || d->is_counted) continue;
         d->is_counted = true;
@@ -344,7 +344,7 @@ static bool continue_count(struct server *s, struct space_check *c)
 {
     const struct meta_shard *shard;
 
-    while ((shard = meta_shard_of(&s->meta, c->source, c->n_counted)) != NULL) {
+    while ((shard = meta_keyspace_shard_at(&s->meta, c->source, c->n_counted)) != NULL) {
         struct disk *d = holder_of(c, shard);
         if (c->count.group != shard->group.v)
             c->count = (struct status_space){.group = shard->group.v, .prefix = c->count.prefix};

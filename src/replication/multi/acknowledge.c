@@ -1,93 +1,92 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends acknowledgements (SEEN messages) in MODE multi.
  *
- * Every nearby peer receives each acknowledgement within seen_ns. Doing the same across
+ * Every nearby peer receives each acknowledgement within ack_interval_ns. Doing the same across
  * regions would put more acknowledgements than writes on a link, because every pair of
  * sites would exchange them. A distant peer is therefore acknowledged promptly only for
  * the entries that it waits for: its own writes (for WAIT) and the entries that it has sent
- * (for its window). The rest follows in a summary, twice in each beat_ns. The summary also
- * has this site's own writes, of which a peer with a relay has no other report. */
+ * (for its window). The rest follows in a summary, twice in each status_interval_ns. The summary
+ * also has this site's own writes, of which a peer with a relay has no other report. */
 #include "replication/multi/causal_state.h"
 
 /* Prompt acknowledgements to a distant peer are batched for this part of a round trip. */
 enum { ROUND_TRIP_PARTS = 4 };
 
-static void send_seen(struct causal *c, struct causal_peer *p, const struct version_vector *seen)
+static void send_ack(struct causal *c, struct causal_peer *p, const struct version_vector *acked)
 {
-    const size_t at = c->text.len;
+    const size_t at = c->msg_buf.len;
 
-    buf_put_u8(&c->text, CAUSAL_SEEN);
-    version_vector_encode(&c->text, seen);
-    causal_post(c, p, at, c->text.len - at, NULL);
+    buf_put_u8(&c->msg_buf, CAUSAL_MSG_ACK);
+    version_vector_encode(&c->msg_buf, acked);
+    causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
 }
 
-/* Adds the entries of c->untold that the distant peer `p` waits for to p->untold. */
-static void note_awaited(struct causal *c, struct causal_peer *p)
+/* Adds the entries of c->unacked that the distant peer `p` waits for to p->unacked. */
+static void collect_awaited_acks(struct causal *c, struct causal_peer *p)
 {
     const bool relays = c->now.ns < p->relays_until.ns;
 
-    for (uint32_t i = 0; i < c->untold.n; i++)
-        if (relays || causal_server_of(c->untold.at[i].writer).v == p->id.v)
-            version_vector_advance(&p->untold, c->untold.at[i]);
+    for (uint32_t i = 0; i < c->unacked.n; i++)
+        if (relays || causal_writer_server(c->unacked.at[i].writer).v == p->id.v)
+            version_vector_advance(&p->unacked, c->unacked.at[i]);
 }
 
 /* Acknowledges the remote entries that have become durable. The first acknowledgement
- * after a pause is sent immediately, and later ones are batched for seen_ns. */
+ * after a pause is sent immediately, and later ones are batched for ack_interval_ns. */
 static void acknowledge_nearby(struct causal *c)
 {
-    const size_t at = c->text.len;
+    const size_t at = c->msg_buf.len;
 
-    if (c->untold.n == 0 || !causal_due(c, c->seen_at.ns)) return;
-    buf_put_u8(&c->text, CAUSAL_SEEN);
-    version_vector_encode(&c->text, &c->untold);
-    const size_t len = c->text.len - at;
+    if (c->unacked.n == 0 || !causal_check_timer(c, c->ack_at.ns)) return;
+    buf_put_u8(&c->msg_buf, CAUSAL_MSG_ACK);
+    version_vector_encode(&c->msg_buf, &c->unacked);
+    const size_t len = c->msg_buf.len - at;
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
-        if (!p->up) continue;
+        if (!p->is_connected) continue;
         if (c->uses_relays && p->is_distant)
-            note_awaited(c, p);
+            collect_awaited_acks(c, p);
         else
-            causal_post(c, p, at, len, NULL);
+            causal_queue_message(c, p, at, len, NULL);
     }
-    c->untold.n = 0;
-    c->seen_at.ns = c->now.ns + c->config.seen_ns;
+    c->unacked.n = 0;
+    c->ack_at.ns = c->now.ns + c->config.ack_interval_ns;
 }
 
 static uint64_t summary_interval_ns(const struct causal *c)
 {
-    return causal_beat_ns(c) / 2;
+    return causal_status_interval_ns(c) / 2;
 }
 
-uint64_t causal_acknowledgement_delay_ns(const struct causal *c, const struct causal_peer *p,
-                                         struct dot dot)
+uint64_t causal_ack_delay_ns(const struct causal *c, const struct causal_peer *p, struct dot dot)
 {
-    const bool is_own = causal_server_of(dot.writer).v == c->config.self.v;
+    const bool is_own = causal_writer_server(dot.writer).v == c->config.self.v;
 
     return c->uses_relays && p->is_distant && !is_own ? summary_interval_ns(c) + c->rtt_ns : 0;
 }
 
 static void acknowledge_distant(struct causal *c)
 {
-    const bool sums_up = c->summary.n > 0 && causal_due(c, c->summary_at.ns);
+    const bool sends_summary = c->summary.n > 0 && causal_check_timer(c, c->summary_at.ns);
 
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
-        if (!p->up || !p->is_distant) continue;
-        if (sums_up)
-            version_vector_merge(&p->untold, &c->summary);
-        else if (p->untold.n == 0 || !causal_due(c, p->seen_at.ns))
+        if (!p->is_connected || !p->is_distant) continue;
+        if (sends_summary)
+            version_vector_merge(&p->unacked, &c->summary);
+        else if (p->unacked.n == 0 || !causal_check_timer(c, p->ack_at.ns))
             continue;
         else
-            p->seen_at.ns = c->now.ns + c->rtt_ns / ROUND_TRIP_PARTS;
-        send_seen(c, p, &p->untold);
-        p->untold.n = 0;
+            p->ack_at.ns = c->now.ns + c->rtt_ns / ROUND_TRIP_PARTS;
+        send_ack(c, p, &p->unacked);
+        p->unacked.n = 0;
     }
-    if (!sums_up) return;
+    if (!sends_summary) return;
     c->summary.n = 0;
     c->summary_at.ns = c->now.ns + summary_interval_ns(c);
 }
 
-void causal_acknowledge(struct causal *c)
+void causal_send_acks(struct causal *c)
 {
     acknowledge_nearby(c);
     if (c->uses_relays) acknowledge_distant(c);

@@ -10,19 +10,19 @@
  *
  * These invariants hold between calls. The quoted names are fields of struct causal.
  *
- *  N1  `vector`, the version vector of all logged entries, equals `on_disk` plus the
- *      entries that are not durable yet (`fresh`).
+ *  N1  `vector`, the version vector of all logged entries, equals `durable_vector` plus the
+ *      entries that are not durable yet (`unsynced`).
  *  N2  Each writer in `vector` has an index in the table `writers`, assigned in order of
  *      arrival.
- *  N3  The spans are in log order. Together with `before`, the version vector of all
- *      older entries, they add up to `on_disk`.
+ *  N3  The spans are in log order. Together with `compacted_vector`, the version vector of all
+ *      older entries, they add up to `durable_vector`.
  *  N4  The log index from which a peer is sent entries (its send cursor) is not before
  *      the first entry of the log.
- *  N5  Each received entry that awaits delivery (`aside`) is counted in the `aside_bytes`
- *      of the peer that sent it, and is covered by `aside_last`.
- *  N6  `clock` never decreases. It is at least the time of `settled`, the point up to
- *      which tombstones can be removed, and of `mark`, the next such point.
- *  N7  The log index of `mark` is at least that of `settled`.
+ *  N5  Each received entry that awaits delivery (`buffered`) is counted in the `buffered_bytes`
+ *      of the peer that sent it, and is covered by `buffered_last`.
+ *  N6  `clock` never decreases. It is at least the time of `stable`, the point up to
+ *      which tombstones can be removed, and of `candidate`, the next such point.
+ *  N7  The log index of `candidate` is at least that of `stable`.
  *  N8  Only a connected peer has entries in flight.
  *  N9  `peers` contains no duplicates and does not contain this replica. */
 #pragma once
@@ -33,26 +33,26 @@
 #include "replication/multi/causal.h"
 
 /* The message types. message.c describes their purpose and encoding. */
-enum causal_kind {
-    CAUSAL_ENTRIES = 1,
-    CAUSAL_BEAT,
-    CAUSAL_SEEN,
-    CAUSAL_ASK,
-    CAUSAL_CUT,
-    CAUSAL_WINDOW,
+enum causal_msg_kind {
+    CAUSAL_MSG_ENTRIES = 1,
+    CAUSAL_MSG_STATUS,
+    CAUSAL_MSG_ACK,
+    CAUSAL_MSG_RESEND,
+    CAUSAL_MSG_COMPACTED,
+    CAUSAL_MSG_WINDOW,
 };
 
 enum {
     /* An entry counts towards a window as its size plus this many bytes, which the
      * receiver needs to buffer the entry. */
-    CAUSAL_ENTRY_COST = 128,
+    CAUSAL_ENTRY_OVERHEAD_BYTES = 128,
     /* A replica buffers at most this many windows of one peer's entries. The second
      * window is for entries that the peer sends again after a loss, and for entries that
      * were sent before the window shrank. */
-    CAUSAL_ASIDE_WINDOWS = 2,
+    CAUSAL_BUFFER_WINDOWS_MAX = 2,
     /* The entries in flight are tracked in this many batches. Each acknowledged batch
      * frees its part of the window. */
-    CAUSAL_FLIGHTS = 8,
+    CAUSAL_IN_FLIGHT_BATCHES_MAX = 8,
 };
 
 /* Tracks one write that a replica is missing, and since when, to measure replication lag.
@@ -76,79 +76,79 @@ struct causal_age {
 
 /* The state of a peer's send cursor, the position in the local log from which entries are
  * sent to that peer. */
-enum causal_cursor {
+enum causal_cursor_state {
     /* Nothing is sent to the peer until the peer has reported its version vector. */
-    CAUSAL_WAITS = 0,
+    CAUSAL_CURSOR_AWAITS_STATUS = 0,
     /* The log index from which to send to the peer must be recomputed from the peer's
      * version vector. */
-    CAUSAL_LOST,
-    CAUSAL_SET,
+    CAUSAL_CURSOR_STALE,
+    CAUSAL_CURSOR_VALID,
     /* The peer needs entries that the local log no longer has, so no entries are sent.
      * The peer's version vector is compared with the log again in every event loop
      * iteration. */
-    CAUSAL_BEYOND,
+    CAUSAL_CURSOR_COMPACTED,
 };
 
 /* A sequence of entries that were sent to a peer but not yet acknowledged: the id of the
  * last entry, and the total size. */
-struct causal_flight {
+struct causal_in_flight_batch {
     struct dot last;
     uint64_t bytes;
 };
 
 struct causal_peer {
     struct server_id id;
-    bool up;
-    struct instant heard;
+    bool is_connected;
+    struct instant last_contact;
 
     /* The next five fields hold the status that the peer has reported in its messages. */
-    uint64_t start; /* The random id of the peer's process, or 0 if not yet received. */
+    uint64_t incarnation; /* The random id of the peer's process, or 0 if not yet received. */
     /* The sum of all replicas' random process ids, as the peer knows them
-     * (causal_starts()). If the sum equals ours, the peer knows of the same restarts. */
-    uint64_t starts;
+     * (causal_incarnation_sum()). If the sum equals ours, the peer knows of the same restarts. */
+    uint64_t incarnation_sum;
     /* The version of the peer's member list. 0 if the peer is new and still catching up,
      * or if the peer's clock is too far ahead of ours. */
-    uint64_t members;
+    uint64_t members_version;
     struct version_vector vector; /* The version vector of the peer's durable entries. */
     /* The version vector of entries that the peer has logged but not synced. */
-    struct version_vector more;
+    struct version_vector unsynced;
 
-    struct causal_lag lacks;  /* A change that is durable here and missing on the peer. */
-    struct causal_lag brings; /* A change that the peer has and that is missing here. */
+    struct causal_lag outbound_lag; /* A change that is durable here and missing on the peer. */
+    struct causal_lag inbound_lag;  /* A change that the peer has and that is missing here. */
     struct causal_age age;
     /* True if the peer replied with a CUT message, which means that its log no longer has
      * the entries that are missing here. */
-    bool cut;
+    bool is_compacted;
     /* True if the peer has reported that its clock and version vector have passed
-     * causal.mark, the next point up to which tombstones are to be removed
+     * causal.candidate, the next point up to which tombstones are to be removed
      * (settled.c). */
-    bool passed;
+    bool passed_candidate;
 
-    /* Whether `next`, the index of the next log entry to send to the peer, is valid, and
+    /* Whether `next_index`, the index of the next log entry to send to the peer, is valid, and
      * if not, why not. */
-    enum causal_cursor cursor;
-    struct log_index next;
+    enum causal_cursor_state cursor_state;
+    struct log_index next_index;
     /* The batches of entries that were sent but not yet acknowledged, oldest first. */
-    struct causal_flight flight[CAUSAL_FLIGHTS];
-    uint32_t n_flights;
+    struct causal_in_flight_batch in_flight[CAUSAL_IN_FLIGHT_BATCHES_MAX];
+    uint32_t n_in_flight;
     /* The window that the peer has announced, and the window that was last announced to
      * the peer. Each is 0 if there was no announcement. */
-    uint64_t window, window_said;
+    uint64_t window, window_sent;
     /* Until this time, the peer counts as delivering its own entries, so that another
      * peer need not be asked again to relay them. */
     struct instant delivers_until;
-    uint64_t aside_bytes;   /* The cost of the peer's entries that await delivery. */
-    struct instant lost_at; /* When to assume that the entries in flight were lost. */
+    uint64_t buffered_bytes; /* The cost of the peer's entries that await delivery. */
+    struct instant lost_at;  /* When to assume that the entries in flight were lost. */
     /* Until this time the peer also gets entries written by other replicas, because the
      * peer has requested missing entries (ASK). */
-    struct instant asked_until;
+    struct instant resend_until;
     /* True if the peer must be sent a status message (BEAT) in this event loop
      * iteration. */
-    bool answer;
+    bool must_send_status;
     /* The earliest time to request another status message (BEAT) from the peer. */
-    struct instant beat_at;
+    struct instant status_request_at;
     uint64_t bytes_sent;
-    struct instant asked_at; /* When the peer was last asked for missing entries. */
+    struct instant resend_requested_at; /* When the peer was last asked for missing entries. */
 
     /* The next fields belong to relay.c. */
     bool is_distant; /* The peer is in another region. */
@@ -161,14 +161,14 @@ struct causal_peer {
     struct version_vector offers, wants;
 
     /* The next fields belong to acknowledge.c, and are used only for a distant peer. */
-    struct version_vector untold; /* Durable entries whose acknowledgement the peer waits for. */
-    struct instant seen_at;       /* The earliest time to send that acknowledgement. */
+    struct version_vector unacked; /* Durable entries whose acknowledgement the peer waits for. */
+    struct instant ack_at;         /* The earliest time to send that acknowledgement. */
     /* Until this time, the peer counts as sending us other sites' entries too. */
     struct instant relays_until;
 };
 
 /* A logged entry that is not durable yet: its log index and the id of its last change. */
-struct causal_fresh {
+struct causal_unsynced_entry {
     struct log_index index;
     struct dot dot;
 };
@@ -179,12 +179,12 @@ struct causal_fresh {
 struct causal_span {
     struct log_index from;
     /* For each writer id, the highest sequence number in this range of the log. */
-    struct version_vector grew;
+    struct version_vector vector;
 };
 
 /* A buffered entry that arrived before its causal dependencies, or that the take()
  * callback declined. */
-struct causal_aside {
+struct causal_buffered_entry {
     struct dot dot;
     struct server_id from; /* The peer that sent the entry. */
     struct bytes payload;
@@ -197,12 +197,12 @@ struct causal_aside {
  * remove tombstones. Removal must wait until no older or concurrent write can arrive
  * (settled.c). A new replica that is still catching up uses only `is_set` and `vector`,
  * which is then the version vector that the replica must reach. */
-struct causal_mark {
+struct causal_candidate {
     bool is_set;
     /* True once every peer has reported a later clock than `clock` and a version vector
      * that covers `vector`. `vector` then also includes the peers' version vectors at
      * that time. */
-    bool is_kept;
+    bool is_confirmed;
     int64_t clock;
     struct log_index index;
     struct version_vector vector;
@@ -212,27 +212,27 @@ struct causal {
     struct causal_config config;
     struct mem *mem;
     struct instant now;
-    bool has_begun;
+    bool is_recovered;
 
     /* The state of the local log. `last` is the index of the last replicated entry, and
      * `durable` is the index up to which the log is on disk. */
     struct log_index last, durable;
-    struct version_vector vector, on_disk;
+    struct version_vector vector, durable_vector;
     struct writer_table writers;
-    struct causal_fresh *fresh;
-    uint32_t n_fresh, fresh_cap;
-    struct log_index first; /* The first index that is still in the log. */
-    struct log_index saved; /* The log index of the last checkpoint. */
+    struct causal_unsynced_entry *unsynced;
+    uint32_t n_unsynced, unsynced_cap;
+    struct log_index first;            /* The first index that is still in the log. */
+    struct log_index checkpoint_index; /* The log index of the last checkpoint. */
     /* The version vector of the entries that can no longer be sent to peers from the log,
      * because they are older than the first indexed log range in `spans`. */
-    struct version_vector before;
+    struct version_vector compacted_vector;
     struct causal_span *spans;
     uint32_t n_spans, spans_cap;
 
     /* The hybrid logical clock, in microseconds. */
-    int64_t time; /* The highest timestamp of any logged entry. */
+    int64_t max_timestamp; /* The highest timestamp of any logged entry. */
     /* The highest clock value that this replica has announced to a peer or has chosen as
-     * a limit for removing tombstones (`mark`). Later local writes get higher
+     * a limit for removing tombstones (`candidate`). Later local writes get higher
      * timestamps. */
     int64_t clock;
 
@@ -241,48 +241,48 @@ struct causal {
     uint64_t writer;
     /* A random writer id, under which this process numbers its writes unless the id from
      * before the restart (last_writer) can be reused. */
-    uint64_t drawn;
+    uint64_t new_writer;
     /* The writer id of this server's most recent entry in the log. */
     uint64_t last_writer;
     /* The log index of the last durable entry with the writer id `writer`. */
     struct log_index own_durable;
-    /* The write id that causal_stamp() issued and that is not yet logged; stamped.n is 0
+    /* The write id that causal_next_stamp() issued and that is not yet logged; stamped.n is 0
      * if there is none. */
     struct dot stamped;
     /* The remote changes logged since the last local write. They are the dependencies of
      * the next local write. */
-    struct version_vector grew;
+    struct version_vector next_deps;
 
     /* The next fields describe the list of the shard's replicas. */
-    uint64_t members; /* The version of the member list, or 0 if none is known yet. */
-    bool ready;
+    uint64_t members_version; /* The version of the member list, or 0 if none is known yet. */
+    bool is_ready;
     struct causal_peer *peers;
     uint32_t n_peers;
 
     /* The received entries that await delivery: a map from a hash of the dot to a struct
-     * causal_aside. */
-    struct hmap aside;
-    /* For each writer, the highest dot since `aside` was last empty. */
-    struct version_vector aside_last;
-    /* The index in `aside_last` of the writer whose entry was delivered last. */
-    uint32_t aside_turn;
-    /* The arguments of the last causal_window(). */
+     * causal_buffered_entry. */
+    struct hmap buffered;
+    /* For each writer, the highest dot since `buffered` was last empty. */
+    struct version_vector buffered_last;
+    /* The index in `buffered_last` of the writer whose entry was delivered last. */
+    uint32_t delivery_cursor;
+    /* The arguments of the last causal_set_window(). */
     uint64_t window;
-    bool announces;
-    uint64_t rtt_ns;            /* The argument of the last causal_round_trip(). */
-    uint64_t dropped, repeated; /* See struct causal_out. */
+    bool announces_window;
+    uint64_t rtt_ns;              /* The argument of the last causal_set_rtt(). */
+    uint64_t dropped, duplicates; /* See struct causal_out. */
     /* Scratch vectors for decoding and encoding messages. */
-    struct version_vector read, read_too;
+    struct version_vector scratch, scratch2;
     /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
-    uint32_t asked;
+    uint32_t resend_peer;
     /* True if the peer that was last asked for missing entries, peers[asked], has since
      * sent an entry that a third replica wrote. */
-    bool helps;
+    bool resend_is_useful;
     struct server_id failed_source; /* The source of the last failed state transfer. */
-    struct instant ask_at;          /* The earliest time to ask for missing entries again. */
-    uint64_t ask_wait_ns;
+    struct instant next_resend_at;  /* The earliest time to ask for missing entries again. */
+    uint64_t resend_backoff_ns;
     bool progressed;
-    struct server_id early;
+    struct server_id clock_ahead_peer;
 
     /* The next fields belong to relay.c. */
     bool uses_relays;  /* A peer is distant, and all peers support relaying. */
@@ -292,64 +292,65 @@ struct causal {
      * after progress. */
     struct instant unsynced_since, declined_since;
 
-    struct causal_mark mark;
-    /* The earliest time to start the next attempt to advance `settled`, the point up to
-     * which tombstones can be removed. An attempt starts by setting `mark`. A new replica
+    struct causal_candidate candidate;
+    /* The earliest time to start the next attempt to advance `stable`, the point up to
+     * which tombstones can be removed. An attempt starts by setting `candidate`. A new replica
      * waits until this time for its peers' first status messages. */
-    struct instant mark_at;
-    struct settled settled;
+    struct instant next_candidate_at;
+    struct stable_point stable;
 
     /* Output of the current event loop iteration. */
     /* Remote changes that became durable here and have not yet been acknowledged to the
      * peers. */
-    struct version_vector untold;
+    struct version_vector unacked;
     /* The earliest time to send the peers the next acknowledgement of received entries
      * (SEEN). */
-    struct instant seen_at;
+    struct instant ack_at;
     /* The changes that became durable since the last summary to the distant peers, and the
      * earliest time for the next summary (acknowledge.c). */
     struct version_vector summary;
     struct instant summary_at;
-    struct log_index load; /* The first log index to read back from disk, or 0. */
+    struct log_index load_from; /* The first log index to read back from disk, or 0. */
     /* True while the caller is reading log entries from disk, starting at index
-     * `load`. */
-    bool load_out;
-    uint64_t wake;
-    struct buf text;
-    /* Outgoing messages. Each body pointer holds an offset into `text` until the messages
+     * `load_from`. */
+    bool is_loading;
+    uint64_t wake_ns;
+    struct buf msg_buf;
+    /* Outgoing messages. Each body pointer holds an offset into `msg_buf` until the messages
      * are handed to the caller. */
     struct causal_msg *msgs;
     uint32_t n_msgs, msgs_cap;
 };
 
-/* Returns config.beat_ns, or three round trips if that is longer. */
-static inline uint64_t causal_beat_ns(const struct causal *c)
+/* Returns config.status_interval_ns, or three round trips if that is longer. */
+static inline uint64_t causal_status_interval_ns(const struct causal *c)
 {
-    return rtt_timeout_ns(c->config.beat_ns, 3, c->rtt_ns);
+    return rtt_timeout_ns(c->config.status_interval_ns, 3, c->rtt_ns);
 }
 
-/* Returns config.resend_ns, or three round trips if that is longer. */
-static inline uint64_t causal_resend_ns(const struct causal *c)
+/* Returns config.resend_interval_ns, or three round trips if that is longer. */
+static inline uint64_t causal_resend_interval_ns(const struct causal *c)
 {
-    return rtt_timeout_ns(c->config.resend_ns, 3, c->rtt_ns);
+    return rtt_timeout_ns(c->config.resend_interval_ns, 3, c->rtt_ns);
 }
 
 /* Returns the server that writes under the writer id `writer`. */
-static inline struct server_id causal_server_of(uint64_t writer)
+static inline struct server_id causal_writer_server(uint64_t writer)
 {
     return (struct server_id){(uint32_t)(writer >> 32)};
 }
 
 /* Returns how many bytes of a window the entry `payload` takes. */
-static inline uint64_t causal_cost(struct bytes payload)
+static inline uint64_t causal_entry_cost(struct bytes payload)
 {
-    return payload.len + CAUSAL_ENTRY_COST;
+    return payload.len + CAUSAL_ENTRY_OVERHEAD_BYTES;
 }
 
 /* Returns true if timestamp `time` is too far ahead of the wall clock to be accepted. */
-static inline bool causal_is_early(const struct causal *c, int64_t time, struct wall_time wall)
+static inline bool causal_exceeds_clock_skew(const struct causal *c, int64_t time,
+                                             struct wall_time wall)
 {
-    return time > wall.ms * 1000 + c->config.ahead_us_max;
+    return time > wall.ms * 1000 + c->config.clock_ahead_max_us;
 }
 
 /* ---- causal.c ---- */
@@ -357,20 +358,20 @@ static inline bool causal_is_early(const struct causal *c, int64_t time, struct 
 struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id);
 /* Returns true if time `at_ns` has been reached. Otherwise requests a wakeup at that time
  * and returns false. */
-bool causal_due(struct causal *c, uint64_t at_ns);
-/* Queues a message to peer `p`. Its body is the `len` bytes at offset `at` of c->text,
- * followed by the payload `far` if that is not NULL. */
-void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
-                 const struct external_section *far);
+bool causal_check_timer(struct causal *c, uint64_t at_ns);
+/* Queues a message to peer `p`. Its body is the `len` bytes at offset `offset` of c->msg_buf,
+ * followed by the payload `external` if that is not NULL. */
+void causal_queue_message(struct causal *c, struct causal_peer *p, size_t offset, size_t len,
+                          const struct external_section *external);
 
 /* ---- stamp.c ---- */
 /* Decodes the header (struct stamp) at the start of the log entry `payload`, like
  * stamp_decode(). Returns false if the header is missing or malformed. */
-MUST_USE bool causal_read_stamp(struct bytes payload, struct version_vector *grew,
-                                struct stamp *out);
+MUST_USE bool causal_decode_entry_stamp(struct bytes payload, struct version_vector *deps,
+                                        struct stamp *out);
 /* Returns the id (writer id, sequence number) of an entry from the local log. The entry
  * must have a valid header. */
-struct dot causal_dot_of(struct bytes payload);
+struct dot causal_entry_dot(struct bytes payload);
 
 /* ---- spans.c ---- */
 /* Appends an empty element to c->spans, for the range of the log that starts at index
@@ -379,95 +380,95 @@ struct causal_span *causal_span_new(struct causal *c, struct log_index from);
 /* Records in c->spans, the per-range summaries of the log, that the durable entry at
  * `index` ends with the write id `dot`. The entry extends the last range or starts a new
  * one. */
-void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
+void causal_spans_add_entry(struct causal *c, struct log_index index, struct dot dot);
 /* Returns true if the version vector `v` includes a change that peer `p` is missing and
  * that this replica should send. */
-bool causal_lacks(const struct causal *c, const struct causal_peer *p,
-                  const struct version_vector *v);
+bool causal_peer_is_missing(const struct causal *c, const struct causal_peer *p,
+                            const struct version_vector *v);
 /* Returns the first log index, at or after `from`, that may hold an entry to send to peer
  * `p`. Returns durable + 1 if there is none. */
-struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
-                                  struct log_index from);
+struct log_index causal_first_index_for_peer(const struct causal *c, const struct causal_peer *p,
+                                             struct log_index from);
 
 /* ---- checkpoint.c ---- */
 /* Restores the state written by causal_save(). Returns false if `saved` is malformed. */
-MUST_USE bool causal_load(struct causal *c, struct bytes saved, struct log_index base);
+MUST_USE bool causal_restore(struct causal *c, struct bytes saved, struct log_index base);
 
 /* ---- send.c ---- */
 /* Queues at most one ENTRIES message for each connected peer. */
-void causal_send(struct causal *c);
+void causal_send_entries(struct causal *c);
 /* Stops counting entries as in flight to peer `p` if the peer's version vector now
  * includes them. Call this after updating that vector. */
-void causal_send_heard(struct causal *c, struct causal_peer *p);
+void causal_release_acked_batches(struct causal *c, struct causal_peer *p);
 /* Handles a request for missing entries (ASK). For the next three seconds, peer `p` is
  * sent all entries that it lacks, whichever replica wrote them. Always returns true. */
-bool causal_send_all(struct causal *c, struct causal_peer *p);
+bool causal_handle_resend(struct causal *c, struct causal_peer *p);
 
 /* ---- receive.c ---- */
 /* Handles the body of an ENTRIES message by delivering or buffering each entry. Returns
  * false if the message is malformed. */
-MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
-                          struct block *block, struct wall_time wall);
+MUST_USE bool causal_handle_entries(struct causal *c, struct causal_peer *p, struct cursor *in,
+                                    struct block *block, struct wall_time wall);
 /* Sets `out` to the version vector of the entries that need not be requested. These are
  * the logged entries, and all entries of a writer for which this replica itself causes
  * the delay: the writer's next entry is buffered, or its last entry is not durable and
  * therefore not acknowledged yet. */
-void causal_arrived(const struct causal *c, struct version_vector *out);
+void causal_arrived_vector(const struct causal *c, struct version_vector *out);
 
 /* ---- relay.c ---- */
 /* Decides which writes this site offers, and from which peer it receives the writes of
  * each distant peer. Schedules a BEAT to the peers that a change concerns. */
 void causal_relay_choose(struct causal *c);
 /* Returns the server from which this site expects the writes of the peer `writer`. */
-struct server_id causal_source(const struct causal_peer *writer);
+struct server_id causal_expected_source(const struct causal_peer *writer);
 /* Appends this site's offers and choices to a BEAT for the peer `to`, if there are any.
- * Overwrites c->read and c->read_too. */
-void causal_relay_put(struct causal *c, const struct causal_peer *to);
+ * Overwrites c->scratch and c->scratch2. */
+void causal_relay_encode(struct causal *c, const struct causal_peer *to);
 /* Reads and applies the rest of a BEAT from peer `p`. Returns false and changes nothing if
- * that rest is malformed. The BEAT's durable version vector must be in c->read. */
-MUST_USE bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in);
+ * that rest is malformed. The BEAT's durable version vector must be in c->scratch. */
+MUST_USE bool causal_relay_decode(struct causal *c, struct causal_peer *p, struct cursor *in);
 /* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer
  * gets this server's entries unless it has a relay for them, and the entries for which it
  * has chosen this site as the relay. A peer that has recently requested missing entries
  * (ASK) gets all entries. */
-bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t writer);
+bool causal_should_send_to(const struct causal *c, const struct causal_peer *p, uint64_t writer);
 
 /* ---- acknowledge.c ---- */
 /* Queues the acknowledgements (SEEN) that are due. */
-void causal_acknowledge(struct causal *c);
+void causal_send_acks(struct causal *c);
 /* Returns how long after receiving the write `dot` peer `p` may report that in a summary, or
  * 0 if the peer acknowledges the write promptly. */
-uint64_t causal_acknowledgement_delay_ns(const struct causal *c, const struct causal_peer *p,
-                                         struct dot dot);
+uint64_t causal_ack_delay_ns(const struct causal *c, const struct causal_peer *p, struct dot dot);
 
 /* ---- message.c ---- */
-/* Returns the sum of the random process ids (causal_config.start) of all replicas, as far
+/* Returns the sum of the random process ids (causal_config.incarnation) of all replicas, as far
  * as this replica knows them. The sum changes when any replica restarts. */
-uint64_t causal_starts(const struct causal *c);
+uint64_t causal_incarnation_sum(const struct causal *c);
 /* Advances the replica's clock to the wall clock and returns the new value, in
  * microseconds. The result never decreases. */
-int64_t causal_clock(struct causal *c, struct wall_time wall);
+int64_t causal_advance_clock(struct causal *c, struct wall_time wall);
 /* Queues the acknowledgements (SEEN), requests for missing entries (ASK), windows and
  * status messages (BEAT) that are due. If the missing entries are in no peer's log any more,
  * sets *cut to a peer whose checkpoint must be fetched instead. */
-void causal_tell(struct causal *c, struct wall_time wall, struct server_id *cut);
+void causal_send_control_messages(struct causal *c, struct wall_time wall,
+                                  struct server_id *transfer_source);
 
 /* ---- settled.c ---- */
 /* Runs the protocol that decides when tombstones can be removed (causal stability).
- * `forgets` is true if any are waiting for removal. Returns true if c->settled has
+ * `has_tombstones` is true if any are waiting for removal. Returns true if c->stable has
  * advanced. */
-bool causal_settle(struct causal *c, struct wall_time wall, bool forgets);
+bool causal_advance_stable_point(struct causal *c, struct wall_time wall, bool has_tombstones);
 /* Checks whether a status message (BEAT) from peer `p` reports a clock and version vector
- * beyond c->mark, the next point up to which tombstones are to be removed. Records the
- * result in p->passed. `clock` is the peer's clock. The message's version vectors must be
- * in c->read and c->read_too. */
-void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock);
+ * beyond c->candidate, the next point up to which tombstones are to be removed. Records the
+ * result in p->passed_candidate. `clock` is the peer's clock. The message's version vectors must be
+ * in c->scratch and c->scratch2. */
+void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t clock);
 /* Returns true if a status message (BEAT) from peer `p` is needed: either to remove more
  * tombstones, or because this replica is new and must learn how far to catch up. */
-bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
+bool causal_stability_needs_status(const struct causal *c, const struct causal_peer *p);
 /* Returns true if this replica is new and has caught up with an existing replica, but the
- * caller has not yet confirmed that by passing `ready` to causal_members(). */
-bool causal_has_joined(struct causal *c);
+ * caller has not yet confirmed that by passing `is_ready` to causal_set_members(). */
+bool causal_finished_catch_up(struct causal *c);
 
 /* ---- status.c ---- */
 /* Updates `age` from the version vectors of the peer and of this replica. */

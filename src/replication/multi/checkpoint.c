@@ -17,36 +17,36 @@
 
 void causal_save(struct causal *c, struct buf *out)
 {
-    buf_put_u64(out, (uint64_t)c->time);
+    buf_put_u64(out, (uint64_t)c->max_timestamp);
     buf_put_u64(out, (uint64_t)c->clock);
     buf_put_u64(out, c->last_writer);
     /* Save only the writer ids that have durable entries. c->writers lists all ids in the
      * order of their first log entry, so those with durable entries are the first
-     * c->on_disk.n. */
-    buf_put_varint(out, c->on_disk.n);
-    for (uint32_t i = 0; i < c->on_disk.n; i++) {
+     * c->durable_vector.n. */
+    buf_put_varint(out, c->durable_vector.n);
+    for (uint32_t i = 0; i < c->durable_vector.n; i++) {
         buf_put_u64(out, c->writers.at[i]);
-        buf_put_varint(out, version_vector_get(&c->before, c->writers.at[i]));
+        buf_put_varint(out, version_vector_get(&c->compacted_vector, c->writers.at[i]));
     }
     buf_put_varint(out, c->n_spans);
     for (uint32_t i = 0; i < c->n_spans; i++) {
         buf_put_varint(out, c->spans[i].from.v);
-        version_vector_encode(out, &c->spans[i].grew);
+        version_vector_encode(out, &c->spans[i].vector);
     }
-    c->saved = c->durable;
+    c->checkpoint_index = c->durable;
 }
 
 static bool load_spans(struct causal *c, struct cursor *in, struct log_index base)
 {
-    struct log_index from, before = {0};
+    struct log_index from, previous = {0};
     uint64_t n;
 
     if (!get_varint(in, &n)) return false;
-    for (; n > 0; n--, before = from) {
-        if (!get_varint(in, &from.v) || from.v <= before.v || from.v > base.v) return false;
-        struct version_vector *grew = &causal_span_new(c, from)->grew;
-        if (!version_vector_decode(in, grew)) return false;
-        version_vector_merge(&c->vector, grew);
+    for (; n > 0; n--, previous = from) {
+        if (!get_varint(in, &from.v) || from.v <= previous.v || from.v > base.v) return false;
+        struct version_vector *vector = &causal_span_new(c, from)->vector;
+        if (!version_vector_decode(in, vector)) return false;
+        version_vector_merge(&c->vector, vector);
     }
     return true;
 }
@@ -60,13 +60,13 @@ static bool load_writers(struct causal *c, struct cursor *in)
     for (uint64_t i = 0; i < n; i++) {
         if (!get_u64(in, &d.writer) || !get_varint(in, &d.n)) return false;
         if (writer_table_intern(&c->writers, d.writer) != i) return false;
-        version_vector_advance(&c->before, d);
+        version_vector_advance(&c->compacted_vector, d);
     }
-    version_vector_merge(&c->vector, &c->before);
+    version_vector_merge(&c->vector, &c->compacted_vector);
     return true;
 }
 
-bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
+bool causal_restore(struct causal *c, struct bytes saved, struct log_index base)
 {
     struct cursor in = cursor_of(saved);
     uint64_t time, clock;
@@ -75,7 +75,7 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
         return false;
     if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_remaining(&in) > 0)
         return false;
-    c->time = (int64_t)time;
+    c->max_timestamp = (int64_t)time;
     c->clock = (int64_t)clock;
     /* The table of writer ids and the version vector must list the same ids (N2 in
      * causal_state.h). */
@@ -88,22 +88,23 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
  * checkpoint into its own. The result treats its log as starting after `base` and never
  * sends earlier entries to peers, because the local log does not contain the entries that
  * came with the other replica's checkpoint. */
-struct causal *causal_joined(const struct causal *a, const struct causal *b, struct log_index base)
+struct causal *causal_new_merged(const struct causal *a, const struct causal *b,
+                                 struct log_index base)
 {
     struct causal *c = causal_new(&a->config, (struct bytes){NULL, 0}, base);
 
-    c->time = a->time > b->time ? a->time : b->time;
+    c->max_timestamp = a->max_timestamp > b->max_timestamp ? a->max_timestamp : b->max_timestamp;
     c->clock = a->clock > b->clock ? a->clock : b->clock;
     c->last_writer = a->last_writer;
-    version_vector_merge(&c->before, &a->vector);
-    version_vector_merge(&c->before, &b->vector);
+    version_vector_merge(&c->compacted_vector, &a->vector);
+    version_vector_merge(&c->compacted_vector, &b->vector);
     /* Give every writer id in the merged version vector an index in the table of writer
      * ids (N2 in causal_state.h). */
-    for (uint32_t i = 0; i < c->before.n; i++)
-        (void)writer_table_intern(&c->writers, c->before.at[i].writer);
-    version_vector_merge(&c->vector, &c->before);
-    version_vector_merge(&c->on_disk, &c->before);
-    version_vector_merge(&c->grew, &c->before);
-    causal_log_begins(c, (struct log_index){base.v + 1});
+    for (uint32_t i = 0; i < c->compacted_vector.n; i++)
+        (void)writer_table_intern(&c->writers, c->compacted_vector.at[i].writer);
+    version_vector_merge(&c->vector, &c->compacted_vector);
+    version_vector_merge(&c->durable_vector, &c->compacted_vector);
+    version_vector_merge(&c->next_deps, &c->compacted_vector);
+    causal_on_log_compacted(c, (struct log_index){base.v + 1});
     return c;
 }

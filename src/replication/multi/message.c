@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The messages between the sites (replicas) of a MODE multi shard. This file dispatches
- * all messages and implements all but ENTRIES and the sending of SEEN. The first byte of a message is its kind,
- * and the rest is as follows:
+ * all messages and implements all but ENTRIES and the sending of SEEN. The first byte of a message
+ * is its kind, and the rest is as follows:
  *
  *    ENTRIES  Log entries: one blob per entry.
  *    BEAT     The sender's full status (a heartbeat):
@@ -23,32 +23,32 @@
  *             may send. Sent before each BEAT and after a change, from feature level 4.
  *
  * BEAT messages are not periodic. A site requests a BEAT from a peer after connecting,
- * when the peer has been missing an entry for beat_ns, or when causal stability needs
+ * when the peer has been missing an entry for status_interval_ns, or when causal stability needs
  * one. */
 #include "replication/multi/causal_state.h"
 
 /* While requests for missing entries (ASK) bring no entries, the interval between them
  * doubles, up to this multiple of resend_ns. */
-enum { ASK_WAIT_MAX = 8 };
-/* The multiples of beat_ns in patience_ns(). */
-enum { SOURCE_BEATS = 10, RELAY_TRANSFER_BEATS = 30 };
+enum { RESEND_BACKOFF_MAX = 8 };
+/* The multiples of status_interval_ns in resend_request_delay_ns(). */
+enum { SOURCE_WAIT_INTERVALS = 10, RELAY_TRANSFER_WAIT_INTERVALS = 30 };
 
-static uint64_t later(uint64_t a, uint64_t b)
+static uint64_t later_ns(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
 
 /* ---- WINDOW ---- */
 
-static void say_window(struct causal *c, struct causal_peer *p)
+static void send_window(struct causal *c, struct causal_peer *p)
 {
-    const size_t at = c->text.len;
+    const size_t at = c->msg_buf.len;
 
-    if (!c->announces) return;
-    buf_put_u8(&c->text, CAUSAL_WINDOW);
-    buf_put_varint(&c->text, c->window);
-    causal_post(c, p, at, c->text.len - at, NULL);
-    p->window_said = c->window;
+    if (!c->announces_window) return;
+    buf_put_u8(&c->msg_buf, CAUSAL_MSG_WINDOW);
+    buf_put_varint(&c->msg_buf, c->window);
+    causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
+    p->window_sent = c->window;
 }
 
 static bool on_window(struct causal_peer *p, struct cursor *in)
@@ -66,16 +66,16 @@ static bool on_window(struct causal_peer *p, struct cursor *in)
  * them. A server gets a new id at each start, so two replicas that compute the same sum
  * know about the same restarts. Both have then discarded the undelivered entries that
  * they received from the earlier processes; see on_peer_restart(). */
-uint64_t causal_starts(const struct causal *c)
+uint64_t causal_incarnation_sum(const struct causal *c)
 {
-    uint64_t sum = c->config.start;
+    uint64_t sum = c->config.incarnation;
 
     for (uint32_t i = 0; i < c->n_peers; i++)
-        sum += c->peers[i].start;
+        sum += c->peers[i].incarnation;
     return sum;
 }
 
-int64_t causal_clock(struct causal *c, struct wall_time wall)
+int64_t causal_advance_clock(struct causal *c, struct wall_time wall)
 {
     /* The replica's clock never decreases, even if the wall clock does (N6 in
      * causal_state.h). */
@@ -83,131 +83,135 @@ int64_t causal_clock(struct causal *c, struct wall_time wall)
     return c->clock;
 }
 
-static void say_beat(struct causal *c, struct causal_peer *p, struct wall_time wall, bool asks)
+static void send_status(struct causal *c, struct causal_peer *p, struct wall_time wall,
+                        bool wants_reply)
 {
-    const size_t at = c->text.len;
+    const size_t at = c->msg_buf.len;
 
-    c->read.n = 0;
-    for (uint32_t i = 0; i < c->n_fresh; i++)
-        version_vector_advance(&c->read, c->fresh[i].dot);
-    buf_put_u8(&c->text, CAUSAL_BEAT);
-    buf_put_u8(&c->text, asks);
-    buf_put_u64(&c->text, c->config.start);
-    buf_put_u64(&c->text, causal_starts(c));
-    buf_put_varint(&c->text, c->ready ? c->members : 0);
-    buf_put_u64(&c->text, (uint64_t)causal_clock(c, wall));
-    version_vector_encode(&c->text, &c->on_disk);
-    version_vector_encode(&c->text, &c->read);
-    causal_relay_put(c, p);
-    causal_post(c, p, at, c->text.len - at, NULL);
+    c->scratch.n = 0;
+    for (uint32_t i = 0; i < c->n_unsynced; i++)
+        version_vector_advance(&c->scratch, c->unsynced[i].dot);
+    buf_put_u8(&c->msg_buf, CAUSAL_MSG_STATUS);
+    buf_put_u8(&c->msg_buf, wants_reply);
+    buf_put_u64(&c->msg_buf, c->config.incarnation);
+    buf_put_u64(&c->msg_buf, causal_incarnation_sum(c));
+    buf_put_varint(&c->msg_buf, c->is_ready ? c->members_version : 0);
+    buf_put_u64(&c->msg_buf, (uint64_t)causal_advance_clock(c, wall));
+    version_vector_encode(&c->msg_buf, &c->durable_vector);
+    version_vector_encode(&c->msg_buf, &c->scratch);
+    causal_relay_encode(c, p);
+    causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
 }
 
 /* Returns when to request a status message (BEAT) from peer `p`, or UINT64_MAX if none is
  * needed. */
-static uint64_t beat_due(const struct causal *c, const struct causal_peer *p)
+static uint64_t status_request_time_ns(const struct causal *c, const struct causal_peer *p)
 {
-    if (p->cursor == CAUSAL_WAITS || causal_settle_waits(c, p)) return p->beat_at.ns;
-    if (p->lacks.dot.n == 0) return UINT64_MAX;
-    return later(p->beat_at.ns, p->lacks.since.ns + causal_beat_ns(c));
+    if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS || causal_stability_needs_status(c, p))
+        return p->status_request_at.ns;
+    if (p->outbound_lag.dot.n == 0) return UINT64_MAX;
+    return later_ns(p->status_request_at.ns,
+                    p->outbound_lag.since.ns + causal_status_interval_ns(c));
 }
 
-static void say_beats(struct causal *c, struct wall_time wall)
+static void send_due_statuses(struct causal *c, struct wall_time wall)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
-        if (!p->up) continue;
-        const bool asks = causal_due(c, beat_due(c, p));
-        if (asks) p->beat_at.ns = c->now.ns + causal_beat_ns(c);
+        if (!p->is_connected) continue;
+        const bool wants_reply = causal_check_timer(c, status_request_time_ns(c, p));
+        if (wants_reply) p->status_request_at.ns = c->now.ns + causal_status_interval_ns(c);
         /* A peer sends entries only after a BEAT, and so always knows the window. */
-        if (asks || p->answer || p->window_said != c->window) say_window(c, p);
-        if (asks || p->answer) say_beat(c, p, wall, asks);
-        p->answer = false;
+        if (wants_reply || p->must_send_status || p->window_sent != c->window) send_window(c, p);
+        if (wants_reply || p->must_send_status) send_status(c, p, wall, wants_reply);
+        p->must_send_status = false;
     }
 }
 
-/* A decoded status message (BEAT). Its two version vectors are stored in c->read and
- * c->read_too. */
-struct beat {
-    uint8_t asks;
-    uint64_t start, starts, members, clock;
+/* A decoded status message (BEAT). Its two version vectors are stored in c->scratch and
+ * c->scratch2. */
+struct status_msg {
+    uint8_t wants_reply;
+    uint64_t incarnation, incarnation_sum, members_version, clock;
 };
 
-static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
+static bool decode_status(struct causal *c, struct cursor *in, struct status_msg *out)
 {
-    return get_u8(in, &out->asks) && out->asks <= 1 && get_u64(in, &out->start) &&
-           out->start != 0 && get_u64(in, &out->starts) && get_varint(in, &out->members) &&
-           get_u64(in, &out->clock) && version_vector_decode(in, &c->read) &&
-           version_vector_decode(in, &c->read_too);
+    return get_u8(in, &out->wants_reply) && out->wants_reply <= 1 &&
+           get_u64(in, &out->incarnation) && out->incarnation != 0 &&
+           get_u64(in, &out->incarnation_sum) && get_varint(in, &out->members_version) &&
+           get_u64(in, &out->clock) && version_vector_decode(in, &c->scratch) &&
+           version_vector_decode(in, &c->scratch2);
 }
 
-/* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
+/* Handles a restart of peer `p`, whose new process has the id `incarnation`. The peer may have
  * lost entries that it had reported, for example by a restore from backup. Our copy of
- * its version vector and the pending attempt to remove tombstones (c->mark) are therefore
+ * its version vector and the pending attempt to remove tombstones (c->candidate) are therefore
  * reset, so that we do not wait forever for those entries. The peer's entries that await
  * delivery are discarded too, so that an entry which the peer has lost cannot be applied
  * here later (M13 in tests/model/README.md). Every peer then gets a status message
  * (BEAT), which shows that we know of the restart. */
-static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t start)
+static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t incarnation)
 {
-    p->start = start;
-    p->vector.n = p->more.n = 0;
-    p->cut = false;
-    p->cursor = CAUSAL_WAITS;
-    causal_discard(c, p->id);
-    if (!c->config.bug_same_start) c->mark.is_set = false;
+    p->incarnation = incarnation;
+    p->vector.n = p->unsynced.n = 0;
+    p->is_compacted = false;
+    p->cursor_state = CAUSAL_CURSOR_AWAITS_STATUS;
+    causal_discard_buffered(c, p->id);
+    if (!c->config.bug_same_incarnation) c->candidate.is_set = false;
     for (uint32_t i = 0; i < c->n_peers; i++)
-        c->peers[i].answer = true;
+        c->peers[i].must_send_status = true;
 }
 
 /* Processes the clock and member list version in a peer's status message (BEAT). A peer
  * whose clock is too far ahead is treated as having a different member list. Reports from
  * such a peer do not count towards removing tombstones. */
-static void on_clock(struct causal *c, struct causal_peer *p, const struct beat *b,
-                     struct wall_time wall)
+static void on_peer_clock(struct causal *c, struct causal_peer *p, const struct status_msg *b,
+                          struct wall_time wall)
 {
     const int64_t clock = (int64_t)b->clock;
-    const bool is_early = causal_is_early(c, clock, wall);
+    const bool is_clock_ahead = causal_exceeds_clock_skew(c, clock, wall);
 
-    p->members = is_early ? 0 : b->members;
-    if (is_early) c->early = p->id;
+    p->members_version = is_clock_ahead ? 0 : b->members_version;
+    if (is_clock_ahead) c->clock_ahead_peer = p->id;
     /* A new replica that is still catching up advances its clock to the peers' clocks.
      * The peers may have removed tombstones up to those times without waiting for the new
      * replica. If the new replica made a write with an older timestamp, the peers could
      * no longer see that a delete overrides the write (M14 in tests/model/README.md). */
-    if (!c->ready && !is_early && clock > c->clock) c->clock = clock;
-    causal_settle_heard(c, p, clock);
+    if (!c->is_ready && !is_clock_ahead && clock > c->clock) c->clock = clock;
+    causal_stability_on_status(c, p, clock);
 }
 
-static bool on_vector(struct causal *c, struct causal_peer *p)
+static bool on_peer_vector(struct causal *c, struct causal_peer *p)
 {
-    version_vector_merge(&p->vector, &c->read);
-    causal_send_heard(c, p);
+    version_vector_merge(&p->vector, &c->scratch);
+    causal_release_acked_batches(c, p);
     c->progressed = true;
     return true;
 }
 
-static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
-                    struct wall_time wall)
+static bool on_status(struct causal *c, struct causal_peer *p, struct cursor *in,
+                      struct wall_time wall)
 {
-    struct beat b;
+    struct status_msg b;
 
-    if (!get_beat(c, in, &b) || !causal_relay_get(c, p, in)) return false;
-    if (b.start != p->start) on_peer_restart(c, p, b.start);
-    if (p->cursor == CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
-    p->starts = b.starts;
-    p->answer = p->answer || b.asks;
-    version_vector_merge(&p->more, &c->read_too);
-    on_clock(c, p, &b, wall);
-    return on_vector(c, p);
+    if (!decode_status(c, in, &b) || !causal_relay_decode(c, p, in)) return false;
+    if (b.incarnation != p->incarnation) on_peer_restart(c, p, b.incarnation);
+    if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS) p->cursor_state = CAUSAL_CURSOR_STALE;
+    p->incarnation_sum = b.incarnation_sum;
+    p->must_send_status = p->must_send_status || b.wants_reply;
+    version_vector_merge(&p->unsynced, &c->scratch2);
+    on_peer_clock(c, p, &b, wall);
+    return on_peer_vector(c, p);
 }
 
 /* ---- ASK and CUT ---- */
 
 /* Returns whether every peer has reported that its log lacks the missing entries. */
-static bool are_all_cut(const struct causal *c)
+static bool are_all_peers_compacted(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (!c->peers[i].cut) return false;
+        if (!c->peers[i].is_compacted) return false;
     return true;
 }
 
@@ -216,57 +220,60 @@ static bool are_all_cut(const struct causal *c)
  * merely waiting for that link. So a distant peer is asked late if the entry's usual source
  * is working. A relay gets even more time for a state transfer, because the rest of the
  * region can then fetch the state from that relay. */
-static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
+static uint64_t resend_request_delay_ns(const struct causal *c, const struct causal_peer *p)
 {
-    const uint64_t usual = rtt_timeout_ns(c->config.ask_ns, 2, c->rtt_ns);
+    const uint64_t usual = rtt_timeout_ns(c->config.missing_timeout_ns, 2, c->rtt_ns);
 
     if (!p->is_distant) return usual;
-    const struct dot dot = p->brings.dot;
-    const struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
+    const struct dot dot = p->inbound_lag.dot;
+    const struct causal_peer *writer = causal_peer_find(c, causal_writer_server(dot.writer));
     if (writer == NULL) return usual;
     if (writer->relay.v != 0)
-        return causal_beat_ns(c) * (p->cut ? RELAY_TRANSFER_BEATS : SOURCE_BEATS);
-    if (are_all_cut(c)) return 0; /* The entry cannot be in transit. */
-    if (!writer->up || writer->cut) return usual;
-    return usual + causal_beat_ns(c) * (writer == p ? 1 : SOURCE_BEATS);
+        return causal_status_interval_ns(c) *
+               (p->is_compacted ? RELAY_TRANSFER_WAIT_INTERVALS : SOURCE_WAIT_INTERVALS);
+    if (are_all_peers_compacted(c)) return 0; /* The entry cannot be in transit. */
+    if (!writer->is_connected || writer->is_compacted) return usual;
+    return usual + causal_status_interval_ns(c) * (writer == p ? 1 : SOURCE_WAIT_INTERVALS);
 }
 
 /* Returns true if the missing entry is the distant peer's own, and that peer is still sending
  * other replicas' entries because of an earlier ASK. The missing entry is queued after those
  * entries, and another ASK would make the queue longer. */
-static bool is_queued(struct causal *c, const struct causal_peer *p)
+static bool is_missing_entry_queued(struct causal *c, const struct causal_peer *p)
 {
-    return p->is_distant && causal_server_of(p->brings.dot.writer).v == p->id.v &&
-           !causal_due(c, p->relays_until.ns);
+    return p->is_distant && causal_writer_server(p->inbound_lag.dot.writer).v == p->id.v &&
+           !causal_check_timer(c, p->relays_until.ns);
 }
 
 /* Returns true if peer `p` has an entry that this replica lacks, and the wait for that
  * entry has timed out. */
-static bool may_ask(struct causal *c, const struct causal_peer *p)
+static bool may_request_resend(struct causal *c, const struct causal_peer *p)
 {
-    return p->up && p->brings.dot.n > 0 && !is_queued(c, p) &&
-           causal_due(c, later(p->brings.since.ns + patience_ns(c, p), c->ask_at.ns));
+    return p->is_connected && p->inbound_lag.dot.n > 0 && !is_missing_entry_queued(c, p) &&
+           causal_check_timer(c, later_ns(p->inbound_lag.since.ns + resend_request_delay_ns(c, p),
+                                          c->next_resend_at.ns));
 }
 
 /* Returns a nearby peer that is due to be asked and has not been asked for its missing
  * entry yet, or NULL. */
-static struct causal_peer *find_nearby_helper(struct causal *c)
+static struct causal_peer *find_nearby_resend_peer(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
-        if (!p->is_distant && !p->cut && p->asked_at.ns <= p->brings.since.ns && may_ask(c, p))
+        if (!p->is_distant && !p->is_compacted &&
+            p->resend_requested_at.ns <= p->inbound_lag.since.ns && may_request_resend(c, p))
             return p;
     }
     return NULL;
 }
 
-void causal_transfer_failed(struct causal *c, struct server_id source)
+void causal_on_transfer_failed(struct causal *c, struct server_id source)
 {
     c->failed_source = source;
 }
 
 /* Returns how suitable peer `p` is as the source of a state transfer. Higher is better. */
-static int source_rank(const struct causal *c, const struct causal_peer *p)
+static int transfer_source_rank(const struct causal *c, const struct causal_peer *p)
 {
     if (p->id.v == c->failed_source.v) return 0;
     return p->is_distant ? 1 : 2;
@@ -277,71 +284,75 @@ static int source_rank(const struct causal *c, const struct causal_peer *p)
  * peers are tried round-robin. If a peer that is due has replied that its log no longer has
  * the entries (CUT), that peer is stored in *cut instead, so that its checkpoint can be
  * fetched. */
-static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
+static struct causal_peer *choose_resend_peer(struct causal *c, struct server_id *transfer_source)
 {
-    bool lacks = false;
+    bool is_missing = false;
     int best_rank = 0;
 
-    if (c->helps && c->now.ns >= c->ask_at.ns && c->peers[c->asked].up) return &c->peers[c->asked];
-    struct causal_peer *nearby = c->uses_relays ? find_nearby_helper(c) : NULL;
+    if (c->resend_is_useful && c->now.ns >= c->next_resend_at.ns &&
+        c->peers[c->resend_peer].is_connected)
+        return &c->peers[c->resend_peer];
+    struct causal_peer *nearby = c->uses_relays ? find_nearby_resend_peer(c) : NULL;
     if (nearby != NULL) return nearby;
     for (uint32_t i = 1; i <= c->n_peers; i++) {
-        struct causal_peer *p = &c->peers[(c->asked + i) % c->n_peers];
-        lacks = lacks || (p->up && p->brings.dot.n > 0);
-        if (!may_ask(c, p)) continue;
-        if (!p->cut) return p;
-        if (source_rank(c, p) < best_rank) continue;
-        best_rank = source_rank(c, p);
-        *cut = p->id;
+        struct causal_peer *p = &c->peers[(c->resend_peer + i) % c->n_peers];
+        is_missing = is_missing || (p->is_connected && p->inbound_lag.dot.n > 0);
+        if (!may_request_resend(c, p)) continue;
+        if (!p->is_compacted) return p;
+        if (transfer_source_rank(c, p) < best_rank) continue;
+        best_rank = transfer_source_rank(c, p);
+        *transfer_source = p->id;
     }
-    if (!lacks) c->ask_wait_ns = causal_resend_ns(c);
+    if (!is_missing) c->resend_backoff_ns = causal_resend_interval_ns(c);
     return NULL;
 }
 
-static void say_ask(struct causal *c, struct server_id *cut)
+static void send_resend_request(struct causal *c, struct server_id *transfer_source)
 {
-    const size_t at = c->text.len;
-    struct causal_peer *p = find_helper(c, cut);
+    const size_t at = c->msg_buf.len;
+    struct causal_peer *p = choose_resend_peer(c, transfer_source);
 
-    if (p == NULL && cut->v == 0) return;
-    if (c->helps) c->ask_wait_ns = causal_resend_ns(c);
-    c->ask_at.ns = c->now.ns + c->ask_wait_ns;
-    if (c->ask_wait_ns < ASK_WAIT_MAX * causal_resend_ns(c)) c->ask_wait_ns *= 2;
+    if (p == NULL && transfer_source->v == 0) return;
+    if (c->resend_is_useful) c->resend_backoff_ns = causal_resend_interval_ns(c);
+    c->next_resend_at.ns = c->now.ns + c->resend_backoff_ns;
+    if (c->resend_backoff_ns < RESEND_BACKOFF_MAX * causal_resend_interval_ns(c))
+        c->resend_backoff_ns *= 2;
     /* Forget which peers replied that their logs lack our missing entries (CUT). Either
      * every peer has been tried, or new entries have arrived and different ones are
      * missing now, so the peers' logs are worth trying again. */
-    if (p == NULL || c->helps)
+    if (p == NULL || c->resend_is_useful)
         for (uint32_t i = 0; i < c->n_peers; i++)
-            c->peers[i].cut = false;
-    c->helps = false;
+            c->peers[i].is_compacted = false;
+    c->resend_is_useful = false;
     if (p == NULL) return;
-    cut->v = 0;
-    c->asked = (uint32_t)(p - c->peers);
-    p->asked_at = c->now;
-    buf_put_u8(&c->text, CAUSAL_ASK);
-    version_vector_encode(&c->text, &c->on_disk);
-    causal_post(c, p, at, c->text.len - at, NULL);
+    transfer_source->v = 0;
+    c->resend_peer = (uint32_t)(p - c->peers);
+    p->resend_requested_at = c->now;
+    buf_put_u8(&c->msg_buf, CAUSAL_MSG_RESEND);
+    version_vector_encode(&c->msg_buf, &c->durable_vector);
+    causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
 }
 
 /* ---- entry points ---- */
 
-void causal_tell(struct causal *c, struct wall_time wall, struct server_id *cut)
+void causal_send_control_messages(struct causal *c, struct wall_time wall,
+                                  struct server_id *transfer_source)
 {
-    causal_acknowledge(c);
-    say_ask(c, cut);
-    say_beats(c, wall);
+    causal_send_acks(c);
+    send_resend_request(c, transfer_source);
+    send_due_statuses(c, wall);
 }
 
-static bool get_vector(struct causal *c, struct cursor *in)
+static bool decode_vector_body(struct causal *c, struct cursor *in)
 {
-    return version_vector_decode(in, &c->read) && cursor_remaining(in) == 0;
+    return version_vector_decode(in, &c->scratch) && cursor_remaining(in) == 0;
 }
 
-static bool on_cut(struct causal *c, struct causal_peer *p)
+static bool on_compacted(struct causal *c, struct causal_peer *p)
 {
-    p->cut = true;
+    p->is_compacted = true;
     /* This peer's log lacks our missing entries, so ask the next peer immediately. */
-    c->ask_at = c->now;
+    c->next_resend_at = c->now;
     return true;
 }
 
@@ -354,21 +365,22 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
 
     c->now = now;
     c->stamped.n = 0;
-    if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_WINDOW) return false;
+    if (!get_u8(&in, &kind) || kind < CAUSAL_MSG_ENTRIES || kind > CAUSAL_MSG_WINDOW) return false;
     /* If the sender is not a member, ignore its message. Its entries could be older than
      * tombstones that have already been removed, and would then bring back deleted keys
      * (M13 in tests/model/README.md). */
     if (p == NULL)
-        return !c->config.bug_removed || kind != CAUSAL_ENTRIES ||
-               causal_take(c, NULL, &in, block, wall);
-    p->heard = now;
-    switch ((enum causal_kind)kind) {
-    case CAUSAL_ENTRIES: return causal_take(c, p, &in, block, wall);
-    case CAUSAL_BEAT: return on_beat(c, p, &in, wall);
-    case CAUSAL_SEEN: return get_vector(c, &in) && on_vector(c, p);
-    case CAUSAL_ASK: return get_vector(c, &in) && on_vector(c, p) && causal_send_all(c, p);
-    case CAUSAL_CUT: return cursor_remaining(&in) == 0 && on_cut(c, p);
-    case CAUSAL_WINDOW: return on_window(p, &in);
+        return !c->config.bug_removed || kind != CAUSAL_MSG_ENTRIES ||
+               causal_handle_entries(c, NULL, &in, block, wall);
+    p->last_contact = now;
+    switch ((enum causal_msg_kind)kind) {
+    case CAUSAL_MSG_ENTRIES: return causal_handle_entries(c, p, &in, block, wall);
+    case CAUSAL_MSG_STATUS: return on_status(c, p, &in, wall);
+    case CAUSAL_MSG_ACK: return decode_vector_body(c, &in) && on_peer_vector(c, p);
+    case CAUSAL_MSG_RESEND:
+        return decode_vector_body(c, &in) && on_peer_vector(c, p) && causal_handle_resend(c, p);
+    case CAUSAL_MSG_COMPACTED: return cursor_remaining(&in) == 0 && on_compacted(c, p);
+    case CAUSAL_MSG_WINDOW: return on_window(p, &in);
     }
     return false;
 }

@@ -38,7 +38,7 @@ static void add_server(struct version_vector *set, struct server_id id)
 
 /* ---- choosing ---- */
 
-void causal_peer_distant(struct causal *c, struct server_id peer, bool is_distant)
+void causal_set_peer_distant(struct causal *c, struct server_id peer, bool is_distant)
 {
     struct causal_peer *p = causal_peer_find(c, peer);
 
@@ -46,34 +46,35 @@ void causal_peer_distant(struct causal *c, struct server_id peer, bool is_distan
 }
 
 /* Returns true if `is_waiting` has been true, and *since has not been cleared, for
- * beat_ns. */
-static bool has_waited(struct causal *c, bool is_waiting, struct instant *since)
+ * status_interval_ns. */
+static bool has_waited_too_long(struct causal *c, bool is_waiting, struct instant *since)
 {
     if (!is_waiting)
         since->ns = 0;
     else if (since->ns == 0)
         *since = c->now;
-    return is_waiting && causal_due(c, since->ns + causal_beat_ns(c));
+    return is_waiting && causal_check_timer(c, since->ns + causal_status_interval_ns(c));
 }
 
-/* Returns true if this site has been unable to sync or to apply any entry for beat_ns. A
+/* Returns true if this site has been unable to sync or to apply any entry for status_interval_ns. A
  * site that is merely slow is not stalled, because its neighbours have the same load. */
 static bool is_stalled(struct causal *c)
 {
-    const bool by_disk = has_waited(c, c->n_fresh > 0, &c->unsynced_since);
-    const bool by_caller = has_waited(c, c->has_declined && c->aside.count > 0, &c->declined_since);
+    const bool by_disk = has_waited_too_long(c, c->n_unsynced > 0, &c->unsynced_since);
+    const bool by_caller = has_waited_too_long(c, c->has_declined && c->buffered.count > 0,
+                                               &c->declined_since);
 
     return (by_disk || by_caller) && !c->config.bug_relay_stalled;
 }
 
 /* Returns true if this site has every entry that a connected nearby site has reported. */
-static bool has_caught_up(const struct causal *c)
+static bool has_caught_up_with_region(const struct causal *c)
 {
     bool has_any_report = false;
 
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
-        if (p->is_distant || p->cursor == CAUSAL_WAITS) continue;
+        if (p->is_distant || p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS) continue;
         if (!version_vector_covers(&c->vector, &p->vector)) return false;
         has_any_report = true;
     }
@@ -81,10 +82,11 @@ static bool has_caught_up(const struct causal *c)
 }
 
 /* Returns true if `other` includes a distant peer's write that is missing here. */
-static bool lacks_distant_write(const struct causal *c, const struct version_vector *other)
+static bool is_missing_distant_write(const struct causal *c, const struct version_vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++) {
-        const struct causal_peer *p = causal_peer_find(c, causal_server_of(other->at[i].writer));
+        const struct causal_peer *p = causal_peer_find(c,
+                                                       causal_writer_server(other->at[i].writer));
         if (p != NULL && p->is_distant && !version_vector_includes(&c->vector, other->at[i]))
             return true;
     }
@@ -99,7 +101,7 @@ static struct server_id choose_relay(const struct causal *c, const struct causal
     for (uint32_t i = 0; i < c->n_peers && !c->config.bug_relay_unused; i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->is_distant || !has_server(&p->offers, writer->id)) continue;
-        if (p->cursor == CAUSAL_WAITS && !c->config.bug_relay_dead) continue;
+        if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS && !c->config.bug_relay_dead) continue;
         if (writer->is_offered && p->id.v > c->config.self.v) continue;
         if (best.v == 0 || p->id.v < best.v) best = p->id;
     }
@@ -110,37 +112,38 @@ void causal_relay_choose(struct causal *c)
 {
     bool is_on = false, has_changed = false;
 
-    for (uint32_t i = 0; i < c->n_peers && c->announces; i++)
+    for (uint32_t i = 0; i < c->n_peers && c->announces_window; i++)
         is_on = is_on || c->peers[i].is_distant;
     if (!is_on && !c->uses_relays) return;
     c->uses_relays = is_on;
-    c->can_relay = is_on && !is_stalled(c) && c->ready && (c->can_relay || has_caught_up(c));
+    c->can_relay = is_on && !is_stalled(c) && c->is_ready &&
+                   (c->can_relay || has_caught_up_with_region(c));
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
         const bool was_offered = p->is_offered;
         const struct server_id old = p->relay;
-        /* `members` is 0 if the peer's clock is so far ahead that its entries are
+        /* `members_version` is 0 if the peer's clock is so far ahead that its entries are
          * rejected here. */
-        p->is_offered = c->can_relay && p->is_distant && p->cursor != CAUSAL_WAITS &&
-                        p->members != 0;
+        p->is_offered = c->can_relay && p->is_distant &&
+                        p->cursor_state != CAUSAL_CURSOR_AWAITS_STATUS && p->members_version != 0;
         p->relay = is_on && p->is_distant ? choose_relay(c, p) : (struct server_id){0};
-        p->answer = p->answer || (p->relay.v == 0) != (old.v == 0);
+        p->must_send_status = p->must_send_status || (p->relay.v == 0) != (old.v == 0);
         has_changed = has_changed || p->is_offered != was_offered || p->relay.v != old.v;
     }
     for (uint32_t i = 0; i < c->n_peers && has_changed; i++)
-        c->peers[i].answer = c->peers[i].answer || !c->peers[i].is_distant;
+        c->peers[i].must_send_status = c->peers[i].must_send_status || !c->peers[i].is_distant;
 }
 
-struct server_id causal_source(const struct causal_peer *writer)
+struct server_id causal_expected_source(const struct causal_peer *writer)
 {
     return writer->relay.v != 0 ? writer->relay : writer->id;
 }
 
 /* ---- the end of a BEAT ---- */
 
-void causal_relay_put(struct causal *c, const struct causal_peer *to)
+void causal_relay_encode(struct causal *c, const struct causal_peer *to)
 {
-    struct version_vector *offers = &c->read, *wants = &c->read_too;
+    struct version_vector *offers = &c->scratch, *wants = &c->scratch2;
 
     offers->n = wants->n = 0;
     for (uint32_t i = 0; i < c->n_peers && c->uses_relays && !to->is_distant; i++) {
@@ -149,17 +152,17 @@ void causal_relay_put(struct causal *c, const struct causal_peer *to)
         if (p->relay.v == to->id.v) add_server(wants, p->id);
     }
     if (to->relay.v == 0 && offers->n + wants->n == 0) return;
-    buf_put_u8(&c->text, to->relay.v != 0);
-    version_vector_encode(&c->text, offers);
-    version_vector_encode(&c->text, wants);
+    buf_put_u8(&c->msg_buf, to->relay.v != 0);
+    version_vector_encode(&c->msg_buf, offers);
+    version_vector_encode(&c->msg_buf, wants);
 }
 
-static bool get_servers(struct cursor *in, struct version_vector *out)
+static bool decode_server_set(struct cursor *in, struct version_vector *out)
 {
     return version_vector_decode(in, out) && out->n <= CAUSAL_SITES_MAX;
 }
 
-static void swap(struct version_vector *a, struct version_vector *b)
+static void swap_vectors(struct version_vector *a, struct version_vector *b)
 {
     const struct version_vector old = *a;
 
@@ -167,25 +170,27 @@ static void swap(struct version_vector *a, struct version_vector *b)
     *b = old;
 }
 
-bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in)
+bool causal_relay_decode(struct causal *c, struct causal_peer *p, struct cursor *in)
 {
     struct version_vector offers = version_vector_new(c->mem), wants = version_vector_new(c->mem);
     uint8_t has_relay = 0;
     const bool is_valid = cursor_remaining(in) == 0 ||
-                          (get_u8(in, &has_relay) && has_relay <= 1 && get_servers(in, &offers) &&
-                           get_servers(in, &wants) && cursor_remaining(in) == 0);
+                          (get_u8(in, &has_relay) && has_relay <= 1 &&
+                           decode_server_set(in, &offers) && decode_server_set(in, &wants) &&
+                           cursor_remaining(in) == 0);
 
     if (is_valid) {
         /* The cursor has passed entries that the peer did not want until now. */
         const bool wants_more = (p->has_relay && !has_relay) ||
                                 !version_vector_covers(&p->wants, &wants);
-        if (wants_more && p->cursor != CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
+        if (wants_more && p->cursor_state != CAUSAL_CURSOR_AWAITS_STATUS)
+            p->cursor_state = CAUSAL_CURSOR_STALE;
         /* A nearby peer that connects later than the others may be ahead of them. */
-        if (p->cursor == CAUSAL_WAITS && !p->is_distant && c->can_relay)
-            c->can_relay = !lacks_distant_write(c, &c->read);
+        if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS && !p->is_distant && c->can_relay)
+            c->can_relay = !is_missing_distant_write(c, &c->scratch);
         p->has_relay = has_relay;
-        swap(&p->offers, &offers);
-        swap(&p->wants, &wants);
+        swap_vectors(&p->offers, &offers);
+        swap_vectors(&p->wants, &wants);
     }
     version_vector_free(&offers);
     version_vector_free(&wants);
@@ -194,11 +199,11 @@ bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in
 
 /* ---- sending ---- */
 
-bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t writer)
+bool causal_should_send_to(const struct causal *c, const struct causal_peer *p, uint64_t writer)
 {
-    const struct server_id server = causal_server_of(writer);
+    const struct server_id server = causal_writer_server(writer);
 
-    if (c->now.ns < p->asked_until.ns) return true;
+    if (c->now.ns < p->resend_until.ns) return true;
     if (server.v == c->config.self.v) return !p->has_relay;
     return p->wants.n > 0 && has_server(&p->wants, server) && !c->config.bug_relay_nothing;
 }

@@ -15,7 +15,7 @@
  *      include every write that a peer made before its BEAT.
  *
  * After step 3, no entry can arrive that is older than X or concurrent with V, so the
- * mark becomes the stable point, c->settled. There is one mark at a time, and only while
+ * mark becomes the stable point, c->stable. There is one mark at a time, and only while
  * a tombstone or expired data is waiting for removal. */
 #include "replication/multi/causal_state.h"
 
@@ -24,65 +24,68 @@
  * that has the same member list and is not itself catching up. That peer may have lost its
  * log, so the vector includes the writes of all connected peers. The first BEAT of each peer
  * clears the mark, and the vector is then computed again. */
-static void join(struct causal *c)
+static void set_catch_up_target(struct causal *c)
 {
-    struct causal_mark *m = &c->mark;
+    struct causal_candidate *m = &c->candidate;
 
     if (m->is_set) return;
     m->is_set = true;
     m->vector.n = 0;
-    version_vector_merge(&m->vector, &c->read);
-    version_vector_merge(&m->vector, &c->read_too);
+    version_vector_merge(&m->vector, &c->scratch);
+    version_vector_merge(&m->vector, &c->scratch2);
     causal_join_peer_vectors(c, true, &m->vector);
-    c->mark_at.ns = c->now.ns + causal_beat_ns(c);
+    c->next_candidate_at.ns = c->now.ns + causal_status_interval_ns(c);
 }
 
 /* Returns true if a connected peer has sent no BEAT yet, and may still do so in time. */
-static bool awaits_first_beat(struct causal *c)
+static bool awaits_first_status(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (c->peers[i].up && c->peers[i].start == 0) return !causal_due(c, c->mark_at.ns);
+        if (c->peers[i].is_connected && c->peers[i].incarnation == 0)
+            return !causal_check_timer(c, c->next_candidate_at.ns);
     return false;
 }
 
-bool causal_has_joined(struct causal *c)
+bool causal_finished_catch_up(struct causal *c)
 {
-    return !c->ready && c->mark.is_set && version_vector_covers(&c->on_disk, &c->mark.vector) &&
-           !awaits_first_beat(c);
+    return !c->is_ready && c->candidate.is_set &&
+           version_vector_covers(&c->durable_vector, &c->candidate.vector) &&
+           !awaits_first_status(c);
 }
 
 /* Checks whether a peer's status message (BEAT) reports a clock and version vector beyond
- * c->mark, the next point up to which tombstones are to be removed. Other messages cannot
+ * c->candidate, the next point up to which tombstones are to be removed. Other messages cannot
  * be used for this check, because they carry no clock and omit the entries that the peer
  * has logged but not yet synced. */
-void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
+void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t clock)
 {
-    const struct causal_mark *m = &c->mark;
-    const struct causal_config *bug = &c->config;
+    const struct causal_candidate *m = &c->candidate;
+    const struct causal_config *config = &c->config;
 
     /* Ignore the status of a peer with another member list when deciding whether
      * tombstones can be removed. That peer may still accept old writes from a removed
      * replica (M13 in tests/model/README.md). */
-    if (p->members != c->members && !bug->bug_same_members) return;
-    if (!c->ready)
-        join(c);
-    else if (p->starts == causal_starts(c) && (clock > m->clock || bug->bug_settled_clocks) &&
-             (version_vector_covers(&c->read, &m->vector) || bug->bug_settled_there))
-        p->passed = true;
+    if (p->members_version != c->members_version && !config->bug_same_members) return;
+    if (!c->is_ready)
+        set_catch_up_target(c);
+    else if (p->incarnation_sum == causal_incarnation_sum(c) &&
+             (clock > m->clock || config->bug_stable_skips_clocks) &&
+             (version_vector_covers(&c->scratch, &m->vector) || config->bug_stable_skips_peers))
+        p->passed_candidate = true;
 }
 
-bool causal_settle_waits(const struct causal *c, const struct causal_peer *p)
+bool causal_stability_needs_status(const struct causal *c, const struct causal_peer *p)
 {
-    return c->ready ? c->mark.is_set && !p->passed : !c->mark.is_set;
+    return c->is_ready ? c->candidate.is_set && !p->passed_candidate : !c->candidate.is_set;
 }
 
-static void set_mark(struct causal *c, struct wall_time wall)
+static void set_candidate(struct causal *c, struct wall_time wall)
 {
-    struct causal_mark *m = &c->mark;
+    struct causal_candidate *m = &c->candidate;
 
     m->is_set = true;
-    m->is_kept = false;
-    m->clock = causal_clock(c, wall);
+    m->is_confirmed = false;
+    m->clock = causal_advance_clock(c, wall);
     /* Tombstones written up to this log index will become removable. The log has
      * replicated entries and entries that concern only this replica. `last` counts only
      * the first kind, but `durable` counts both. Include both, because each stored key
@@ -92,42 +95,43 @@ static void set_mark(struct causal *c, struct wall_time wall)
     m->vector.n = 0;
     version_vector_merge(&m->vector, &c->vector);
     for (uint32_t i = 0; i < c->n_peers; i++)
-        c->peers[i].passed = false;
+        c->peers[i].passed_candidate = false;
 }
 
-/* Returns true if every peer has reported a clock and version vector beyond c->mark, the
+/* Returns true if every peer has reported a clock and version vector beyond c->candidate, the
  * next point up to which tombstones are to be removed. In that case, also merges the
- * peers' version vectors into c->mark, so that removal waits until the peers' earlier
+ * peers' version vectors into c->candidate, so that removal waits until the peers' earlier
  * writes have arrived here. This is step 2 at the top of the file. */
-static bool have_passed(struct causal *c)
+static bool try_confirm_candidate(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (!c->peers[i].passed) return false;
+        if (!c->peers[i].passed_candidate) return false;
     for (uint32_t i = 0; i < c->n_peers; i++) {
-        version_vector_merge(&c->mark.vector, &c->peers[i].vector);
-        version_vector_merge(&c->mark.vector, &c->peers[i].more);
+        version_vector_merge(&c->candidate.vector, &c->peers[i].vector);
+        version_vector_merge(&c->candidate.vector, &c->peers[i].unsynced);
     }
     return true;
 }
 
-bool causal_settle(struct causal *c, struct wall_time wall, bool forgets)
+bool causal_advance_stable_point(struct causal *c, struct wall_time wall, bool has_tombstones)
 {
-    struct causal_mark *m = &c->mark;
+    struct causal_candidate *m = &c->candidate;
 
-    if (!c->ready) return false;
-    if (!forgets) {
+    if (!c->is_ready) return false;
+    if (!has_tombstones) {
         m->is_set = false;
         return false;
     }
-    if (!m->is_set && !causal_due(c, c->mark_at.ns)) return false;
-    if (!m->is_set) set_mark(c, wall);
-    m->is_kept = m->is_kept || have_passed(c);
-    if (!m->is_kept) return false;
-    if (!version_vector_covers(&c->on_disk, &m->vector) && !c->config.bug_settled_here)
+    if (!m->is_set && !causal_check_timer(c, c->next_candidate_at.ns)) return false;
+    if (!m->is_set) set_candidate(c, wall);
+    m->is_confirmed = m->is_confirmed || try_confirm_candidate(c);
+    if (!m->is_confirmed) return false;
+    if (!version_vector_covers(&c->durable_vector, &m->vector) &&
+        !c->config.bug_stable_skips_arrival)
         return false;
-    c->settled = (struct settled){m->clock / 1000, m->index};
+    c->stable = (struct stable_point){m->clock / 1000, m->index};
     m->is_set = false;
-    c->mark_at.ns = c->now.ns + causal_beat_ns(c);
-    causal_due(c, c->mark_at.ns);
+    c->next_candidate_at.ns = c->now.ns + causal_status_interval_ns(c);
+    causal_check_timer(c, c->next_candidate_at.ns);
     return true;
 }

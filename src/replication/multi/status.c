@@ -3,19 +3,19 @@
  * server's replica of the shard. */
 #include "replication/multi/causal_state.h"
 
-struct settled causal_settled(const struct causal *c)
+struct stable_point causal_stable_point(const struct causal *c)
 {
-    return c->settled;
+    return c->stable;
 }
 
-const struct version_vector *causal_vector(const struct causal *c)
+const struct version_vector *causal_logged_vector(const struct causal *c)
 {
     return &c->vector;
 }
 
 const struct version_vector *causal_durable_vector(const struct causal *c)
 {
-    return &c->on_disk;
+    return &c->durable_vector;
 }
 
 struct writer_table *causal_writers(struct causal *c)
@@ -23,30 +23,31 @@ struct writer_table *causal_writers(struct causal *c)
     return &c->writers;
 }
 
-struct dot causal_last(const struct causal *c)
+struct dot causal_last_own_dot(const struct causal *c)
 {
     return (struct dot){c->writer, version_vector_get(&c->vector, c->writer)};
 }
 
-struct log_index causal_own_durable(const struct causal *c)
+struct log_index causal_own_durable_index(const struct causal *c)
 {
     return c->own_durable;
 }
 
-uint32_t causal_copies(const struct causal *c, struct dot own)
+uint32_t causal_count_acks(const struct causal *c, struct dot own)
 {
-    uint32_t copies = 0;
+    uint32_t n_acks = 0;
 
     for (uint32_t i = 0; i < c->n_peers; i++)
-        copies += version_vector_includes(&c->peers[i].vector, own);
-    return copies;
+        n_acks += version_vector_includes(&c->peers[i].vector, own);
+    return n_acks;
 }
 
 void causal_join_peer_vectors(const struct causal *c, bool only_connected,
                               struct version_vector *out)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (c->peers[i].up || !only_connected) version_vector_merge(out, &c->peers[i].vector);
+        if (c->peers[i].is_connected || !only_connected)
+            version_vector_merge(out, &c->peers[i].vector);
 }
 
 const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t i)
@@ -56,24 +57,26 @@ const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t
 
 /* Returns how long peer `p` has been missing a write, beyond the delay that is normal for
  * the acknowledgement of that write. */
-static uint64_t lag_ns(const struct causal *c, const struct causal_peer *p, struct instant now)
+static uint64_t outbound_lag_ns(const struct causal *c, const struct causal_peer *p,
+                                struct instant now)
 {
-    if (p->lacks.dot.n == 0) return 0;
-    const uint64_t ns = now.ns - p->lacks.since.ns;
-    const uint64_t normal_ns = causal_acknowledgement_delay_ns(c, p, p->lacks.dot);
+    if (p->outbound_lag.dot.n == 0) return 0;
+    const uint64_t ns = now.ns - p->outbound_lag.since.ns;
+    const uint64_t normal_ns = causal_ack_delay_ns(c, p, p->outbound_lag.dot);
 
     return ns > normal_ns ? ns - normal_ns : 0;
 }
 
-/* Returns the number of changes that the version vector `has` covers and `lacks` does
+/* Returns the number of changes that the version vector `ahead` covers and `behind` does
  * not. */
-static uint64_t count(const struct version_vector *has, const struct version_vector *lacks)
+static uint64_t count_missing_changes(const struct version_vector *ahead,
+                                      const struct version_vector *behind)
 {
     uint64_t sum = 0;
 
-    for (uint32_t i = 0; i < has->n; i++) {
-        const uint64_t n = version_vector_get(lacks, has->at[i].writer);
-        if (n < has->at[i].n) sum += has->at[i].n - n;
+    for (uint32_t i = 0; i < ahead->n; i++) {
+        const uint64_t n = version_vector_get(behind, ahead->at[i].writer);
+        if (n < ahead->at[i].n) sum += ahead->at[i].n - n;
     }
     return sum;
 }
@@ -81,21 +84,21 @@ static uint64_t count(const struct version_vector *has, const struct version_vec
 /* Returns the number of changes that the peer has logged and this replica lacks. Changes
  * that the peer has not synced count too. The peer will acknowledge those to its clients, so
  * a leaving peer must not be removed before they have arrived. */
-static uint64_t count_to_come(const struct causal *c, const struct causal_peer *p)
+static uint64_t count_changes_to_receive(const struct causal *c, const struct causal_peer *p)
 {
-    uint64_t sum = count(&p->vector, &c->on_disk);
+    uint64_t sum = count_missing_changes(&p->vector, &c->durable_vector);
 
-    for (uint32_t i = 0; i < p->more.n; i++) {
-        const struct dot logged = p->more.at[i];
+    for (uint32_t i = 0; i < p->unsynced.n; i++) {
+        const struct dot logged = p->unsynced.at[i];
         const uint64_t synced = version_vector_get(&p->vector, logged.writer);
-        const uint64_t here = version_vector_get(&c->on_disk, logged.writer);
+        const uint64_t here = version_vector_get(&c->durable_vector, logged.writer);
         const uint64_t counted = synced > here ? synced : here;
         if (logged.n > counted) sum += logged.n - counted;
     }
     return sum;
 }
 
-static bool lacks_received(const struct causal *c, const struct causal_peer *p)
+static bool peer_is_missing_received(const struct causal *c, const struct causal_peer *p)
 {
     for (uint32_t i = 0; i < c->vector.n; i++)
         if (c->vector.at[i].writer != c->writer &&
@@ -104,22 +107,23 @@ static bool lacks_received(const struct causal *c, const struct causal_peer *p)
     return false;
 }
 
-bool causal_site(const struct causal *c, uint32_t i, struct instant now, struct causal_site *out)
+bool causal_get_peer_status(const struct causal *c, uint32_t i, struct instant now,
+                            struct causal_peer_status *out)
 {
     if (i >= c->n_peers) return false;
 
     const struct causal_peer *p = &c->peers[i];
-    *out = (struct causal_site){
+    *out = (struct causal_peer_status){
         .id = p->id,
-        .up = p->up,
-        .follows = p->members == c->members,
+        .is_connected = p->is_connected,
+        .has_same_members = p->members_version == c->members_version,
         .relay = p->relay,
-        .to_send = count(&c->on_disk, &p->vector),
-        .to_come = count_to_come(c, p),
-        .behind_ns = lag_ns(c, p, now),
-        .lacks_received = lacks_received(c, p),
+        .n_to_send = count_missing_changes(&c->durable_vector, &p->vector),
+        .n_to_receive = count_changes_to_receive(c, p),
+        .lag_ns = outbound_lag_ns(c, p, now),
+        .is_missing_received = peer_is_missing_received(c, p),
         .bytes_sent = p->bytes_sent,
-        .heard = p->heard,
+        .last_contact = p->last_contact,
     };
     return true;
 }
@@ -146,15 +150,15 @@ uint64_t causal_age_ns(const struct causal_age *age, struct instant now)
     return age->target.n > 0 ? now.ns - age->current_at.ns : 0;
 }
 
-bool causal_missing(const struct causal *c, uint32_t i, struct instant now, struct server_id *from,
-                    uint64_t *ns)
+bool causal_get_inbound_lag(const struct causal *c, uint32_t i, struct instant now,
+                            struct server_id *from, uint64_t *ns)
 {
     if (i >= c->n_peers) return false;
 
     const struct causal_peer *p = &c->peers[i];
     *from = p->id;
-    /* `brings` visits every writer, so it also finds a few writes that never arrive. */
-    const uint64_t stalled_ns = p->brings.dot.n > 0 ? now.ns - p->brings.since.ns : 0;
+    /* `inbound_lag` visits every writer, so it also finds a few writes that never arrive. */
+    const uint64_t stalled_ns = p->inbound_lag.dot.n > 0 ? now.ns - p->inbound_lag.since.ns : 0;
     const uint64_t age_ns = causal_age_ns(&p->age, now);
     *ns = age_ns > stalled_ns ? age_ns : stalled_ns;
     return true;
@@ -163,26 +167,28 @@ bool causal_missing(const struct causal *c, uint32_t i, struct instant now, stru
 bool causal_must_send_state(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (!c->peers[i].up || c->peers[i].cursor == CAUSAL_WAITS) return false;
-    for (uint32_t i = 0; i < c->before.n && c->n_peers > 0; i++)
-        if (causal_copies(c, c->before.at[i]) == 0) return true;
+        if (!c->peers[i].is_connected || c->peers[i].cursor_state == CAUSAL_CURSOR_AWAITS_STATUS)
+            return false;
+    for (uint32_t i = 0; i < c->compacted_vector.n && c->n_peers > 0; i++)
+        if (causal_count_acks(c, c->compacted_vector.at[i]) == 0) return true;
     return false;
 }
 
-uint64_t causal_buffered(const struct causal *c)
+uint64_t causal_buffered_bytes(const struct causal *c)
 {
     uint64_t bytes = 0;
 
     for (uint32_t i = 0; i < c->n_peers; i++)
-        bytes += c->peers[i].aside_bytes;
+        bytes += c->peers[i].buffered_bytes;
     return bytes;
 }
 
-struct server_id causal_waits_for(const struct causal *c)
+struct server_id causal_stability_blocker(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
-        if (causal_settle_waits(c, p) || (c->mark.is_set && c->mark.is_kept && p->brings.dot.n > 0))
+        if (causal_stability_needs_status(c, p) ||
+            (c->candidate.is_set && c->candidate.is_confirmed && p->inbound_lag.dot.n > 0))
             return p->id;
     }
     return (struct server_id){0};
@@ -190,59 +196,60 @@ struct server_id causal_waits_for(const struct causal *c)
 
 /* ---- invariants ---- */
 
-static void verify_log(const struct causal *c)
+static void check_log_invariants(const struct causal *c)
 {
-    struct version_vector all = version_vector_copy(c->mem, &c->on_disk),
-                          spans = version_vector_copy(c->mem, &c->before);
+    struct version_vector all = version_vector_copy(c->mem, &c->durable_vector),
+                          spans = version_vector_copy(c->mem, &c->compacted_vector);
 
     /* The version vector of all logged entries equals that of the durable entries plus
      * the entries not yet synced (N1 in causal_state.h). */
-    for (uint32_t i = 0; i < c->n_fresh; i++) {
-        check(c->fresh[i].index.v > (i > 0 ? c->fresh[i - 1].index : c->durable).v);
-        version_vector_advance(&all, c->fresh[i].dot);
+    for (uint32_t i = 0; i < c->n_unsynced; i++) {
+        check(c->unsynced[i].index.v > (i > 0 ? c->unsynced[i - 1].index : c->durable).v);
+        version_vector_advance(&all, c->unsynced[i].dot);
     }
     check(version_vector_covers(&all, &c->vector) && version_vector_covers(&c->vector, &all));
     /* Each writer id in the version vector has an index in c->writers (N2 in
      * causal_state.h). */
     check(c->writers.n == c->vector.n);
-    /* The summaries of log ranges (spans) are in log order. With c->before, which covers
+    /* The summaries of log ranges (spans) are in log order. With c->compacted_vector, which covers
      * all older entries, they cover exactly the durable entries (N3 in
      * causal_state.h). */
     for (uint32_t i = 0; i < c->n_spans; i++) {
         check(i == 0 || c->spans[i].from.v > c->spans[i - 1].from.v);
         check(c->spans[i].from.v >= c->first.v);
-        version_vector_merge(&spans, &c->spans[i].grew);
+        version_vector_merge(&spans, &c->spans[i].vector);
     }
-    check(version_vector_covers(&spans, &c->on_disk) && version_vector_covers(&c->on_disk, &spans));
+    check(version_vector_covers(&spans, &c->durable_vector) &&
+          version_vector_covers(&c->durable_vector, &spans));
     version_vector_free(&all);
     version_vector_free(&spans);
 }
 
 /* Checks the accounting of the received entries that await delivery (N5 in
  * causal_state.h). */
-static void verify_aside(const struct causal *c)
+static void check_buffer_invariants(const struct causal *c)
 {
     uint64_t at = 0, key, bytes = 0;
     void *value;
 
-    while (hmap_next(&c->aside, &at, &key, &value)) {
-        const struct causal_aside *a = value;
+    while (hmap_next(&c->buffered, &at, &key, &value)) {
+        const struct causal_buffered_entry *a = value;
         check(causal_peer_find(c, a->from) != NULL);
-        check(version_vector_includes(&c->aside_last, a->dot));
-        bytes += causal_cost(a->payload);
+        check(version_vector_includes(&c->buffered_last, a->dot));
+        bytes += causal_entry_cost(a->payload);
     }
-    check(bytes == causal_buffered(c));
+    check(bytes == causal_buffered_bytes(c));
 }
 
-static void verify_peers(const struct causal *c)
+static void check_peer_invariants(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
         /* The next entry to send to a peer has not been removed from the log (N4 in
          * causal_state.h). */
-        check(p->cursor != CAUSAL_SET || p->next.v >= c->first.v);
+        check(p->cursor_state != CAUSAL_CURSOR_VALID || p->next_index.v >= c->first.v);
         /* Only a connected peer has entries in flight (N8 in causal_state.h). */
-        check(p->up || p->n_flights == 0);
+        check(p->is_connected || p->n_in_flight == 0);
         /* The peers do not include this replica, and no peer is listed twice (N9 in
          * causal_state.h). */
         check(p->id.v != c->config.self.v);
@@ -250,23 +257,23 @@ static void verify_peers(const struct causal *c)
     }
 }
 
-void causal_verify(const struct causal *c)
+void causal_check_invariants(const struct causal *c)
 {
-    const struct causal_mark *m = &c->mark;
+    const struct causal_candidate *m = &c->candidate;
 
-    /* The replica's clock is not behind c->settled, the point up to which tombstones can
-     * be removed, nor behind c->mark, the next such point (N6 in causal_state.h). */
-    check(c->settled.time_ms * 1000 <= c->clock);
+    /* The replica's clock is not behind c->stable, the point up to which tombstones can
+     * be removed, nor behind c->candidate, the next such point (N6 in causal_state.h). */
+    check(c->stable.time_ms * 1000 <= c->clock);
     check(!m->is_set || m->clock <= c->clock);
     /* The log index up to which tombstones can be removed never decreases (N7 in
      * causal_state.h). */
-    check(!m->is_set || m->index.v >= c->settled.index.v);
-    verify_peers(c);
+    check(!m->is_set || m->index.v >= c->stable.index.v);
+    check_peer_invariants(c);
 #ifdef SENNIT_CHECK_SLOW
-    verify_log(c);
-    verify_aside(c);
+    check_log_invariants(c);
+    check_buffer_invariants(c);
 #else
-    (void)verify_log;
-    (void)verify_aside;
+    (void)check_log_invariants;
+    (void)check_buffer_invariants;
 #endif
 }

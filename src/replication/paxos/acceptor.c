@@ -5,25 +5,28 @@
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
-static void refuse(struct paxos *p, const struct paxos_heard *m, uint64_t round,
-                   const struct paxos_bucket *b)
+static void send_refused(struct paxos *p, const struct paxos_message *m, uint64_t round,
+                         const struct paxos_slot *state)
 {
-    const struct paxos_heard no = {
-        .kind = SAY_REFUSED, .bucket = m->bucket, .round = round, .promised = b->now.promised};
+    const struct paxos_message reply = {.kind = PAXOS_MSG_REFUSED,
+                                        .slot = m->slot,
+                                        .round = round,
+                                        .promised = state->latest.promised};
 
-    paxos_say(p, m->from, &no);
+    paxos_send(p, m->from, &reply);
 }
 
 /* Sends REFUSED and returns true if the request was made under an older member list
  * (epoch), or if `round`, its proposal number, is lower than the one that this acceptor
  * has promised. */
-static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round,
-                    const struct paxos_bucket *b)
+static bool refuse_if_outdated(struct paxos *p, const struct paxos_message *m, uint64_t round,
+                               const struct paxos_slot *state)
 {
-    const bool is_old = m->epoch < p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH);
+    const bool is_old = m->epoch < p->epoch && paxos_rule_is_on(p, RULE_OLDER_EPOCH);
 
-    if (!is_old && (round >= b->now.promised || !paxos_keeps(p, RULE_PROMISE))) return false;
-    refuse(p, m, round, b);
+    if (!is_old && (round >= state->latest.promised || !paxos_rule_is_on(p, RULE_PROMISE)))
+        return false;
+    send_refused(p, m, round, state);
     return true;
 }
 
@@ -31,90 +34,97 @@ static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round
  * The counter in a proposal number grows by one when a server acquires the hash slot,
  * which cannot happen 2^32 times while this member is offline. Promising such a number
  * could exhaust the counter and make the hash slot unwritable. */
-static bool is_absurd(const struct paxos_bucket *b, uint64_t round)
+static bool is_implausible_round(const struct paxos_slot *state, uint64_t round)
 {
     const uint64_t ahead_max = UINT64_C(1) << 32;
 
-    return round >> ROUND_SERVER_BITS > (b->now.promised >> ROUND_SERVER_BITS) + ahead_max;
+    return round >> ROUND_SERVER_BITS > (state->latest.promised >> ROUND_SERVER_BITS) + ahead_max;
 }
 
-static void hold(struct paxos *p, const struct paxos_heard *m, struct log_index after,
-                 const struct paxos_heard *says)
+static void reply_when_durable(struct paxos *p, const struct paxos_message *m,
+                               struct log_index after, const struct paxos_message *reply)
 {
-    paxos_hold(p, &(struct paxos_held){after, p->members[m->from].id, *says});
+    paxos_reply_when_durable(p,
+                             &(struct paxos_pending_reply){after, p->members[m->from].id, *reply});
 }
 
-static void on_prepare(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static void on_prepare(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
-    const struct paxos_stamp s = {.kind = PAXOS_PROMISE,
-                                  .epoch = p->epoch,
-                                  .bucket = m->bucket,
-                                  .ballot = {.round = m->round}};
+    const struct paxos_stamp s = {
+        .kind = PAXOS_PROMISE, .epoch = p->epoch, .slot = m->slot, .ballot = {.round = m->round}};
 
-    b->waiting &= ~member_bit(m->from);
-    if (refuses(p, m, m->round, b)) return;
-    paxos_lose(p, b, m->round);
-    paxos_say_rivals(p, m, b);
-    if (m->round > b->now.promised && p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
+    state->waiting &= ~member_bit(m->from);
+    if (refuse_if_outdated(p, m, m->round, state)) return;
+    paxos_on_competing_round(p, state, m->round);
+    paxos_send_rivals(p, m, state);
+    if (m->round > state->latest.promised &&
+        p->config.log->log_promise(p->config.ctx, &s) != PAXOS_LOG_OK)
         return;
-    const struct paxos_heard yes = {
-        .kind = SAY_PROMISE, .bucket = m->bucket, .round = m->round, .ballot = b->now.accepted};
-    hold(p, m, b->index, &yes);
+    const struct paxos_message reply = {.kind = PAXOS_MSG_PROMISE,
+                                        .slot = m->slot,
+                                        .round = m->round,
+                                        .ballot = state->latest.accepted};
+    reply_when_durable(p, m, state->index, &reply);
 }
 
-static void on_fetch(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static void on_fetch(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
-    struct paxos_heard yes = {.kind = SAY_FETCHED,
-                              .bucket = m->bucket,
-                              .round = m->round,
-                              .ballot = m->ballot,
-                              .deleted = b->now.deleted};
+    struct paxos_message reply = {.kind = PAXOS_MSG_FETCHED,
+                                  .slot = m->slot,
+                                  .round = m->round,
+                                  .ballot = m->ballot,
+                                  .deleted = state->latest.deleted};
 
-    if (refuses(p, m, m->round, b)) return;
-    if (!ballot_is(b->now.accepted, m->ballot)) {
-        refuse(p, m, m->round, b);
+    if (refuse_if_outdated(p, m, m->round, state)) return;
+    if (!ballot_equal(state->latest.accepted, m->ballot)) {
+        send_refused(p, m, m->round, state);
         return;
     }
-    if (paxos_postpones(p, m)) return;
+    if (paxos_try_postpone(p, m)) return;
     p->scratch.len = 0;
-    if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
-    yes.body = buf_bytes(&p->scratch);
-    paxos_say(p, m->from, &yes);
+    if (!p->config.log->encode_state(p->config.ctx, m->slot, m->body, &p->scratch)) return;
+    reply.body = buf_bytes(&p->scratch);
+    paxos_send(p, m->from, &reply);
 }
 
-static void behind(struct paxos *p, const struct paxos_heard *m, struct ballot ballot)
+static void send_behind(struct paxos *p, const struct paxos_message *m, struct ballot ballot)
 {
     p->scratch.len = 0;
-    p->config.log->known(p->config.ctx, m->bucket, &p->scratch);
-    const struct paxos_heard no = {
-        .kind = SAY_BEHIND, .bucket = m->bucket, .ballot = ballot, .body = buf_bytes(&p->scratch)};
-    paxos_say(p, m->from, &no);
+    p->config.log->encode_versions(p->config.ctx, m->slot, &p->scratch);
+    const struct paxos_message reply = {.kind = PAXOS_MSG_BEHIND,
+                                        .slot = m->slot,
+                                        .ballot = ballot,
+                                        .body = buf_bytes(&p->scratch)};
+    paxos_send(p, m->from, &reply);
 }
 
 /* Returns true if the hash slot's accepted state already includes the write `ballot`.
  * Writes with the same proposal number (round) are numbered consecutively, and each state
  * includes all earlier writes of its round. */
-static bool contains(const struct paxos_bucket *b, struct ballot ballot)
+static bool has_accepted_write(const struct paxos_slot *state, struct ballot ballot)
 {
-    return b->now.accepted.round == ballot.round && b->now.accepted.number >= ballot.number;
+    return state->latest.accepted.round == ballot.round &&
+           state->latest.accepted.number >= ballot.number;
 }
 
-static void accepted(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b,
-                     struct ballot ballot)
+static void send_accepted(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state,
+                          struct ballot ballot)
 {
-    const struct paxos_heard yes = {.kind = SAY_ACCEPTED, .bucket = m->bucket, .ballot = ballot};
+    const struct paxos_message reply = {
+        .kind = PAXOS_MSG_ACCEPTED, .slot = m->slot, .ballot = ballot};
 
-    hold(p, m, b->index, &yes);
+    reply_when_durable(p, m, state->index, &reply);
 }
 
-static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b,
-                 struct ballot ballot, enum paxos_took took)
+static bool reply_to_log_result(struct paxos *p, const struct paxos_message *m,
+                                struct paxos_slot *state, struct ballot ballot,
+                                enum paxos_log_result result)
 {
-    switch (took) {
-    case PAXOS_TOOK: accepted(p, m, b, ballot); break;
-    case PAXOS_LACKS: behind(p, m, ballot); break;
-    case PAXOS_NOT_NOW: break;
-    case PAXOS_SENSELESS: return false;
+    switch (result) {
+    case PAXOS_LOG_OK: send_accepted(p, m, state, ballot); break;
+    case PAXOS_LOG_VALUE_MISSING: send_behind(p, m, ballot); break;
+    case PAXOS_LOG_FULL: break;
+    case PAXOS_LOG_MALFORMED: return false;
     }
     return true;
 }
@@ -123,50 +133,52 @@ static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_buck
  * state of the hash slot that the proposer had before the write. An acceptor with another
  * state replies BEHIND to request the whole state. Returns false if the message is
  * malformed. */
-static bool on_accept(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static bool on_accept(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
     struct paxos_stamp s;
     struct bytes meta;
 
     (void)entry_effects_cursor(m->body, &meta);
-    if (!paxos_stamp_get(meta, &s) || s.kind != PAXOS_WRITE || s.bucket != m->bucket ||
-        is_absurd(b, s.ballot.round))
+    if (!paxos_stamp_decode(meta, &s) || s.kind != PAXOS_WRITE || s.slot != m->slot ||
+        is_implausible_round(state, s.ballot.round))
         return false;
-    const bool refused = refuses(p, m, s.ballot.round, b);
-    if (!refused) paxos_lose(p, b, s.ballot.round);
-    if (s.ballot.number == 1) paxos_doubt_note_base(p, b, s.ballot.round, s.base);
+    const bool refused = refuse_if_outdated(p, m, s.ballot.round, state);
+    if (!refused) paxos_on_competing_round(p, state, s.ballot.round);
+    if (s.ballot.number == 1) paxos_in_doubt_record_base(p, state, s.ballot.round, s.base);
     if (refused) {
-        if (ballot_compare(s.ballot, b->refused) > 0) b->refused = s.ballot;
+        if (ballot_compare(s.ballot, state->refused) > 0) state->refused = s.ballot;
         return true;
     }
-    if (contains(b, s.ballot)) {
-        accepted(p, m, b, s.ballot);
+    if (has_accepted_write(state, s.ballot)) {
+        send_accepted(p, m, state, s.ballot);
         return true;
     }
-    if (!ballot_is(b->now.accepted, s.base) && paxos_keeps(p, RULE_BASE)) {
+    if (!ballot_equal(state->latest.accepted, s.base) && paxos_rule_is_on(p, RULE_BASE)) {
         /* If the missing state is in the backlog, this write is applied after it. */
-        if (!paxos_postpones(p, m)) behind(p, m, s.ballot);
+        if (!paxos_try_postpone(p, m)) send_behind(p, m, s.ballot);
         return true;
     }
-    return took(p, m, b, s.ballot, p->config.log->write(p->config.ctx, &s, m->body, m->block));
+    return reply_to_log_result(p, m, state, s.ballot,
+                               p->config.log->log_write(p->config.ctx, &s, m->body, m->block));
 }
 
-static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static bool on_fill(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
     const struct paxos_stamp s = {.kind = PAXOS_STATE,
                                   .epoch = p->epoch,
-                                  .bucket = m->bucket,
+                                  .slot = m->slot,
                                   .ballot = m->ballot,
                                   .deleted = m->deleted};
 
-    if (refuses(p, m, m->ballot.round, b)) return true;
-    paxos_lose(p, b, m->ballot.round);
-    if (contains(b, m->ballot) && paxos_keeps(p, RULE_NEVER_BACK)) {
-        accepted(p, m, b, m->ballot);
+    if (refuse_if_outdated(p, m, m->ballot.round, state)) return true;
+    paxos_on_competing_round(p, state, m->ballot.round);
+    if (has_accepted_write(state, m->ballot) && paxos_rule_is_on(p, RULE_NEVER_BACK)) {
+        send_accepted(p, m, state, m->ballot);
         return true;
     }
-    if (paxos_postpones(p, m)) return true;
-    return took(p, m, b, m->ballot, p->config.log->state(p->config.ctx, &s, m->body));
+    if (paxos_try_postpone(p, m)) return true;
+    return reply_to_log_result(p, m, state, m->ballot,
+                               p->config.log->log_state(p->config.ctx, &s, m->body));
 }
 
 /* Handles READ, in which another server asks this acceptor to confirm a local read. The
@@ -174,45 +186,47 @@ static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_b
  * the same proposal number (round) as the reader's. Equal versions in different rounds
  * are not enough: a third acceptor could have a state without these versions in a round
  * between the two, and a later Phase 1 could choose that state. */
-static void on_read(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b)
+static void on_read(struct paxos *p, const struct paxos_message *m, const struct paxos_slot *state)
 {
-    struct paxos_heard says = {.kind = SAY_SEEN, .bucket = m->bucket, .round = m->round};
+    struct paxos_message reply = {.kind = PAXOS_MSG_READ_REPLY, .slot = m->slot, .round = m->round};
 
-    const bool same_round = b->now.accepted.round == m->promised ||
-                            !paxos_keeps(p, RULE_SAME_ROUND);
-    says.agrees = m->epoch >= p->epoch && same_round && paxos_may_confirm(p, b) &&
-                  p->config.log->agrees(p->config.ctx, m->bucket, m->body);
-    if (says.agrees) {
-        hold(p, m, b->index, &says);
+    const bool same_round = state->latest.accepted.round == m->promised ||
+                            !paxos_rule_is_on(p, RULE_SAME_ROUND);
+    reply.agrees = m->epoch >= p->epoch && same_round && paxos_may_confirm_read(p, state) &&
+                   p->config.log->versions_match(p->config.ctx, m->slot, m->body);
+    if (reply.agrees) {
+        reply_when_durable(p, m, state->index, &reply);
         return;
     }
     /* The reader may acquire the slot next. Its Phase 1 must exceed the promised round. */
-    if (p->has_turns && b->now.promised > m->promised) refuse(p, m, ROUND_OF_READ, b);
-    paxos_say(p, m->from, &says);
+    if (p->has_turns && state->latest.promised > m->promised)
+        send_refused(p, m, ROUND_OF_READ, state);
+    paxos_send(p, m->from, &reply);
 }
 
-bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
+bool paxos_handle_request(struct paxos *p, const struct paxos_message *m)
 {
-    struct paxos_bucket *b = paxos_bucket(p, m->bucket);
+    struct paxos_slot *state = paxos_slot_ensure(p, m->slot);
 
-    if (m->kind == SAY_READ) {
-        /* A READ returns before paxos_hear_epoch() below. So, unlike PREPARE, FETCH,
+    if (m->kind == PAXOS_MSG_READ) {
+        /* A READ returns before paxos_observe_epoch() below. So, unlike PREPARE, FETCH,
          * ACCEPT and FILL, a READ does not make this server adopt the sender's member
          * list version (epoch). */
-        on_read(p, m, b);
+        on_read(p, m, state);
         return true;
     }
-    if (is_absurd(b, m->kind == SAY_FILL ? m->ballot.round : m->round)) return false;
-    if (m->kind == SAY_ASK) {
-        paxos_on_ask(p, m, b);
+    if (is_implausible_round(state, m->kind == PAXOS_MSG_FILL ? m->ballot.round : m->round))
+        return false;
+    if (m->kind == PAXOS_MSG_TURN_REQUEST) {
+        paxos_on_turn_request(p, m, state);
         return true;
     }
-    paxos_hear_epoch(p, m->epoch);
-    if (m->kind == SAY_ACCEPT) return on_accept(p, m, b);
-    if (m->kind == SAY_FILL) return on_fill(p, m, b);
-    if (m->kind == SAY_PREPARE)
-        on_prepare(p, m, b);
+    paxos_observe_epoch(p, m->epoch);
+    if (m->kind == PAXOS_MSG_ACCEPT) return on_accept(p, m, state);
+    if (m->kind == PAXOS_MSG_FILL) return on_fill(p, m, state);
+    if (m->kind == PAXOS_MSG_PREPARE)
+        on_prepare(p, m, state);
     else
-        on_fetch(p, m, b);
+        on_fetch(p, m, state);
     return true;
 }

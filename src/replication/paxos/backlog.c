@@ -20,65 +20,67 @@ enum { REQUEST_BYTES_MAX = 4 << 20, STATE_BYTES_MAX = 16 << 20 };
 struct paxos_postponed {
     struct paxos_postponed *next;
     struct server_id from;
-    struct paxos_heard message;
+    struct paxos_message message;
     uint8_t body[];
 };
 
-static size_t size_of(const struct paxos_heard *m)
+static size_t postponed_size(const struct paxos_message *m)
 {
     return sizeof(struct paxos_postponed) + m->body.len;
 }
 
-bool paxos_postpones(struct paxos *p, const struct paxos_heard *m)
+bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m)
 {
-    const bool is_state = m->kind == SAY_FILL || m->kind == SAY_FETCHED;
-    struct paxos_backlog *b = is_state ? &p->states : &p->requests;
+    const bool is_state = m->kind == PAXOS_MSG_FILL || m->kind == PAXOS_MSG_FETCHED;
+    struct paxos_backlog *backlog = is_state ? &p->state_backlog : &p->request_backlog;
 
-    if (m->postponed || (!paxos_has_backlog(p) && !p->config.log->is_busy(p->config.ctx)))
+    if (m->was_postponed || (!paxos_has_backlog(p) && !p->config.log->is_busy(p->config.ctx)))
         return false;
-    if (!is_state && b->bytes > REQUEST_BYTES_MAX) return true;
-    struct paxos_postponed *q = mem_alloc(p->mem, size_of(m));
+    if (!is_state && backlog->bytes > REQUEST_BYTES_MAX) return true;
+    struct paxos_postponed *q = mem_alloc(p->mem, postponed_size(m));
     *q = (struct paxos_postponed){.from = p->members[m->from].id, .message = *m};
     if (m->body.len > 0) memcpy(q->body, m->body.at, m->body.len);
     q->message.body.at = q->body;
     q->message.block = NULL;
-    q->message.postponed = true;
-    *(b->first == NULL ? &b->first : &b->last->next) = q;
-    b->last = q;
-    b->bytes += size_of(m);
+    q->message.was_postponed = true;
+    *(backlog->first == NULL ? &backlog->first : &backlog->last->next) = q;
+    backlog->last = q;
+    backlog->bytes += postponed_size(m);
     return true;
 }
 
-static void remove_first(struct paxos *p, struct paxos_backlog *b)
+static void remove_first_postponed(struct paxos *p, struct paxos_backlog *backlog)
 {
-    struct paxos_postponed *q = b->first;
-    const size_t size = size_of(&q->message);
+    struct paxos_postponed *q = backlog->first;
+    const size_t size = postponed_size(&q->message);
 
-    b->first = q->next;
-    b->bytes -= size;
+    backlog->first = q->next;
+    backlog->bytes -= size;
     mem_free(p->mem, q, size);
 }
 
 void paxos_backlog_resume(struct paxos *p)
 {
     while (paxos_has_backlog(p) &&
-           (p->states.bytes > STATE_BYTES_MAX || !p->config.log->is_busy(p->config.ctx))) {
-        struct paxos_backlog *b = p->states.first != NULL ? &p->states : &p->requests;
-        struct paxos_heard *m = &b->first->message;
+           (p->state_backlog.bytes > STATE_BYTES_MAX || !p->config.log->is_busy(p->config.ctx))) {
+        struct paxos_backlog *backlog = p->state_backlog.first != NULL ? &p->state_backlog
+                                                                       : &p->request_backlog;
+        struct paxos_message *m = &backlog->first->message;
         /* The member list may have changed since the message arrived. */
-        m->from = paxos_place(p, b->first->from);
+        m->from = paxos_member_index(p, backlog->first->from);
         if (m->from < p->n_members) (void)paxos_dispatch(p, m);
-        remove_first(p, b);
+        remove_first_postponed(p, backlog);
     }
 }
 
 bool paxos_has_backlog(const struct paxos *p)
 {
-    return p->states.first != NULL || p->requests.first != NULL;
+    return p->state_backlog.first != NULL || p->request_backlog.first != NULL;
 }
 
 void paxos_backlog_free(struct paxos *p)
 {
     while (paxos_has_backlog(p))
-        remove_first(p, p->states.first != NULL ? &p->states : &p->requests);
+        remove_first_postponed(p, p->state_backlog.first != NULL ? &p->state_backlog
+                                                                 : &p->request_backlog);
 }

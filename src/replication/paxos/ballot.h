@@ -28,13 +28,13 @@ static inline int ballot_compare(struct ballot a, struct ballot b)
 }
 
 /* Returns true if the two ballots are equal. */
-static inline bool ballot_is(struct ballot a, struct ballot b)
+static inline bool ballot_equal(struct ballot a, struct ballot b)
 {
     return a.round == b.round && a.number == b.number;
 }
 
 /* Returns the id of the server that proposed `round`. */
-static inline struct server_id round_server(uint64_t round)
+static inline struct server_id round_proposer(uint64_t round)
 {
     return (struct server_id){(uint32_t)round & ((1u << ROUND_SERVER_BITS) - 1)};
 }

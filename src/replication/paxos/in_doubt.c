@@ -30,66 +30,68 @@ enum {
     BASE_RESENDS_MAX = 10,
 };
 
-struct base {
+struct round_base {
     uint64_t round;
     struct ballot ballot;
 };
 
-struct paxos_doubt {
-    struct paxos_doubt *next;
-    struct paxos_bucket *bucket;
-    uint64_t round;              /* The round of the in-doubt writes. */
-    struct paxos_ticket *writes; /* Oldest first. */
-    struct instant began, until; /* `began` is when Phase 1 of `round` began. */
+struct paxos_in_doubt {
+    struct paxos_in_doubt *next;
+    struct paxos_slot *slot;
+    uint64_t round;                      /* The round of the in-doubt writes. */
+    struct paxos_ticket *writes;         /* Oldest first. */
+    struct instant started_at, deadline; /* `started_at` is when Phase 1 of `round` began. */
     /* The ticket and the round of the empty write, or 0. */
-    uint64_t proof, proof_round;
-    bool is_proven;     /* A majority has accepted the empty write. */
-    struct base *bases; /* Sorted by round. */
+    uint64_t noop_ticket, noop_round;
+    bool is_noop_chosen;      /* A majority has accepted the empty write. */
+    struct round_base *bases; /* Sorted by round. */
     uint32_t n_bases, bases_cap;
     /* Acknowledgements count only while the member list is unchanged. */
     bool counts_acks;
-    uint64_t acked[PAXOS_MEMBERS_MAX]; /* As paxos_told.acked. */
+    uint64_t acked[PAXOS_MEMBERS_MAX]; /* As paxos_progress.acked. */
 };
 
-static void settle_first(struct paxos *p, struct paxos_doubt *d, enum paxos_outcome outcome)
+static void complete_oldest_write(struct paxos *p, struct paxos_in_doubt *d,
+                                  enum paxos_outcome outcome)
 {
     struct paxos_ticket *t = d->writes;
 
     d->writes = t->next;
-    paxos_settle(p, t, outcome);
+    paxos_ticket_complete(p, t, outcome);
 }
 
-void paxos_doubt_begin(struct paxos *p, struct paxos_bucket *b)
+void paxos_in_doubt_begin(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
+    struct paxos_proposer *proposer = state->proposer;
 
-    if (o == NULL || o->writes == NULL || b->doubt != NULL || !paxos_keeps(p, RULE_IN_DOUBT))
+    if (proposer == NULL || proposer->writes == NULL || state->in_doubt != NULL ||
+        !paxos_rule_is_on(p, RULE_IN_DOUBT))
         return;
-    struct paxos_doubt *d = b->doubt = mem_alloc_zeroed(p->mem, sizeof *d);
-    d->bucket = b;
-    d->round = o->round;
-    d->writes = o->writes;
-    d->began = o->sent_at;
-    d->until.ns = p->now.ns + RESENDS_MAX * p->resend_ns;
+    struct paxos_in_doubt *d = state->in_doubt = mem_alloc_zeroed(p->mem, sizeof *d);
+    d->slot = state;
+    d->round = proposer->round;
+    d->writes = proposer->writes;
+    d->started_at = proposer->sent_at;
+    d->deadline.ns = p->now.ns + RESENDS_MAX * p->resend_ns;
     d->counts_acks = true;
     for (uint32_t i = 0; i < p->n_members; i++)
-        d->acked[i] = o->at[i].acked;
-    d->next = p->doubts;
-    p->doubts = d;
-    o->writes = NULL;
-    o->writes_end = &o->writes;
+        d->acked[i] = proposer->progress[i].acked;
+    d->next = p->in_doubt;
+    p->in_doubt = d;
+    proposer->writes = NULL;
+    proposer->writes_end = &proposer->writes;
 }
 
-void paxos_doubts_forget_acks(struct paxos *p)
+void paxos_in_doubt_ignore_acks(struct paxos *p)
 {
-    for (struct paxos_doubt *d = p->doubts; d != NULL; d = d->next)
+    for (struct paxos_in_doubt *d = p->in_doubt; d != NULL; d = d->next)
         d->counts_acks = false;
 }
 
-void paxos_doubt_acked(struct paxos *p, const struct paxos_bucket *b, uint32_t member,
-                       struct ballot ballot)
+void paxos_in_doubt_on_ack(struct paxos *p, const struct paxos_slot *state, uint32_t member,
+                           struct ballot ballot)
 {
-    struct paxos_doubt *d = b->doubt;
+    struct paxos_in_doubt *d = state->in_doubt;
 
     if (d == NULL || !d->counts_acks || ballot.round != d->round) return;
     if (ballot.number > d->acked[member]) d->acked[member] = ballot.number;
@@ -97,15 +99,15 @@ void paxos_doubt_acked(struct paxos *p, const struct paxos_bucket *b, uint32_t m
         uint32_t have = 0;
         for (uint32_t i = 0; i < p->n_members; i++)
             if (d->acked[i] >= d->writes->number) have |= member_bit(i);
-        if (!paxos_majority(p, have)) return;
-        settle_first(p, d, PAXOS_AGREED);
+        if (!paxos_is_quorum(p, have)) return;
+        complete_oldest_write(p, d, PAXOS_AGREED);
     }
 }
 
-void paxos_doubt_note_base(struct paxos *p, const struct paxos_bucket *b, uint64_t round,
-                           struct ballot base)
+void paxos_in_doubt_record_base(struct paxos *p, const struct paxos_slot *state, uint64_t round,
+                                struct ballot base)
 {
-    struct paxos_doubt *d = b->doubt;
+    struct paxos_in_doubt *d = state->in_doubt;
 
     if (d == NULL || round <= d->round || base.round >= round || d->n_bases == BASES_MAX) return;
     if (d->n_bases == d->bases_cap) {
@@ -117,14 +119,14 @@ void paxos_doubt_note_base(struct paxos *p, const struct paxos_bucket *b, uint64
     uint32_t at = d->n_bases++;
     for (; at > 0 && d->bases[at - 1].round > round; at--)
         d->bases[at] = d->bases[at - 1];
-    d->bases[at] = (struct base){round, base};
+    d->bases[at] = (struct round_base){round, base};
 }
 
 /* Follows the bases from the empty write back to the round of the in-doubt writes or an
  * earlier one. If a base is missing, the result has the round whose base that is. */
-static struct ballot ancestor_of_proof(const struct paxos_doubt *d)
+static struct ballot find_noop_ancestor(const struct paxos_in_doubt *d)
 {
-    struct ballot ancestor = {d->proof_round, 1};
+    struct ballot ancestor = {d->noop_round, 1};
 
     for (uint32_t i = d->n_bases; i-- > 0;)
         if (d->bases[i].round == ancestor.round) ancestor = d->bases[i].ballot;
@@ -132,83 +134,84 @@ static struct ballot ancestor_of_proof(const struct paxos_doubt *d)
 }
 
 /* Continues to acquire the slot and to make the empty write. */
-static void prove(struct paxos *p, struct paxos_doubt *d)
+static void advance_noop_write(struct paxos *p, struct paxos_in_doubt *d)
 {
-    struct paxos_bucket *b = d->bucket;
+    struct paxos_slot *state = d->slot;
 
-    if (d->proof != 0) {
-        const enum paxos_outcome outcome = paxos_outcome(p, d->proof);
-        d->is_proven = outcome == PAXOS_AGREED || !paxos_keeps(p, RULE_ANCESTRY_CHOSEN);
-        if (outcome == PAXOS_WAITS && !d->is_proven) return;
-        paxos_drop(p, d->proof);
-        d->proof = 0;
+    if (d->noop_ticket != 0) {
+        const enum paxos_outcome outcome = paxos_ticket_outcome(p, d->noop_ticket);
+        d->is_noop_chosen = outcome == PAXOS_AGREED || !paxos_rule_is_on(p, RULE_ANCESTRY_CHOSEN);
+        if (outcome == PAXOS_PENDING && !d->is_noop_chosen) return;
+        paxos_ticket_release(p, d->noop_ticket);
+        d->noop_ticket = 0;
     }
-    if (d->is_proven) {
-        d->until.ns = p->now.ns + p->resend_ns + BASE_RESENDS_MAX * p->config.resend_ns;
-    } else if (paxos_acquire(p, b, NEED_NONE) && b->owner->phase == PHASE_OWNS) {
-        d->proof_round = b->owner->round;
-        d->proof = paxos_write_nothing(p, b->number);
+    if (d->is_noop_chosen) {
+        d->deadline.ns = p->now.ns + p->resend_ns + BASE_RESENDS_MAX * p->config.resend_ns;
+    } else if (paxos_acquire_slot(p, state, NEED_NONE) &&
+               state->proposer->phase == PROPOSER_OWNER) {
+        d->noop_round = state->proposer->round;
+        d->noop_ticket = paxos_write_noop(p, state->number);
     }
 }
 
 /* Returns true if the outcome may become known later. */
-static bool step(struct paxos *p, struct paxos_doubt *d)
+static bool advance_in_doubt_writes(struct paxos *p, struct paxos_in_doubt *d)
 {
-    while (d->writes != NULL && d->writes->dropped)
-        settle_first(p, d, PAXOS_LOST);
-    if (d->writes == NULL || p->now.ns >= d->until.ns || p->self == p->n_members ||
-        !paxos_majority(p, paxos_members_up(p)))
+    while (d->writes != NULL && d->writes->is_released)
+        complete_oldest_write(p, d, PAXOS_LOST);
+    if (d->writes == NULL || p->now.ns >= d->deadline.ns || p->self == p->n_members ||
+        !paxos_is_quorum(p, paxos_connected_members(p)))
         return false;
-    if (!d->is_proven) prove(p, d);
-    if (!d->is_proven) return true;
-    const struct ballot ancestor = ancestor_of_proof(d);
+    if (!d->is_noop_chosen) advance_noop_write(p, d);
+    if (!d->is_noop_chosen) return true;
+    const struct ballot ancestor = find_noop_ancestor(d);
     if (ancestor.round > d->round) {
-        const uint32_t sender = paxos_place(p, round_server(ancestor.round));
+        const uint32_t sender = paxos_member_index(p, round_proposer(ancestor.round));
         /* The base is still in transit, unless its connection has broken. */
-        return sender < p->n_members && p->members[sender].up &&
-               p->members[sender].up_at.ns < d->began.ns;
+        return sender < p->n_members && p->members[sender].is_connected &&
+               p->members[sender].connected_at.ns < d->started_at.ns;
     }
     while (d->writes != NULL) {
         const bool included = ancestor.round == d->round && ancestor.number >= d->writes->number;
-        settle_first(p, d,
-                     included || !paxos_keeps(p, RULE_ANCESTRY) ? PAXOS_AGREED : PAXOS_DISCARDED);
+        complete_oldest_write(
+            p, d, included || !paxos_rule_is_on(p, RULE_ANCESTRY) ? PAXOS_AGREED : PAXOS_DISCARDED);
     }
     return false;
 }
 
-static void end(struct paxos *p, struct paxos_doubt **link)
+static void finish_in_doubt_writes(struct paxos *p, struct paxos_in_doubt **link)
 {
-    struct paxos_doubt *d = *link;
-    struct paxos_owner *o = d->bucket->owner;
+    struct paxos_in_doubt *d = *link;
+    struct paxos_proposer *proposer = d->slot->proposer;
 
     *link = d->next;
-    d->bucket->doubt = NULL;
+    d->slot->in_doubt = NULL;
     while (d->writes != NULL)
-        settle_first(p, d, PAXOS_LOST);
-    if (d->proof != 0) paxos_drop(p, d->proof);
+        complete_oldest_write(p, d, PAXOS_LOST);
+    if (d->noop_ticket != 0) paxos_ticket_release(p, d->noop_ticket);
     mem_free(p->mem, d->bases, d->bases_cap * sizeof *d->bases);
     mem_free(p->mem, d, sizeof *d);
     p->progressed = true;
-    if (o == NULL || o->phase != PHASE_OWNS) return;
+    if (proposer == NULL || proposer->phase != PROPOSER_OWNER) return;
     /* The turn of this server's clients begins only now. */
-    o->wrote = false;
-    o->since = p->now;
-    paxos_schedule_release(p, o);
+    proposer->has_written = false;
+    proposer->owned_since = p->now;
+    paxos_schedule_release(p, proposer);
 }
 
-struct instant paxos_doubts_on_iteration(struct paxos *p)
+struct instant paxos_in_doubt_on_iteration(struct paxos *p)
 {
-    for (struct paxos_doubt **link = &p->doubts; *link != NULL;) {
-        if (step(p, *link))
+    for (struct paxos_in_doubt **link = &p->in_doubt; *link != NULL;) {
+        if (advance_in_doubt_writes(p, *link))
             link = &(*link)->next;
         else
-            end(p, link);
+            finish_in_doubt_writes(p, link);
     }
-    return (struct instant){p->doubts == NULL ? 0 : p->now.ns + p->resend_ns};
+    return (struct instant){p->in_doubt == NULL ? 0 : p->now.ns + p->resend_ns};
 }
 
-void paxos_doubts_free(struct paxos *p)
+void paxos_in_doubt_free_all(struct paxos *p)
 {
-    while (p->doubts != NULL)
-        end(p, &p->doubts);
+    while (p->in_doubt != NULL)
+        finish_in_doubt_writes(p, &p->in_doubt);
 }

@@ -39,56 +39,56 @@
 enum {
     HAS_ROUND = 1,
     HAS_BALLOT = 2,
-    HAS_OTHER = 4, /* The message has the ballot of the last write that deleted a key. */
+    HAS_DELETED = 4, /* The message has the ballot of the last write that deleted a key. */
     HAS_BODY = 8,
     HAS_FLAG = 16,
     HAS_PROMISED = 32,
 };
 
-static const uint8_t fields[SAY_END] = {
-    [SAY_PREPARE] = HAS_ROUND,
-    [SAY_PROMISE] = HAS_ROUND | HAS_BALLOT,
-    [SAY_REFUSED] = HAS_ROUND | HAS_PROMISED,
-    [SAY_FETCH] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
-    [SAY_FETCHED] = HAS_ROUND | HAS_BALLOT | HAS_OTHER | HAS_BODY,
-    [SAY_ACCEPT] = HAS_BODY,
-    [SAY_ACCEPTED] = HAS_BALLOT,
-    [SAY_BEHIND] = HAS_BALLOT | HAS_BODY,
-    [SAY_FILL] = HAS_BALLOT | HAS_OTHER | HAS_BODY,
-    [SAY_READ] = HAS_ROUND | HAS_PROMISED | HAS_BODY,
-    [SAY_SEEN] = HAS_ROUND | HAS_FLAG,
-    [SAY_ASK] = 0,
-    [SAY_LEFT] = HAS_ROUND,
-    [SAY_SURVEY] = HAS_ROUND | HAS_PROMISED,
-    [SAY_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_FLAG | HAS_BODY,
-    [SAY_QUEUED] = 0,
-    [SAY_RIVALS] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
+static const uint8_t message_fields[PAXOS_MSG_END] = {
+    [PAXOS_MSG_PREPARE] = HAS_ROUND,
+    [PAXOS_MSG_PROMISE] = HAS_ROUND | HAS_BALLOT,
+    [PAXOS_MSG_REFUSED] = HAS_ROUND | HAS_PROMISED,
+    [PAXOS_MSG_FETCH] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
+    [PAXOS_MSG_FETCHED] = HAS_ROUND | HAS_BALLOT | HAS_DELETED | HAS_BODY,
+    [PAXOS_MSG_ACCEPT] = HAS_BODY,
+    [PAXOS_MSG_ACCEPTED] = HAS_BALLOT,
+    [PAXOS_MSG_BEHIND] = HAS_BALLOT | HAS_BODY,
+    [PAXOS_MSG_FILL] = HAS_BALLOT | HAS_DELETED | HAS_BODY,
+    [PAXOS_MSG_READ] = HAS_ROUND | HAS_PROMISED | HAS_BODY,
+    [PAXOS_MSG_READ_REPLY] = HAS_ROUND | HAS_FLAG,
+    [PAXOS_MSG_TURN_REQUEST] = 0,
+    [PAXOS_MSG_HOLDER] = HAS_ROUND,
+    [PAXOS_MSG_SURVEY] = HAS_ROUND | HAS_PROMISED,
+    [PAXOS_MSG_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_FLAG | HAS_BODY,
+    [PAXOS_MSG_QUEUED] = 0,
+    [PAXOS_MSG_RIVALS] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
 };
 
 /* ---- stamps ---- */
 
-void paxos_stamp_put(struct buf *out, const struct paxos_stamp *s)
+void paxos_stamp_encode(struct buf *out, const struct paxos_stamp *s)
 {
     buf_put_u8(out, (uint8_t)s->kind);
     buf_put_varint(out, s->epoch);
-    buf_put_varint(out, s->bucket);
+    buf_put_varint(out, s->slot);
     ballot_put(out, s->ballot);
     if (s->kind == PAXOS_WRITE) ballot_put(out, s->base);
     if (s->kind == PAXOS_STATE) ballot_put(out, s->deleted);
 }
 
-bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out)
+bool paxos_stamp_decode(struct bytes meta, struct paxos_stamp *out)
 {
     struct cursor in = cursor_of(meta);
-    uint64_t bucket;
+    uint64_t slot;
     uint8_t kind;
 
     *out = (struct paxos_stamp){0};
     if (!get_u8(&in, &kind) || kind == 0 || kind >= PAXOS_ENTRY_END) return false;
-    if (!get_varint(&in, &out->epoch) || !get_varint(&in, &bucket)) return false;
-    if (bucket >= PAXOS_BUCKETS || !ballot_get(&in, &out->ballot)) return false;
-    out->kind = (enum paxos_entry)kind;
-    out->bucket = (uint32_t)bucket;
+    if (!get_varint(&in, &out->epoch) || !get_varint(&in, &slot)) return false;
+    if (slot >= PAXOS_SLOTS || !ballot_get(&in, &out->ballot)) return false;
+    out->kind = (enum paxos_entry_kind)kind;
+    out->slot = (uint32_t)slot;
     if (kind == PAXOS_WRITE && !ballot_get(&in, &out->base)) return false;
     if (kind == PAXOS_STATE && !ballot_get(&in, &out->deleted)) return false;
     return cursor_remaining(&in) == 0;
@@ -96,44 +96,44 @@ bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out)
 
 /* ---- sending ---- */
 
-void paxos_given(struct paxos *p)
+void paxos_clear_messages(struct paxos *p)
 {
     for (uint32_t i = 0; i < p->n_msgs; i++)
-        external_section_release(&p->msgs[i].far);
+        external_section_release(&p->msgs[i].external);
     for (uint32_t i = 0; i < p->n_members; i++)
-        p->members[i].text.len = p->members[i].posted = 0;
+        p->members[i].msg_buf.len = p->members[i].batched_bytes = 0;
     p->n_msgs = 0;
-    p->gave = false;
+    p->msgs_returned = false;
 }
 
-static struct buf *text_to(struct paxos *p, uint32_t to)
+static struct buf *member_buffer(struct paxos *p, uint32_t to)
 {
-    if (p->gave) paxos_given(p);
-    return &p->members[to].text;
+    if (p->msgs_returned) paxos_clear_messages(p);
+    return &p->members[to].msg_buf;
 }
 
-static void say(struct paxos *p, uint32_t to, const struct paxos_heard *m)
+static void encode_message(struct paxos *p, uint32_t to, const struct paxos_message *m)
 {
-    struct buf *out = text_to(p, to);
-    const uint8_t has = fields[m->kind];
+    struct buf *out = member_buffer(p, to);
+    const uint8_t has = message_fields[m->kind];
 
     buf_put_u8(out, (uint8_t)m->kind);
     buf_put_varint(out, p->epoch);
-    buf_put_varint(out, m->bucket);
+    buf_put_varint(out, m->slot);
     if (has & HAS_ROUND) buf_put_varint(out, m->round);
     if (has & HAS_PROMISED) buf_put_varint(out, m->promised);
     if (has & HAS_BALLOT) ballot_put(out, m->ballot);
-    if (has & HAS_OTHER) ballot_put(out, m->deleted);
+    if (has & HAS_DELETED) ballot_put(out, m->deleted);
     if (has & HAS_FLAG) buf_put_u8(out, m->agrees);
     if (has & HAS_BODY) buf_put_blob(out, m->body);
 }
 
-void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m)
+void paxos_send(struct paxos *p, uint32_t to, const struct paxos_message *m)
 {
-    if (to < p->n_members && p->members[to].up) say(p, to, m);
+    if (to < p->n_members && p->members[to].is_connected) encode_message(p, to, m);
 }
 
-static void post(struct paxos *p, uint32_t to, struct external_section far)
+static void finish_batch(struct paxos *p, uint32_t to, struct external_section external)
 {
     struct paxos_member *m = &p->members[to];
 
@@ -142,136 +142,139 @@ static void post(struct paxos *p, uint32_t to, struct external_section far)
         p->msgs = mem_resize(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs, cap * sizeof *p->msgs);
         p->msgs_cap = cap;
     }
-    far.insert_offset = m->text.len - m->posted;
-    /* The buffer may still be reallocated, so store an offset for now. paxos_give() turns
-     * the offset into a pointer. */
-    p->msgs[p->n_msgs++] = (struct paxos_msg){
+    external.insert_offset = m->msg_buf.len - m->batched_bytes;
+    /* The buffer may still be reallocated, so store an offset for now. paxos_collect_messages()
+     * turns the offset into a pointer. */
+    p->msgs[p->n_msgs++] = (struct paxos_batch){
         .to = m->id,
-        .body = {(const uint8_t *)(uintptr_t)m->posted, m->text.len - m->posted},
-        .far = far,
+        .body = {(const uint8_t *)(uintptr_t)m->batched_bytes, m->msg_buf.len - m->batched_bytes},
+        .external = external,
     };
-    m->posted = m->text.len;
+    m->batched_bytes = m->msg_buf.len;
 }
 
 /* Queues an ACCEPT message that carries the log entry `payload`. A large payload is sent
  * by reference instead of being copied. The transport can attach such a payload only at
  * the end of a batch of messages, so the current batch ends with this message. */
-void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket, struct bytes payload,
+void paxos_send_accept(struct paxos *p, uint32_t to, uint32_t slot, struct bytes payload,
                        struct block *block)
 {
-    struct paxos_heard m = {.kind = SAY_ACCEPT, .bucket = bucket, .body = payload};
+    struct paxos_message m = {.kind = PAXOS_MSG_ACCEPT, .slot = slot, .body = payload};
 
-    if (!p->members[to].up) return;
+    if (!p->members[to].is_connected) return;
     if (block == NULL || payload.len < BLOCK_BYTES_MIN) {
-        say(p, to, &m);
+        encode_message(p, to, &m);
         return;
     }
-    struct buf *out = text_to(p, to);
-    buf_put_u8(out, SAY_ACCEPT);
+    struct buf *out = member_buffer(p, to);
+    buf_put_u8(out, PAXOS_MSG_ACCEPT);
     buf_put_varint(out, p->epoch);
-    buf_put_varint(out, bucket);
+    buf_put_varint(out, slot);
     buf_put_varint(out, payload.len);
-    post(p, to,
-         (struct external_section){.block = block_ref(block),
-                                   .block_offset = (uint64_t)(payload.at - block->bytes.at),
-                                   .len = payload.len});
+    finish_batch(p, to,
+                 (struct external_section){.block = block_ref(block),
+                                           .block_offset = (uint64_t)(payload.at - block->bytes.at),
+                                           .len = payload.len});
 }
 
-void paxos_hold(struct paxos *p, const struct paxos_held *h)
+void paxos_reply_when_durable(struct paxos *p, const struct paxos_pending_reply *h)
 {
-    if (p->n_held == p->held_cap) {
-        const uint32_t cap = p->held_cap == 0 ? 16 : 2 * p->held_cap;
-        p->held = mem_resize(p->mem, p->held, p->held_cap * sizeof *p->held, cap * sizeof *p->held);
-        p->held_cap = cap;
+    if (p->n_pending_replies == p->pending_replies_cap) {
+        const uint32_t cap = p->pending_replies_cap == 0 ? 16 : 2 * p->pending_replies_cap;
+        p->pending_replies = mem_resize(p->mem, p->pending_replies,
+                                        p->pending_replies_cap * sizeof *p->pending_replies,
+                                        cap * sizeof *p->pending_replies);
+        p->pending_replies_cap = cap;
     }
-    p->held[p->n_held++] = *h;
+    p->pending_replies[p->n_pending_replies++] = *h;
 }
 
 /* Sends the replies that were waiting for log entries which have now become durable. An
  * acceptor must not report a promise or a write before that state is on disk (P5 in
  * paxos_state.h). */
-static void release(struct paxos *p)
+static void send_durable_replies(struct paxos *p)
 {
-    uint32_t kept = 0;
+    uint32_t n_remaining = 0;
 
-    for (uint32_t i = 0; i < p->n_held; i++) {
-        const struct paxos_held *h = &p->held[i];
-        if (h->after.v > p->durable.v && paxos_keeps(p, RULE_DISK_FIRST))
-            p->held[kept++] = *h;
-        else if (h->says.kind == SAY_BALLOTS)
-            paxos_say_ballots(p, paxos_place(p, h->to), h->says);
+    for (uint32_t i = 0; i < p->n_pending_replies; i++) {
+        const struct paxos_pending_reply *h = &p->pending_replies[i];
+        if (h->after.v > p->durable.v && paxos_rule_is_on(p, RULE_DISK_FIRST))
+            p->pending_replies[n_remaining++] = *h;
+        else if (h->reply.kind == PAXOS_MSG_BALLOTS)
+            paxos_send_ballots(p, paxos_member_index(p, h->to), h->reply);
         else
-            paxos_say(p, paxos_place(p, h->to), &h->says);
+            paxos_send(p, paxos_member_index(p, h->to), &h->reply);
     }
-    p->n_held = kept;
+    p->n_pending_replies = n_remaining;
 }
 
-void paxos_give(struct paxos *p, struct paxos_out *out)
+void paxos_collect_messages(struct paxos *p, struct paxos_out *out)
 {
-    if (p->gave) paxos_given(p);
-    release(p);
+    if (p->msgs_returned) paxos_clear_messages(p);
+    send_durable_replies(p);
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].text.len > p->members[i].posted) post(p, i, (struct external_section){0});
+        if (p->members[i].msg_buf.len > p->members[i].batched_bytes)
+            finish_batch(p, i, (struct external_section){0});
     for (uint32_t i = 0; i < p->n_msgs; i++) {
-        struct paxos_msg *m = &p->msgs[i];
-        m->body.at = p->members[paxos_place(p, m->to)].text.at + (uintptr_t)m->body.at;
+        struct paxos_batch *m = &p->msgs[i];
+        m->body.at = p->members[paxos_member_index(p, m->to)].msg_buf.at + (uintptr_t)m->body.at;
     }
     out->msgs = p->msgs;
     out->n_msgs = p->n_msgs;
-    p->gave = true;
+    p->msgs_returned = true;
 }
 
 /* ---- receiving ---- */
 
-static bool read_one(struct cursor *in, struct paxos_heard *m)
+static bool decode_message(struct cursor *in, struct paxos_message *m)
 {
-    uint64_t bucket;
+    uint64_t slot;
     uint8_t kind;
 
-    if (!get_u8(in, &kind) || kind == 0 || kind >= SAY_END) return false;
-    if (!get_varint(in, &m->epoch) || !get_varint(in, &bucket)) return false;
-    if (bucket >= PAXOS_BUCKETS) return false;
-    m->kind = (enum paxos_kind)kind;
-    m->bucket = (uint32_t)bucket;
-    const uint8_t has = fields[kind];
+    if (!get_u8(in, &kind) || kind == 0 || kind >= PAXOS_MSG_END) return false;
+    if (!get_varint(in, &m->epoch) || !get_varint(in, &slot)) return false;
+    if (slot >= PAXOS_SLOTS) return false;
+    m->kind = (enum paxos_msg_kind)kind;
+    m->slot = (uint32_t)slot;
+    const uint8_t has = message_fields[kind];
     return (!(has & HAS_ROUND) || get_varint(in, &m->round)) &&
            (!(has & HAS_PROMISED) || get_varint(in, &m->promised)) &&
            (!(has & HAS_BALLOT) || ballot_get(in, &m->ballot)) &&
-           (!(has & HAS_OTHER) || ballot_get(in, &m->deleted)) &&
+           (!(has & HAS_DELETED) || ballot_get(in, &m->deleted)) &&
            (!(has & HAS_FLAG) || get_u8(in, &m->agrees)) &&
            (!(has & HAS_BODY) || get_blob(in, &m->body));
 }
 
-static bool is_answer(enum paxos_kind kind)
+static bool is_reply(enum paxos_msg_kind kind)
 {
-    return kind == SAY_PROMISE || kind == SAY_REFUSED || kind == SAY_FETCHED ||
-           kind == SAY_ACCEPTED || kind == SAY_BEHIND || kind == SAY_SEEN || kind == SAY_LEFT ||
-           kind == SAY_QUEUED || kind == SAY_RIVALS;
+    return kind == PAXOS_MSG_PROMISE || kind == PAXOS_MSG_REFUSED || kind == PAXOS_MSG_FETCHED ||
+           kind == PAXOS_MSG_ACCEPTED || kind == PAXOS_MSG_BEHIND || kind == PAXOS_MSG_READ_REPLY ||
+           kind == PAXOS_MSG_HOLDER || kind == PAXOS_MSG_QUEUED || kind == PAXOS_MSG_RIVALS;
 }
 
-bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m)
+bool paxos_dispatch(struct paxos *p, const struct paxos_message *m)
 {
-    if (m->kind == SAY_SURVEY) return paxos_on_survey(p, m);
-    if (m->kind == SAY_BALLOTS) return paxos_on_ballots(p, m);
-    return is_answer(m->kind) ? paxos_hear(p, m) : paxos_answer(p, m);
+    if (m->kind == PAXOS_MSG_SURVEY) return paxos_on_survey(p, m);
+    if (m->kind == PAXOS_MSG_BALLOTS) return paxos_on_ballots(p, m);
+    return is_reply(m->kind) ? paxos_handle_reply(p, m) : paxos_handle_request(p, m);
 }
 
 bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body, struct block *block,
                    struct instant now)
 {
     struct cursor in = cursor_of(body);
-    const uint32_t place = paxos_place(p, from);
+    const uint32_t sender = paxos_member_index(p, from);
 
     p->now = now;
-    if (place < p->n_members) {
-        p->members[place].silent = false;
-        p->members[place].received_at = now;
+    if (sender < p->n_members) {
+        p->members[sender].is_unresponsive = false;
+        p->members[sender].received_at = now;
     }
     while (cursor_remaining(&in) > 0) {
-        struct paxos_heard m = {.from = place, .block = block};
-        if (!read_one(&in, &m)) return false;
+        struct paxos_message m = {.from = sender, .block = block};
+        if (!decode_message(&in, &m)) return false;
         /* Ignore messages from a server that is not a member. */
-        if (place == p->n_members) continue;
+        if (sender == p->n_members) continue;
         if (!paxos_dispatch(p, &m)) return false;
     }
     return true;

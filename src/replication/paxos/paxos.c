@@ -7,41 +7,41 @@
 
 enum {
     RESEND_RTTS = 3,
-    TENURE_PAUSES = 8, /* The shortest tenure, in units of paxos_config.pause_ns. */
+    TENURE_BACKOFFS = 8, /* The shortest tenure, in units of paxos_config.backoff_ns. */
     WINDOW_MIN = 128,
     WINDOW_PER_SECOND = 8000,
 };
 
 /* ---- creation, checkpoints and destruction ---- */
 
-bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
+bool paxos_restore_slot(struct paxos *p, uint32_t slot, struct bytes saved)
 {
     struct cursor in = cursor_of(saved);
-    struct paxos_kept k = {0};
+    struct paxos_acceptor_state k = {0};
     uint64_t epoch;
 
     if (!get_varint(&in, &epoch) || !get_varint(&in, &k.promised) ||
-        !ballot_get(&in, &k.accepted) || !ballot_get(&in, &k.deleted) || bucket >= PAXOS_BUCKETS)
+        !ballot_get(&in, &k.accepted) || !ballot_get(&in, &k.deleted) || slot >= PAXOS_SLOTS)
         return false;
-    struct paxos_bucket *b = paxos_bucket(p, bucket);
-    b->now = b->disk = k;
+    struct paxos_slot *state = paxos_slot_ensure(p, slot);
+    state->latest = state->durable = k;
     /* The checkpoint does not store the log index of the hash slot's last entry. Use 1,
      * because 0 would mean that nothing was ever logged for the slot; see
-     * paxos_knows(). */
-    b->index.v = 1;
+     * paxos_slot_has_state(). */
+    state->index.v = 1;
     if (epoch > p->epoch) p->epoch = epoch;
     if (epoch > p->epoch_logged) p->epoch_logged = epoch;
     return true;
 }
 
-void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out)
+void paxos_save_slot(const struct paxos *p, uint32_t slot, struct buf *out)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
     buf_put_varint(out, p->epoch);
-    buf_put_varint(out, b->now.promised);
-    ballot_put(out, b->now.accepted);
-    ballot_put(out, b->now.deleted);
+    buf_put_varint(out, state->latest.promised);
+    ballot_put(out, state->latest.accepted);
+    ballot_put(out, state->latest.deleted);
 }
 
 struct paxos *paxos_new(const struct paxos_config *config)
@@ -54,9 +54,9 @@ struct paxos *paxos_new(const struct paxos_config *config)
     /* Start request (ticket) ids at a random value, so that a late reply to a read from
      * before this server restarted matches no new read. */
     p->last_ticket = prng_next(&p->prng) >> 8;
-    p->buckets = hmap_new(p->mem);
+    p->slots = hmap_new(p->mem);
     p->tickets = hmap_new(p->mem);
-    p->dues = heap_new(p->mem);
+    p->timers = heap_new(p->mem);
     p->scratch = buf_new(p->mem);
     paxos_begin_iteration(p, &(struct paxos_network){0}, p->now);
     return p;
@@ -64,9 +64,9 @@ struct paxos *paxos_new(const struct paxos_config *config)
 
 static void members_free(struct paxos *p)
 {
-    paxos_given(p);
+    paxos_clear_messages(p);
     for (uint32_t i = 0; i < p->n_members; i++)
-        buf_free(&p->members[i].text);
+        buf_free(&p->members[i].msg_buf);
     p->n_members = 0;
 }
 
@@ -76,39 +76,39 @@ void paxos_free(struct paxos *p)
     void *value;
 
     paxos_surveys_free(p);
-    paxos_doubts_free(p);
+    paxos_in_doubt_free_all(p);
     paxos_backlog_free(p);
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        paxos_owner_free(p, value);
-        mem_free(p->mem, value, sizeof(struct paxos_bucket));
+    while (hmap_next(&p->slots, &at, &key, &value)) {
+        paxos_proposer_free(p, value);
+        mem_free(p->mem, value, sizeof(struct paxos_slot));
     }
     for (at = 0; hmap_next(&p->tickets, &at, &key, &value);)
         mem_free(p->mem, value, sizeof(struct paxos_ticket));
     members_free(p);
-    hmap_free(&p->buckets);
+    hmap_free(&p->slots);
     hmap_free(&p->tickets);
-    heap_free(&p->dues);
+    heap_free(&p->timers);
     buf_free(&p->scratch);
-    mem_free(p->mem, p->fresh, p->fresh_cap * sizeof *p->fresh);
-    mem_free(p->mem, p->held, p->held_cap * sizeof *p->held);
+    mem_free(p->mem, p->unsynced, p->unsynced_cap * sizeof *p->unsynced);
+    mem_free(p->mem, p->pending_replies, p->pending_replies_cap * sizeof *p->pending_replies);
     mem_free(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs);
     mem_free(p->mem, p, sizeof *p);
 }
 
-struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number)
+struct paxos_slot *paxos_slot_ensure(struct paxos *p, uint32_t number)
 {
-    struct paxos_bucket *b = hmap_find(&p->buckets, number);
+    struct paxos_slot *state = hmap_find(&p->slots, number);
 
-    if (b != NULL) return b;
-    b = mem_alloc_zeroed(p->mem, sizeof *b);
-    b->number = number;
-    (void)hmap_put(&p->buckets, number, b);
-    return b;
+    if (state != NULL) return state;
+    state = mem_alloc_zeroed(p->mem, sizeof *state);
+    state->number = number;
+    (void)hmap_put(&p->slots, number, state);
+    return state;
 }
 
 /* ---- members ---- */
 
-uint32_t paxos_place(const struct paxos *p, struct server_id id)
+uint32_t paxos_member_index(const struct paxos *p, struct server_id id)
 {
     uint32_t i = 0;
 
@@ -117,95 +117,97 @@ uint32_t paxos_place(const struct paxos *p, struct server_id id)
     return i;
 }
 
-uint32_t paxos_members_up(const struct paxos *p)
+uint32_t paxos_connected_members(const struct paxos *p)
 {
     uint32_t up = 0;
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].up) up |= member_bit(i);
+        if (p->members[i].is_connected) up |= member_bit(i);
     return up;
 }
 
 static bool has_more_than_half(const struct paxos *p, uint32_t set, uint32_t members)
 {
-    const int half_too = paxos_keeps(p, RULE_MORE_THAN_HALF) ? 0 : 1;
+    const int half_too = paxos_rule_is_on(p, RULE_MORE_THAN_HALF) ? 0 : 1;
 
     return 2 * __builtin_popcount(set & members) + half_too > __builtin_popcount(set);
 }
 
-bool paxos_majority(const struct paxos *p, uint32_t members)
+bool paxos_is_quorum(const struct paxos *p, uint32_t members)
 {
-    const bool both = p->sets[1] != 0 && paxos_keeps(p, RULE_BOTH_SETS);
+    const bool both = p->member_sets[1] != 0 && paxos_rule_is_on(p, RULE_BOTH_SETS);
 
-    return has_more_than_half(p, p->sets[0], members) &&
-           (!both || has_more_than_half(p, p->sets[1], members));
+    return has_more_than_half(p, p->member_sets[0], members) &&
+           (!both || has_more_than_half(p, p->member_sets[1], members));
 }
 
 /* Gives up ownership of all hash slots and fails all pending reads, because the member
  * list has changed. Promises and confirmations from a majority of the old list are no
  * longer a quorum, because a majority of the new list may have promised a higher proposal
  * number. */
-static void own_nothing(struct paxos *p)
+static void relinquish_all_slots(struct paxos *p)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        struct paxos_bucket *b = value;
-        paxos_doubt_begin(p, b);
-        paxos_owner_free(p, b);
-        b->holder.v = b->waiting = b->preempted = 0;
+    while (hmap_next(&p->slots, &at, &key, &value)) {
+        struct paxos_slot *state = value;
+        paxos_in_doubt_begin(p, state);
+        paxos_proposer_free(p, state);
+        state->holder.v = state->waiting = state->preempted = 0;
     }
-    paxos_doubts_forget_acks(p);
+    paxos_in_doubt_ignore_acks(p);
     while (p->reads != NULL)
-        paxos_settle(p, p->reads, PAXOS_LOST);
+        paxos_ticket_complete(p, p->reads, PAXOS_LOST);
     p->progressed = true;
 }
 
-void paxos_hear_epoch(struct paxos *p, uint64_t epoch)
+void paxos_observe_epoch(struct paxos *p, uint64_t epoch)
 {
     if (epoch <= p->epoch) return;
     p->epoch = epoch;
-    own_nothing(p);
+    relinquish_all_slots(p);
 }
 
-static uint32_t add(struct paxos *p, const struct server_id *ids, uint32_t n)
+static uint32_t add_members(struct paxos *p, const struct server_id *ids, uint32_t n)
 {
     uint32_t set = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        const uint32_t at = paxos_place(p, ids[i]);
+        const uint32_t at = paxos_member_index(p, ids[i]);
         check(at < PAXOS_MEMBERS_MAX);
         if (at == p->n_members)
-            p->members[p->n_members++] = (struct paxos_member){
-                .id = ids[i], .up = ids[i].v == p->config.self.v, .text = buf_new(p->mem)};
+            p->members[p->n_members++] = (struct paxos_member){.id = ids[i],
+                                                               .is_connected = ids[i].v ==
+                                                                               p->config.self.v,
+                                                               .msg_buf = buf_new(p->mem)};
         set |= UINT32_C(1) << at;
     }
     return set;
 }
 
-void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
-                   const struct server_id *old, uint32_t n_old)
+void paxos_set_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                       const struct server_id *old, uint32_t n_old)
 {
     struct server_id up[PAXOS_MEMBERS_MAX];
     uint32_t n_up = 0;
 
     p->is_paused = false;
     if (epoch < p->epoch || epoch == p->epoch_known) return;
-    paxos_hear_epoch(p, epoch);
-    own_nothing(p);
+    paxos_observe_epoch(p, epoch);
+    relinquish_all_slots(p);
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].up) up[n_up++] = p->members[i].id;
+        if (p->members[i].is_connected) up[n_up++] = p->members[i].id;
     members_free(p);
     p->epoch_known = epoch;
-    p->sets[0] = add(p, ids, n);
-    p->sets[1] = n_old > 0 ? add(p, old, n_old) : 0;
-    p->self = paxos_place(p, p->config.self);
+    p->member_sets[0] = add_members(p, ids, n);
+    p->member_sets[1] = n_old > 0 ? add_members(p, old, n_old) : 0;
+    p->self = paxos_member_index(p, p->config.self);
     while (n_up-- > 0)
-        paxos_peer_up(p, up[n_up]);
+        paxos_on_peer_connected(p, up[n_up]);
 }
 
-bool paxos_pause(struct paxos *p, uint64_t epoch, bool has_old)
+bool paxos_pause_writes(struct paxos *p, uint64_t epoch, bool has_old)
 {
     if (epoch <= p->epoch || (p->epoch_known == 0 && !has_old)) return false;
     p->is_paused = true;
@@ -219,66 +221,66 @@ bool paxos_has_pending_writes(const struct paxos *p)
 
     while (hmap_next(&p->tickets, &at, &id, &value)) {
         const struct paxos_ticket *t = value;
-        if (t->number != 0 && t->outcome == PAXOS_WAITS) return true;
+        if (t->number != 0 && t->outcome == PAXOS_PENDING) return true;
     }
     return false;
 }
 
-static void look_at_reads(struct paxos *p)
+static void check_pending_reads(struct paxos *p)
 {
     for (struct paxos_ticket *t = p->reads, *later; t != NULL; t = later) {
-        later = t->later;
-        (void)paxos_look(p, t);
+        later = t->next_read;
+        (void)paxos_try_complete_read(p, t);
     }
 }
 
-void paxos_peer_up(struct paxos *p, struct server_id peer)
+void paxos_on_peer_connected(struct paxos *p, struct server_id peer)
 {
-    const uint32_t place = paxos_place(p, peer);
+    const uint32_t member = paxos_member_index(p, peer);
 
-    if (place == p->n_members || place == p->self || p->members[place].up) return;
-    p->members[place].up = true;
-    p->members[place].up_at = p->now;
+    if (member == p->n_members || member == p->self || p->members[member].is_connected) return;
+    p->members[member].is_connected = true;
+    p->members[member].connected_at = p->now;
     /* Report progress, so that the caller retries the reads of many hash slots (such as
      * KEYS) that were waiting for a majority to be connected. */
     p->progressed = true;
-    paxos_tell_again(p, place);
+    paxos_resend_to_member(p, member);
 }
 
-void paxos_peer_lost(struct paxos *p, struct server_id peer)
+void paxos_on_peer_disconnected(struct paxos *p, struct server_id peer)
 {
-    const uint32_t place = paxos_place(p, peer);
+    const uint32_t member = paxos_member_index(p, peer);
 
-    if (place == p->n_members || place == p->self) return;
-    p->members[place].up = false;
-    paxos_turns_peer_lost(p, place);
-    look_at_reads(p);
+    if (member == p->n_members || member == p->self) return;
+    p->members[member].is_connected = false;
+    paxos_stop_waiting_for_member(p, member);
+    check_pending_reads(p);
 }
 
 /* ---- the log ---- */
 
-static void fresh_add(struct paxos *p, const struct paxos_fresh *f)
+static void append_unsynced_entry(struct paxos *p, const struct paxos_unsynced_entry *f)
 {
-    if (p->n_fresh == p->fresh_cap) {
-        const uint32_t cap = p->fresh_cap == 0 ? 16 : 2 * p->fresh_cap;
-        struct paxos_fresh *ring = mem_alloc(p->mem, cap * sizeof *ring);
-        for (uint32_t i = 0; i < p->n_fresh; i++)
-            ring[i] = p->fresh[(p->fresh_at + i) % p->fresh_cap];
-        mem_free(p->mem, p->fresh, p->fresh_cap * sizeof *ring);
-        p->fresh = ring;
-        p->fresh_cap = cap;
-        p->fresh_at = 0;
+    if (p->n_unsynced == p->unsynced_cap) {
+        const uint32_t cap = p->unsynced_cap == 0 ? 16 : 2 * p->unsynced_cap;
+        struct paxos_unsynced_entry *ring = mem_alloc(p->mem, cap * sizeof *ring);
+        for (uint32_t i = 0; i < p->n_unsynced; i++)
+            ring[i] = p->unsynced[(p->unsynced_head + i) % p->unsynced_cap];
+        mem_free(p->mem, p->unsynced, p->unsynced_cap * sizeof *ring);
+        p->unsynced = ring;
+        p->unsynced_cap = cap;
+        p->unsynced_head = 0;
     }
-    p->fresh[(p->fresh_at + p->n_fresh++) % p->fresh_cap] = *f;
+    p->unsynced[(p->unsynced_head + p->n_unsynced++) % p->unsynced_cap] = *f;
 }
 
 /* Updates the acceptor state `k` for the log entry with header `s`. `deletes` is true if
  * the entry deletes a key. Accepting a write also counts as a promise for the write's
  * proposal number (round), because the acceptor may have missed the PREPARE. */
-static void change(const struct paxos *p, struct paxos_kept *k, const struct paxos_stamp *s,
-                   bool deletes)
+static void update_acceptor_state(const struct paxos *p, struct paxos_acceptor_state *k,
+                                  const struct paxos_stamp *s, bool deletes)
 {
-    const bool promises = s->kind == PAXOS_PROMISE || paxos_keeps(p, RULE_ACCEPT_PROMISES);
+    const bool promises = s->kind == PAXOS_PROMISE || paxos_rule_is_on(p, RULE_ACCEPT_PROMISES);
 
     if (promises && s->ballot.round > k->promised) k->promised = s->ballot.round;
     if (s->kind == PAXOS_PROMISE) return;
@@ -290,60 +292,60 @@ static void change(const struct paxos *p, struct paxos_kept *k, const struct pax
         k->deleted = s->ballot;
 }
 
-void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
-                  bool deletes)
+void paxos_on_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
+                     bool deletes)
 {
-    struct paxos_bucket *b = paxos_bucket(p, s->bucket);
+    struct paxos_slot *state = paxos_slot_ensure(p, s->slot);
 
-    paxos_hear_epoch(p, s->epoch);
+    paxos_observe_epoch(p, s->epoch);
     if (s->epoch > p->epoch_logged) p->epoch_logged = s->epoch;
     if (s->kind == PAXOS_PROMISE)
-        b->preempted = paxos_rivals_here(p, b);
+        state->preempted = paxos_known_rivals(p, state);
     else
-        b->preempted = 0;
-    change(p, &b->now, s, deletes);
-    b->index = p->last = index;
-    fresh_add(p, &(struct paxos_fresh){index, b, b->now});
+        state->preempted = 0;
+    update_acceptor_state(p, &state->latest, s, deletes);
+    state->index = p->last = index;
+    append_unsynced_entry(p, &(struct paxos_unsynced_entry){index, state, state->latest});
 }
 
-void paxos_durable(struct paxos *p, struct log_index upto)
+void paxos_on_durable(struct paxos *p, struct log_index upto)
 {
     if (upto.v <= p->durable.v) return;
     p->durable = upto;
-    while (p->n_fresh > 0 && p->fresh[p->fresh_at].index.v <= upto.v) {
-        const struct paxos_fresh *f = &p->fresh[p->fresh_at];
-        struct paxos_bucket *b = f->bucket;
-        b->disk = f->kept;
-        p->fresh_at = (p->fresh_at + 1) % p->fresh_cap;
-        p->n_fresh--;
-        paxos_own_durable(p, b);
+    while (p->n_unsynced > 0 && p->unsynced[p->unsynced_head].index.v <= upto.v) {
+        const struct paxos_unsynced_entry *f = &p->unsynced[p->unsynced_head];
+        struct paxos_slot *state = f->slot;
+        state->durable = f->acceptor;
+        p->unsynced_head = (p->unsynced_head + 1) % p->unsynced_cap;
+        p->n_unsynced--;
+        paxos_on_slot_durable(p, state);
     }
-    look_at_reads(p);
+    check_pending_reads(p);
 }
 
 /* ---- tickets ---- */
 
-struct paxos_ticket *paxos_ticket(struct paxos *p)
+struct paxos_ticket *paxos_ticket_new(struct paxos *p)
 {
     struct paxos_ticket *t = mem_alloc_zeroed(p->mem, sizeof *t);
 
     t->id = ++p->last_ticket;
-    t->outcome = PAXOS_WAITS;
+    t->outcome = PAXOS_PENDING;
     (void)hmap_put(&p->tickets, t->id, t);
-    p->info.waits++;
+    p->info.n_waiting++;
     return t;
 }
 
-static void read_out(struct paxos *p, struct paxos_ticket *t)
+static void unlink_read_ticket(struct paxos *p, struct paxos_ticket *t)
 {
-    if (t->earlier != NULL)
-        t->earlier->later = t->later;
+    if (t->prev_read != NULL)
+        t->prev_read->next_read = t->next_read;
     else
-        p->reads = t->later;
-    if (t->later != NULL)
-        t->later->earlier = t->earlier;
+        p->reads = t->next_read;
+    if (t->next_read != NULL)
+        t->next_read->prev_read = t->prev_read;
     else
-        p->last_read = t->earlier;
+        p->last_read = t->prev_read;
 }
 
 static void ticket_free(struct paxos *p, struct paxos_ticket *t)
@@ -352,25 +354,25 @@ static void ticket_free(struct paxos *p, struct paxos_ticket *t)
     mem_free(p->mem, t, sizeof *t);
 }
 
-void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome)
+void paxos_ticket_complete(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome)
 {
     const bool agreed = outcome == PAXOS_AGREED;
 
-    if (t->reads) read_out(p, t);
-    if (t->reads || t->surveys) {
+    if (t->is_read) unlink_read_ticket(p, t);
+    if (t->is_read || t->is_survey) {
         p->info.counts.reads += agreed;
-        p->info.counts.again += !agreed;
+        p->info.counts.read_retries += !agreed;
     } else {
         p->info.counts.writes += agreed;
-        p->info.counts.trips += agreed;
+        p->info.counts.round_trips += agreed;
     }
     t->outcome = outcome;
-    p->info.waits--;
+    p->info.n_waiting--;
     p->progressed = true;
-    if (t->dropped) ticket_free(p, t);
+    if (t->is_released) ticket_free(p, t);
 }
 
-enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket)
+enum paxos_outcome paxos_ticket_outcome(const struct paxos *p, uint64_t ticket)
 {
     const struct paxos_ticket *t = hmap_find(&p->tickets, ticket);
 
@@ -378,105 +380,106 @@ enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket)
     return t->outcome;
 }
 
-void paxos_share(struct paxos *p, uint64_t ticket)
+void paxos_ticket_share(struct paxos *p, uint64_t ticket)
 {
     struct paxos_ticket *t = hmap_find(&p->tickets, ticket);
 
-    check(t != NULL && !t->shared);
-    t->shared = true;
+    check(t != NULL && !t->is_shared);
+    t->is_shared = true;
 }
 
-void paxos_drop(struct paxos *p, uint64_t ticket)
+void paxos_ticket_release(struct paxos *p, uint64_t ticket)
 {
     struct paxos_ticket *t = hmap_find(&p->tickets, ticket);
 
     check(t != NULL);
-    t->dropped = !t->shared;
-    t->shared = false;
-    if (t->dropped && t->outcome != PAXOS_WAITS) ticket_free(p, t);
+    t->is_released = !t->is_shared;
+    t->is_shared = false;
+    if (t->is_released && t->outcome != PAXOS_PENDING) ticket_free(p, t);
 }
 
 /* ---- event loop iterations, and status ---- */
 
 void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network, struct instant now)
 {
-    const uint64_t rtt_ns = paxos_keeps(p, RULE_FOLLOWS_RTT) ? network->rtt_ns : 0;
+    const uint64_t rtt_ns = paxos_rule_is_on(p, RULE_FOLLOWS_RTT) ? network->rtt_ns : 0;
     const uint64_t window = rtt_window(WINDOW_MIN, WINDOW_PER_SECOND, rtt_ns);
 
     p->now = now;
     p->has_turns = network->has_turns;
     p->resend_ns = rtt_timeout_ns(p->config.resend_ns, RESEND_RTTS, rtt_ns);
-    p->pause_ns = rtt_timeout_ns(p->config.pause_ns, 1, rtt_ns / 2);
-    p->tenure_ns = rtt_timeout_ns(TENURE_PAUSES * p->config.pause_ns, 1, rtt_ns / 4);
+    p->backoff_ns = rtt_timeout_ns(p->config.backoff_ns, 1, rtt_ns / 2);
+    p->tenure_ns = rtt_timeout_ns(TENURE_BACKOFFS * p->config.backoff_ns, 1, rtt_ns / 4);
     p->window = window < PAXOS_WINDOW_MAX ? (uint32_t)window : PAXOS_WINDOW_MAX;
 }
 
-/* Moves out->wake forward to `due`. 0 stands for never. */
-static void wake_by(struct paxos_out *out, struct instant due)
+/* Moves out->wake_at forward to `at`. 0 stands for never. */
+static void schedule_wakeup(struct paxos_out *out, struct instant at)
 {
-    if (due.ns != 0 && (out->wake.ns == 0 || due.ns < out->wake.ns)) out->wake = due;
+    if (at.ns != 0 && (out->wake_at.ns == 0 || at.ns < out->wake_at.ns)) out->wake_at = at;
 }
 
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out)
 {
     *out = (struct paxos_out){0};
     p->now = now;
-    paxos_due(p);
+    paxos_run_timers(p);
     paxos_backlog_resume(p);
-    wake_by(out, paxos_doubts_on_iteration(p));
-    wake_by(out, paxos_surveys_on_iteration(p));
-    paxos_give(p, out);
+    schedule_wakeup(out, paxos_in_doubt_on_iteration(p));
+    schedule_wakeup(out, paxos_surveys_on_iteration(p));
+    paxos_collect_messages(p, out);
     out->progressed = p->progressed;
     p->progressed = false;
-    const struct heap_node *next = heap_min(&p->dues);
-    if (next != NULL) wake_by(out, (struct instant){next->key});
-    if (p->reads != NULL) wake_by(out, p->reads->until);
-    if (paxos_has_backlog(p)) out->wake = now;
+    const struct heap_node *next = heap_min(&p->timers);
+    if (next != NULL) schedule_wakeup(out, (struct instant){next->key});
+    if (p->reads != NULL) schedule_wakeup(out, p->reads->deadline);
+    if (paxos_has_backlog(p)) out->wake_at = now;
 }
 
-uint32_t paxos_window(const struct paxos *p)
+uint32_t paxos_acquire_window(const struct paxos *p)
 {
     return p->window;
 }
 
-bool paxos_knows(const struct paxos *p, uint32_t bucket)
+bool paxos_slot_has_state(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    return b != NULL && b->index.v != 0;
+    return state != NULL && state->index.v != 0;
 }
 
-bool paxos_has(const struct paxos *p, uint32_t bucket)
+bool paxos_owns_slot(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    return b != NULL && b->owner != NULL && b->owner->phase == PHASE_OWNS && b->doubt == NULL;
+    return state != NULL && state->proposer != NULL && state->proposer->phase == PROPOSER_OWNER &&
+           state->in_doubt == NULL;
 }
 
-bool paxos_is_empty(const struct paxos *p, uint32_t bucket)
+bool paxos_slot_is_empty(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    return b == NULL || b->now.accepted.round == 0;
+    return state == NULL || state->latest.accepted.round == 0;
 }
 
-struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket)
+struct ballot paxos_accepted_ballot(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    return b == NULL ? (struct ballot){0, 0} : b->now.accepted;
+    return state == NULL ? (struct ballot){0, 0} : state->latest.accepted;
 }
 
-struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket)
+struct ballot paxos_durable_ballot(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    return b == NULL ? (struct ballot){0, 0} : b->disk.accepted;
+    return state == NULL ? (struct ballot){0, 0} : state->durable.accepted;
 }
 
-uint32_t paxos_members_now(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX])
+uint32_t paxos_get_stable_members(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX])
 {
-    const bool change = p->sets[1] != 0 || p->epoch != p->epoch_known;
+    const bool change = p->member_sets[1] != 0 || p->epoch != p->epoch_known;
 
     for (uint32_t i = 0; i < p->n_members; i++)
         ids[i] = p->members[i].id;
@@ -488,12 +491,12 @@ uint64_t paxos_epoch(const struct paxos *p)
     return p->epoch;
 }
 
-struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket)
+struct ballot paxos_last_delete_ballot(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
-    if (b == NULL || !paxos_keeps(p, RULE_LAST_DELETION)) return (struct ballot){0, 0};
-    return b->now.deleted;
+    if (state == NULL || !paxos_rule_is_on(p, RULE_LAST_DELETION)) return (struct ballot){0, 0};
+    return state->latest.deleted;
 }
 
 struct paxos_info paxos_info(const struct paxos *p, struct instant now)
@@ -505,23 +508,24 @@ struct paxos_info paxos_info(const struct paxos *p, struct instant now)
     return info;
 }
 
-void paxos_verify(const struct paxos *p)
+void paxos_check_invariants(const struct paxos *p)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        const struct paxos_bucket *b = value;
-        const struct paxos_owner *o = b->owner;
+    while (hmap_next(&p->slots, &at, &key, &value)) {
+        const struct paxos_slot *state = value;
+        const struct paxos_proposer *proposer = state->proposer;
         /* The promise on disk can lag behind the latest logged promise, but is never
          * ahead of that promise (P3 in paxos_state.h). */
-        check(b->disk.promised <= b->now.promised);
-        if (o == NULL) continue;
+        check(state->durable.promised <= state->latest.promised);
+        if (proposer == NULL) continue;
         /* While this server owns the hash slot, its own proposal number is the highest
          * that it has promised, so no other proposer can have changed the slot here (P2
          * in paxos_state.h). */
-        check(o->phase != PHASE_OWNS || o->round == b->now.promised);
-        for (const struct paxos_ticket *t = o->writes; t != NULL && t->next != NULL; t = t->next)
+        check(proposer->phase != PROPOSER_OWNER || proposer->round == state->latest.promised);
+        for (const struct paxos_ticket *t = proposer->writes; t != NULL && t->next != NULL;
+             t = t->next)
             /* Pending writes are listed in increasing order of their ballot numbers (P4
              * in paxos_state.h). */
             check(t->number < t->next->number);

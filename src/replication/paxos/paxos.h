@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The core of MODE paxos: leaderless consensus, as a state machine without I/O.
  *
- * Each hash slot (called `bucket` in the code) is an independent replicated register, in
+ * Each hash slot (called `slot` in the code) is an independent replicated register, in
  * the style of CASPaxos (Rystsov, 2018). The register's value is the set of all keys in
  * the hash slot. Every member stores every hash slot and acts as both proposer and
  * acceptor.
@@ -21,11 +21,11 @@
  * that they have the same versions of the keys. The "version" of a key is the ballot of
  * the write that last changed the key.
  *
- *      paxos_owns()                ─┐                  ┌─► messages to other members
- *      paxos_next(), paxos_wrote()  │                  │
- *      paxos_read()                 ├──► struct paxos ─┼─► struct paxos_log callbacks
+ *      paxos_try_acquire()                ─┐                  ┌─► messages to other members
+ *      paxos_next_stamp(), paxos_propose_write()  │                  │
+ *      paxos_confirm_read()                 ├──► struct paxos ─┼─► struct paxos_log callbacks
  *      paxos_receive()              │                  │
- *      paxos_durable()             ─┘                  └─► the outcome of each ticket
+ *      paxos_on_durable()             ─┘                  └─► the outcome of each ticket
  *
  * A "ticket" is the id of a pending read or write. An "epoch" is the version number of
  * the member list.
@@ -47,11 +47,11 @@
 #include "base/block.h"
 #include "replication/paxos/ballot.h"
 
-enum { PAXOS_MEMBERS_MAX = 32, PAXOS_BUCKETS = 16384 };
+enum { PAXOS_MEMBERS_MAX = 32, PAXOS_SLOTS = 16384 };
 
 /* ---- log entries ---- */
 
-enum paxos_entry {
+enum paxos_entry_kind {
     PAXOS_PROMISE = 1, /* This acceptor promises to reject lower proposal numbers. */
     /* A write: the entry changes the hash slot from the state with ballot stamp.base to
      * the state with ballot stamp.ballot. */
@@ -66,9 +66,9 @@ enum paxos_entry {
  * encoding is: u8 kind, varint epoch, varint bucket, ballot; then `base` for PAXOS_WRITE,
  * or `deleted` for PAXOS_STATE. */
 struct paxos_stamp {
-    enum paxos_entry kind;
+    enum paxos_entry_kind kind;
     uint64_t epoch;
-    uint32_t bucket;
+    uint32_t slot;
     /* The ballot of the hash slot after this entry. For PAXOS_PROMISE, only ballot.round
      * is set, to the promised proposal number. */
     struct ballot ballot;
@@ -79,49 +79,49 @@ struct paxos_stamp {
     struct ballot deleted;
 };
 /* Appends the encoding of the log entry header `s` to `out`. */
-void paxos_stamp_put(struct buf *out, const struct paxos_stamp *s);
+void paxos_stamp_encode(struct buf *out, const struct paxos_stamp *s);
 /* Decodes a log entry header that fills all of `meta`. Returns false if the header is
  * malformed. */
-MUST_USE bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out);
+MUST_USE bool paxos_stamp_decode(struct bytes meta, struct paxos_stamp *out);
 
 /* ---- callbacks into the caller's log and data ---- */
 
 /* The result of a callback that logs an entry. */
-enum paxos_took {
-    PAXOS_TOOK = 1,
+enum paxos_log_result {
+    PAXOS_LOG_OK = 1,
     /* The received copy of a hash slot omits a value, because this server had reported
      * having that value. This server no longer has the value, so the copy must be sent
      * again. */
-    PAXOS_LACKS,
-    PAXOS_NOT_NOW, /* The log has no space. The sender will retry. */
-    PAXOS_SENSELESS,
+    PAXOS_LOG_VALUE_MISSING,
+    PAXOS_LOG_FULL, /* The log has no space. The sender will retry. */
+    PAXOS_LOG_MALFORMED,
 };
 
 struct paxos_log {
     /* Logs a promise. On success, this and the next two callbacks must call
-     * paxos_logged() before they return. */
-    enum paxos_took (*promise)(void *ctx, const struct paxos_stamp *s);
+     * paxos_on_logged() before they return. */
+    enum paxos_log_result (*log_promise)(void *ctx, const struct paxos_stamp *s);
     /* Logs and applies a write. `payload` is the log entry exactly as in the proposer's
      * log. `block` is the reference-counted buffer that contains the payload, or NULL. */
-    enum paxos_took (*write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
-                             struct block *block);
-    /* Logs and applies a whole hash slot, as encoded by put_state(). */
-    enum paxos_took (*state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
+    enum paxos_log_result (*log_write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
+                                       struct block *block);
+    /* Logs and applies a whole hash slot, as encoded by encode_state(). */
+    enum paxos_log_result (*log_state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
     /* Appends to `out` the keys of a hash slot, each with its version (the ballot of the
      * write that last changed the key). */
-    void (*known)(void *ctx, uint32_t bucket, struct buf *out);
+    void (*encode_versions)(void *ctx, uint32_t slot, struct buf *out);
     /* Appends the contents of a hash slot to `out`, for sending to another server.
      * `known` lists the keys and versions that the other server has, as produced there by
-     * the known() callback. Their values are omitted. Returns false if `known` is
+     * the encode_versions() callback. Their values are omitted. Returns false if `known` is
      * malformed. */
-    bool (*put_state)(void *ctx, uint32_t bucket, struct bytes known, struct buf *out);
-    /* Returns true if the keys listed in `looks` have the listed versions on this server.
-     * A key's version is the ballot of the write that last changed the key. `looks` comes
+    bool (*encode_state)(void *ctx, uint32_t slot, struct bytes known, struct buf *out);
+    /* Returns true if the keys listed in `key_versions` have the listed versions on this server.
+     * A key's version is the ballot of the write that last changed the key. `key_versions` comes
      * from another server, which has read those keys locally and needs a majority to
-     * confirm the result; see paxos_read(). */
-    bool (*agrees)(void *ctx, uint32_t bucket, struct bytes looks);
-    /* Returns true if state(), known() and put_state() have used up their budget for this
-     * event loop iteration. The core then postpones the messages that need them. */
+     * confirm the result; see paxos_confirm_read(). */
+    bool (*versions_match)(void *ctx, uint32_t slot, struct bytes key_versions);
+    /* Returns true if log_state(), encode_versions() and encode_state() have used up their budget
+     * for this event loop iteration. The core then postpones the messages that need them. */
     bool (*is_busy)(void *ctx);
 };
 
@@ -180,87 +180,88 @@ struct paxos_config {
      * minimums; see paxos_begin_iteration(). */
     uint64_t resend_ns;
     /* The initial backoff after losing a hash slot to an unreachable server. */
-    uint64_t pause_ns;
+    uint64_t backoff_ns;
     struct backpressure backpressure;
     const struct paxos_log *log;
     void *ctx;
     /* For tests: acquire a hash slot without first asking its owner to finish pending
      * writes. */
-    bool asks_nobody;
-    enum paxos_rule without; /* The rule to disable; PAXOS_RULE_NONE in production. */
+    bool always_preempts;
+    enum paxos_rule disabled_rule; /* The rule to disable; PAXOS_RULE_NONE in production. */
 };
 
 struct paxos;
 
-/* Creates the Paxos state machine of one replica. To recover from disk, call paxos_load()
- * for each hash slot in the checkpoint, and then paxos_logged() for each later log
+/* Creates the Paxos state machine of one replica. To recover from disk, call paxos_restore_slot()
+ * for each hash slot in the checkpoint, and then paxos_on_logged() for each later log
  * entry. */
 struct paxos *paxos_new(const struct paxos_config *config);
 /* Frees the core, including the handles (tickets) of all reads and writes. */
 void paxos_free(struct paxos *p);
-/* Restores the acceptor state of a hash slot from a record written by paxos_save().
+/* Restores the acceptor state of a hash slot from a record written by paxos_save_slot().
  * Returns false if the record is malformed. */
-MUST_USE bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved);
+MUST_USE bool paxos_restore_slot(struct paxos *p, uint32_t slot, struct bytes saved);
 /* Appends the acceptor state of a hash slot, as of its latest log entry, to `out`. The
  * encoding is: varint member list version, varint promised proposal number, accepted
  * ballot, ballot of the last write that deleted a key. */
-void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
+void paxos_save_slot(const struct paxos *p, uint32_t slot, struct buf *out);
 
 /* Sets the member list to `ids`. `epoch` is the list's version number. During a
  * membership change, `old` is the previous list, and every quorum needs a majority of
  * both lists. The call is ignored if the epoch is older than one already seen. A new list
  * makes this server give up all hash slots that it owns, and fails its pending
  * requests. */
-void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
-                   const struct server_id *old, uint32_t n_old);
-/* Makes paxos_owns() return false until paxos_members() is called with the list `epoch`.
+void paxos_set_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                       const struct server_id *old, uint32_t n_old);
+/* Makes paxos_try_acquire() return false until paxos_set_members() is called with the list `epoch`.
  * `has_old` is set if that list belongs to a membership change. Returns false and does nothing
  * if a pause would protect no write, because the list is already in use or is the first. */
-bool paxos_pause(struct paxos *p, uint64_t epoch, bool has_old);
+bool paxos_pause_writes(struct paxos *p, uint64_t epoch, bool has_old);
 /* Returns whether a write of this server has no outcome yet. */
 bool paxos_has_pending_writes(const struct paxos *p);
 /* Reports that a member is connected. The core resends what that member may have
  * missed. */
-void paxos_peer_up(struct paxos *p, struct server_id peer);
+void paxos_on_peer_connected(struct paxos *p, struct server_id peer);
 /* Reports that the connection to a member broke. */
-void paxos_peer_lost(struct paxos *p, struct server_id peer);
+void paxos_on_peer_disconnected(struct paxos *p, struct server_id peer);
 
 /* Reports that an entry with header `s` was appended to the log at `index`, or was
  * replayed at startup. `deletes` is true if the entry deletes a key. */
-void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
-                  bool deletes);
+void paxos_on_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
+                     bool deletes);
 /* Reports that the log is durable up to index `upto`. */
-void paxos_durable(struct paxos *p, struct log_index upto);
+void paxos_on_durable(struct paxos *p, struct log_index upto);
 
 /* ---- requests ---- */
 
 /* Returns true if this server owns the hash slot, meaning that it has completed Paxos
  * Phase 1 for the slot, and may write now. Otherwise starts to acquire the slot, and the
  * caller tries again after paxos_out.progressed is set. */
-MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
-/* Like paxos_owns(), but for background work. This server waits longer for another owner,
+MUST_USE bool paxos_try_acquire(struct paxos *p, uint32_t slot, struct instant now);
+/* Like paxos_try_acquire(), but for background work. This server waits longer for another owner,
  * whose pending writes a preemption could discard. */
-MUST_USE bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now);
+MUST_USE bool paxos_try_acquire_for_sweep(struct paxos *p, uint32_t slot, struct instant now);
 /* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. If
  * other servers want the slot too, this server may give the slot up again before that
  * request runs. Returns false and does nothing if this server is not in the latest member
  * list or does not have that list yet. */
-bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
-/* Reports that the request for which paxos_owns() was called will not write to the hash
+bool paxos_prefetch_slot(struct paxos *p, uint32_t slot, struct instant now);
+/* Reports that the request for which paxos_try_acquire() was called will not write to the hash
  * slot. This server then gives the slot up as soon as another server asks. */
-void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now);
+void paxos_yield_slot(struct paxos *p, uint32_t slot, struct instant now);
 /* Returns the log entry header, with the next ballot, for a write to a hash slot that
  * this server owns. */
-struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket);
+struct paxos_stamp paxos_next_stamp(const struct paxos *p, uint32_t slot);
 /* Sends a write to the other members (Phase 2). Returns a handle (ticket) for
- * paxos_outcome(). The caller must already have logged the write and called
- * paxos_logged(). */
-uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
-                     struct block *block);
+ * paxos_ticket_outcome(). The caller must already have logged the write and called
+ * paxos_on_logged(). */
+uint64_t paxos_propose_write(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
+                             struct block *block);
 /* Starts to confirm a local read with a majority, and returns a handle (ticket) for
- * paxos_outcome(). `looks` lists the keys that were read, with their versions. Each other
- * member passes the list to its agrees() callback. */
-uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks, struct instant now);
+ * paxos_ticket_outcome(). `key_versions` lists the keys that were read, with their versions. Each
+ * other member passes the list to its versions_match() callback. */
+uint64_t paxos_confirm_read(struct paxos *p, uint32_t slot, struct bytes key_versions,
+                            struct instant now);
 
 /* A read of all keys in the hash slots `first` to `last`, which was just evaluated
  * locally. */
@@ -270,27 +271,28 @@ struct paxos_range_read {
     /* True if some members run an older release without the SURVEY message, which
      * compares the members' ballots. This server then brings every hash slot in the range
      * up to date by acquiring the slot and making an empty write. */
-    bool without_messages;
+    bool has_old_members;
 };
 /* Returns true if the caller may now start to confirm a read of a range of hash slots
- * with paxos_survey(). That requires that a majority is connected, and that the limits on
- * concurrent range reads are not reached. Otherwise the caller tries again after
+ * with paxos_confirm_range_read(). That requires that a majority is connected, and that the limits
+ * on concurrent range reads are not reached. Otherwise the caller tries again after
  * paxos_out.progressed is set. */
-bool paxos_may_survey(const struct paxos *p);
+bool paxos_may_confirm_range_read(const struct paxos *p);
 /* Starts to confirm a read of a range of hash slots with a majority (survey.c). Returns a
- * handle (ticket) for paxos_outcome(). */
-uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read, struct instant now);
+ * handle (ticket) for paxos_ticket_outcome(). */
+uint64_t paxos_confirm_range_read(struct paxos *p, const struct paxos_range_read *read,
+                                  struct instant now);
 /* Starts a census, which finds the hash slots from `first` to `last` that a membership
- * change must copy. The conditions are those of paxos_survey(). This server must first
+ * change must copy. The conditions are those of paxos_confirm_range_read(). This server must first
  * make a write in the current epoch, so that the members log that epoch. If the outcome
  * of the returned ticket is PAXOS_AGREED, the bitmap `occupied` has a set bit for each
  * such slot. The bitmap must stay valid until the ticket is dropped. */
-uint64_t paxos_census(struct paxos *p, uint32_t first, uint32_t last,
-                      uint8_t occupied[PAXOS_BUCKETS / 8], struct instant now);
+uint64_t paxos_find_occupied_slots(struct paxos *p, uint32_t first, uint32_t last,
+                                   uint8_t occupied[PAXOS_SLOTS / 8], struct instant now);
 
 enum paxos_outcome {
     PAXOS_AGREED = 1,
-    PAXOS_WAITS,
+    PAXOS_PENDING,
     /* For a write: the outcome is unknown, and the write may still take effect. For a
      * read: no majority confirmed the result, so the read must be evaluated again. */
     PAXOS_LOST,
@@ -299,14 +301,14 @@ enum paxos_outcome {
     PAXOS_DISCARDED,
 };
 /* Returns the current outcome of the read or write with the handle `ticket`. The handle
- * must not have been released with paxos_drop(). */
-enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket);
-/* Adds a second reference to the request handle `ticket`. paxos_drop() must then be
+ * must not have been released with paxos_ticket_release(). */
+enum paxos_outcome paxos_ticket_outcome(const struct paxos *p, uint64_t ticket);
+/* Adds a second reference to the request handle `ticket`. paxos_ticket_release() must then be
  * called twice. */
-void paxos_share(struct paxos *p, uint64_t ticket);
+void paxos_ticket_share(struct paxos *p, uint64_t ticket);
 /* Releases a reference to the request handle `ticket`. A pending read or write continues
  * regardless. */
-void paxos_drop(struct paxos *p, uint64_t ticket);
+void paxos_ticket_release(struct paxos *p, uint64_t ticket);
 
 /* ---- other members ---- */
 
@@ -315,18 +317,18 @@ void paxos_drop(struct paxos *p, uint64_t ticket);
 MUST_USE bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
                             struct block *block, struct instant now);
 
-struct paxos_msg {
+struct paxos_batch {
     struct server_id to;
     struct bytes body;
     /* A large payload to send after `body` without copying. far.block is NULL if there is
      * none. */
-    struct external_section far;
+    struct external_section external;
 };
 struct paxos_out {
-    const struct paxos_msg *msgs;
+    const struct paxos_batch *msgs;
     uint32_t n_msgs;
     /* When to call paxos_end_iteration() again; 0 if no timer is needed. */
-    struct instant wake;
+    struct instant wake_at;
     /* True if a waiting request may be able to continue, for example because a read or
      * write has finished or a hash slot was acquired. */
     bool progressed;
@@ -337,7 +339,7 @@ struct paxos_network {
     bool has_turns;  /* All members support the messages RIVALS and QUEUED. */
 };
 /* Sets the current time, and adapts the timers to the round-trip time. Call this before
- * paxos_durable() in each event loop iteration. */
+ * paxos_on_durable() in each event loop iteration. */
 void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network,
                            struct instant now);
 /* Runs the expired timers and fills `out` with the messages of this event loop iteration.
@@ -348,34 +350,34 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
 enum { PAXOS_WINDOW_MAX = 2048 };
 /* Returns how many hash slots a pass over many slots should acquire concurrently. The
  * number grows with the round-trip time, up to PAXOS_WINDOW_MAX. */
-uint32_t paxos_window(const struct paxos *p);
+uint32_t paxos_acquire_window(const struct paxos *p);
 /* Returns true if received messages are waiting for a later event loop iteration. */
 bool paxos_has_backlog(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */
-bool paxos_knows(const struct paxos *p, uint32_t bucket);
+bool paxos_slot_has_state(const struct paxos *p, uint32_t slot);
 /* Returns true if this server currently owns the hash slot, meaning that it can write to
  * the slot without repeating Paxos Phase 1. */
-bool paxos_has(const struct paxos *p, uint32_t bucket);
+bool paxos_owns_slot(const struct paxos *p, uint32_t slot);
 /* Returns true if this server has never accepted a write to the hash slot. */
-bool paxos_is_empty(const struct paxos *p, uint32_t bucket);
+bool paxos_slot_is_empty(const struct paxos *p, uint32_t slot);
 /* Returns the ballot of the hash slot's current state, which may not be on disk yet. */
-struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket);
+struct ballot paxos_accepted_ballot(const struct paxos *p, uint32_t slot);
 /* Returns the ballot of the hash slot's last durable state. */
-struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket);
+struct ballot paxos_durable_ballot(const struct paxos *p, uint32_t slot);
 /* Returns the highest version number of the member list (epoch) that this server has
  * seen. */
 uint64_t paxos_epoch(const struct paxos *p);
 /* Copies the member ids to `ids` and returns their number. Returns 0 while a membership
  * change is in progress. */
-uint32_t paxos_members_now(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX]);
+uint32_t paxos_get_stable_members(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the ballot of the last write that deleted a key in the hash slot. This ballot
  * serves as the version of every absent key, so no tombstones are needed. */
-struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket);
+struct ballot paxos_last_delete_ballot(const struct paxos *p, uint32_t slot);
 
 /* Counters since the core was created. */
 struct paxos_counts {
     /* Number of times that this server acquired a hash slot by Paxos Phase 1. */
-    uint64_t taken;
+    uint64_t slots_acquired;
     /* Number of times that this server lost a hash slot to another proposer, either while
      * trying to acquire the slot or shortly after acquiring it. */
     uint64_t ballot_conflicts;
@@ -383,20 +385,20 @@ struct paxos_counts {
     uint64_t writes, reads;
     /* Number of network round trips used for confirmed writes and for acquiring hash
      * slots. */
-    uint64_t trips;
+    uint64_t round_trips;
     /* Number of local reads that no majority confirmed, so that the caller had to
      * evaluate them again. */
-    uint64_t again;
+    uint64_t read_retries;
 };
 struct paxos_info {
     struct paxos_counts counts;
     /* Number of times in the last minute that this server lost a hash slot to a competing
      * proposer (counts.ballot_conflicts). */
     uint64_t ballot_conflicts_recent;
-    uint64_t owned; /* Number of hash slots that this server owns. */
-    uint64_t waits; /* Number of requests that are waiting for a majority. */
+    uint64_t slots_owned; /* Number of hash slots that this server owns. */
+    uint64_t n_waiting;   /* Number of requests that are waiting for a majority. */
 };
 /* Returns the core's statistics. */
 struct paxos_info paxos_info(const struct paxos *p, struct instant now);
 /* Checks the invariants listed in paxos_state.h and aborts if one is violated. */
-void paxos_verify(const struct paxos *p);
+void paxos_check_invariants(const struct paxos *p);

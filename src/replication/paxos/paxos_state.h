@@ -13,7 +13,7 @@
  *      server, and its first write is sent only after this server's own promise is
  *      durable.
  *  P2  The owner of a hash slot has the state that it last sent to the acceptors.
- *  P3  paxos_bucket.disk is the hash slot's state after its last durable log entry.
+ *  P3  paxos_slot_ensure.durable is the hash slot's state after its last durable log entry.
  *  P4  An owner's pending writes are listed in the order of their ballot numbers.
  *  P5  A promise, acknowledgement or read confirmation is sent only when the state that
  *      it reports is durable.
@@ -28,32 +28,32 @@
 #include "replication/paxos/paxos.h"
 
 /* The message types. message.c describes their purpose and encoding. */
-enum paxos_kind {
-    SAY_PREPARE = 1,
-    SAY_PROMISE,
-    SAY_REFUSED,
-    SAY_FETCH,
-    SAY_FETCHED,
-    SAY_ACCEPT,
-    SAY_ACCEPTED,
-    SAY_BEHIND,
-    SAY_FILL,
-    SAY_READ,
-    SAY_SEEN,
-    SAY_ASK,
-    SAY_LEFT,
-    SAY_SURVEY,
-    SAY_BALLOTS,
-    SAY_QUEUED,
-    SAY_RIVALS,
-    SAY_END,
+enum paxos_msg_kind {
+    PAXOS_MSG_PREPARE = 1,
+    PAXOS_MSG_PROMISE,
+    PAXOS_MSG_REFUSED,
+    PAXOS_MSG_FETCH,
+    PAXOS_MSG_FETCHED,
+    PAXOS_MSG_ACCEPT,
+    PAXOS_MSG_ACCEPTED,
+    PAXOS_MSG_BEHIND,
+    PAXOS_MSG_FILL,
+    PAXOS_MSG_READ,
+    PAXOS_MSG_READ_REPLY,
+    PAXOS_MSG_TURN_REQUEST,
+    PAXOS_MSG_HOLDER,
+    PAXOS_MSG_SURVEY,
+    PAXOS_MSG_BALLOTS,
+    PAXOS_MSG_QUEUED,
+    PAXOS_MSG_RIVALS,
+    PAXOS_MSG_END,
 };
 
 /* The requested round of a REFUSED that precedes a negative SEEN. No server uses it. */
 enum { ROUND_OF_READ = 1 };
 
 /* The acceptor state of one hash slot, apart from its keys. */
-struct paxos_kept {
+struct paxos_acceptor_state {
     uint64_t promised; /* The highest proposal number (round) promised. */
     struct ballot accepted;
     struct ballot deleted; /* The ballot of the last write that deleted a key. */
@@ -62,33 +62,33 @@ struct paxos_kept {
     struct ballot previous;
 };
 
-enum paxos_phase {
-    PHASE_ASKS = 1, /* Waiting for this server's turn (turns.c). */
-    PHASE_TAKES,    /* Paxos Phase 1: waiting for a majority of promises. */
+enum proposer_phase {
+    PROPOSER_AWAITING_TURN = 1, /* Waiting for this server's turn (turns.c). */
+    PROPOSER_PREPARING,         /* Paxos Phase 1: waiting for a majority of promises. */
     /* Waiting for the highest accepted state to arrive from an acceptor. */
-    PHASE_FETCHES,
-    PHASE_OWNS,
-    PHASE_RESTS, /* Backing off after an unreachable server acquired the hash slot. */
+    PROPOSER_FETCHING,
+    PROPOSER_OWNER,
+    PROPOSER_BACKOFF, /* Backing off after an unreachable server acquired the hash slot. */
 };
 
 /* Why this server acquires a hash slot, in increasing order of urgency. */
 enum paxos_need {
     NEED_NONE = 0, /* No request is about to write to the slot. */
-    NEED_SOON,     /* A queued request will write to the slot; see paxos_prefetch(). */
-    NEED_NOW,      /* A request waits for the slot; see paxos_owns(). */
+    NEED_SOON,     /* A queued request will write to the slot; see paxos_prefetch_slot(). */
+    NEED_NOW,      /* A request waits for the slot; see paxos_try_acquire(). */
 };
 
 /* This server's proposer state for one hash slot. */
-struct paxos_owner {
+struct paxos_proposer {
     /* The timer for resending requests, releasing the hash slot and ending a backoff. */
-    struct heap_node due;
-    struct paxos_bucket *bucket;
-    enum paxos_phase phase;
+    struct heap_node timer;
+    struct paxos_slot *slot;
+    enum proposer_phase phase;
     /* When this server completed Paxos Phase 1 and so became the hash slot's owner. */
-    struct instant since;
-    struct instant prefetch_ends; /* paxos.prefetch_ends at the time `since`. */
-    struct instant sent_at;       /* When the last ASK was sent, or Phase 1 began. */
-    uint64_t round;               /* 0 until this server has logged its own promise. */
+    struct instant owned_since;
+    struct instant prefetch_until; /* paxos.prefetch_until at the time `owned_since`. */
+    struct instant sent_at;        /* When the last ASK was sent, or Phase 1 began. */
+    uint64_t round;                /* 0 until this server has logged its own promise. */
     /* Bit masks of the members that may have pending writes (turns.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
@@ -96,26 +96,26 @@ struct paxos_owner {
      * `round`. */
     uint32_t promised;
     /* The highest accepted ballot that the members have reported in their promises. */
-    struct ballot best;
+    struct ballot highest_ballot;
     /* The index in paxos.members of the member that reported the highest accepted ballot,
-     * `best`. */
-    uint32_t best_from;
+     * `highest_ballot`. */
+    uint32_t highest_member;
     /* Number of retries while acquiring the hash slot. Once this server owns the slot,
      * the number of resends of a write since the last acknowledgement. */
-    uint32_t tries;
-    uint32_t slow_fetches; /* Number of FETCH requests that have timed out. */
-    /* In PHASE_ASKS: how often the holder has changed, and how often this server has been
-     * referred to another server since the last change. */
-    uint32_t turns, redirects;
-    bool wrote;   /* This server has made a write in its current turn. */
-    bool repairs; /* A read has found that the replicas differ, so a write must follow. */
+    uint32_t n_retries;
+    uint32_t n_fetch_timeouts; /* Number of FETCH requests that have timed out. */
+    /* In PROPOSER_AWAITING_TURN: how often the holder has changed, and how often this server has
+     * been referred to another server since the last change. */
+    uint32_t n_holder_changes, n_redirects;
+    bool has_written;       /* This server has made a write in its current turn. */
+    bool needs_read_repair; /* A read has found that the replicas differ, so a write must follow. */
     enum paxos_need need;
     /* Only a sweep wants the slot, so this server waits longer before it preempts. */
     bool is_for_sweep;
     /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
      * this file). */
     struct paxos_ticket *writes, **writes_end;
-    struct paxos_told {
+    struct paxos_progress {
         /* Writes under our proposal number `round` are numbered from 1. This is the
          * number of the latest write that the member has acknowledged as durable. */
         uint64_t acked;
@@ -123,15 +123,15 @@ struct paxos_owner {
          * member. */
         uint64_t filled;
         struct instant refill_at; /* The same FILL is not sent again before this time. */
-    } at[]; /* This proposer's progress with each member, indexed like paxos.members. */
+    } progress[]; /* This proposer's progress with each member, indexed like paxos.members. */
 };
 
 /* The state of one hash slot. */
-struct paxos_bucket {
+struct paxos_slot {
     uint32_t number;
     /* The number of consecutive times that this server lost the hash slot to another
      * server. The backoff time doubles with each loss. */
-    uint32_t losses;
+    uint32_t n_losses;
     /* The server whose turn it is (turns.c). 0 stands for the proposer of the promised
      * round. */
     struct server_id holder;
@@ -142,57 +142,57 @@ struct paxos_bucket {
     struct instant active_until;
     /* The highest proposal number in another server's message. Our next Phase 1 uses a
      * higher number. */
-    uint64_t heard;
-    struct ballot refused;     /* The highest write that this acceptor has refused. */
-    struct paxos_doubt *doubt; /* This server's in-doubt writes (in_doubt.c), or NULL. */
+    uint64_t highest_seen_round;
+    struct ballot refused;           /* The highest write that this acceptor has refused. */
+    struct paxos_in_doubt *in_doubt; /* This server's in-doubt writes (in_doubt.c), or NULL. */
     /* The acceptor state after the hash slot's latest log entry, which may not be on disk
      * yet. */
-    struct paxos_kept now;
+    struct paxos_acceptor_state latest;
     /* The acceptor state after the hash slot's latest durable log entry (P3 at the top of
      * this file). */
-    struct paxos_kept disk;
+    struct paxos_acceptor_state durable;
     struct log_index index; /* The log index of the hash slot's latest entry. */
     /* The proposer state, or NULL unless this server is acquiring the hash slot, owns the
      * slot, or is backing off. */
-    struct paxos_owner *owner;
+    struct paxos_proposer *proposer;
 };
 
 /* A read or write that waits for a majority. */
 struct paxos_ticket {
     uint64_t id;
     enum paxos_outcome outcome;
-    /* True if the caller holds two references to this request; see paxos_share(). */
-    bool shared;
+    /* True if the caller holds two references to this request; see paxos_ticket_share(). */
+    bool is_shared;
     /* True if the caller has released all references. The core then frees this struct as
      * soon as the request has an outcome. */
-    bool dropped;
+    bool is_released;
     /* Used for a write: its ballot.number, and the next pending write to the same hash
      * slot. */
     uint64_t number;
     struct paxos_ticket *next;
-    /* Used for a read of named keys (`reads`) or of a range of hash slots (`surveys`). */
-    bool reads, surveys;
+    /* Used for a read of named keys (`is_read`) or of a range of hash slots (`is_survey`). */
+    bool is_read, is_survey;
     /* Bit masks of the members that confirmed this server's local read (`agree`), and of
      * those that declined to confirm it (`differ`). */
     uint32_t agree, differ;
-    struct log_index saw;
-    struct instant until;
-    struct paxos_ticket *earlier, *later;
+    struct log_index read_index;
+    struct instant deadline;
+    struct paxos_ticket *prev_read, *next_read;
 };
 
 /* A log entry that is not durable yet, with the resulting acceptor state. */
-struct paxos_fresh {
+struct paxos_unsynced_entry {
     struct log_index index;
-    struct paxos_bucket *bucket;
-    struct paxos_kept kept;
+    struct paxos_slot *slot;
+    struct paxos_acceptor_state acceptor;
 };
 
 /* A decoded or outgoing message. message.c lists the fields that each kind uses. */
-struct paxos_heard {
-    enum paxos_kind kind;
+struct paxos_message {
+    enum paxos_msg_kind kind;
     uint32_t from; /* The sender's position in paxos.members. */
     uint64_t epoch;
-    uint32_t bucket;
+    uint32_t slot;
     /* A proposal number (round). Other message kinds reuse the field: READ, SEEN, SURVEY
      * and BALLOTS for the request (ticket) id, and LEFT for a server id. */
     uint64_t round;
@@ -204,31 +204,31 @@ struct paxos_heard {
     uint8_t agrees;
     struct bytes body;
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
-    bool postponed;      /* The message has already waited in the backlog. */
+    bool was_postponed;  /* The message has already waited in the backlog. */
 };
 
 /* An acceptor's reply that is held back until the log is durable up to index `after`, so
  * that the state which the reply reports is on disk (P5 at the top of this file). */
-struct paxos_held {
+struct paxos_pending_reply {
     struct log_index after;
     struct server_id to;
-    struct paxos_heard says; /* The reply to send. Its `body` field is always empty. */
+    struct paxos_message reply; /* The reply to send. Its `body` field is always empty. */
 };
 
 struct paxos_member {
     struct server_id id;
-    bool up;
+    bool is_connected;
     /* True if the member did not reply to an ASK or a PREPARE and has sent nothing since.
      * This server then acquires the member's hash slots without waiting. */
-    bool silent;
-    struct instant up_at;       /* When the connection to the member came up. */
-    struct instant received_at; /* When the member's last message arrived. */
+    bool is_unresponsive;
+    struct instant connected_at; /* When the connection to the member came up. */
+    struct instant received_at;  /* When the member's last message arrived. */
     /* The encoded messages that are queued for this member in the current event loop
      * iteration. */
-    struct buf text;
-    /* Number of bytes at the start of `text` that already belong to an outgoing message
+    struct buf msg_buf;
+    /* Number of bytes at the start of `msg_buf` that already belong to an outgoing message
      * in paxos.msgs. */
-    size_t posted;
+    size_t batched_bytes;
 };
 
 enum { PAXOS_SURVEYS_MAX = 64 };
@@ -247,46 +247,46 @@ struct paxos {
     struct instant now;
     struct prng prng;
     /* The times of paxos_config, adapted to the round-trip time. */
-    uint64_t resend_ns, pause_ns;
+    uint64_t resend_ns, backoff_ns;
     /* How long an owner may start writes although other servers wait for the slot. */
     uint64_t tenure_ns;
     /* Until this time, the server keeps wanted hash slots for queued requests (turns.c). */
-    struct instant prefetch_ends;
-    uint32_t window; /* See paxos_window(). */
+    struct instant prefetch_until;
+    uint32_t window; /* See paxos_acquire_window(). */
     bool has_turns;  /* See struct paxos_network. */
 
     uint64_t epoch;        /* The highest member list version seen in a message or log entry. */
     uint64_t epoch_logged; /* The highest member list version in this server's log. */
     uint64_t epoch_known;  /* The version of the member list in `members`. */
-    bool is_paused;        /* See paxos_pause(). */
+    bool is_paused;        /* See paxos_pause_writes(). */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;
     /* Bit masks over `members`. A quorum needs a majority of sets[0], the current member
      * list. During a membership change, a quorum also needs a majority of sets[1], the
      * old list; otherwise sets[1] is 0. */
-    uint32_t sets[2];
+    uint32_t member_sets[2];
 
-    struct hmap buckets;
-    struct heap dues;
+    struct hmap slots;
+    struct heap timers;
     struct log_index last, durable;
     /* A ring buffer of the log entries that are not durable yet, oldest first. */
-    struct paxos_fresh *fresh;
-    uint32_t fresh_at, n_fresh, fresh_cap;
-    struct paxos_held *held;
-    uint32_t n_held, held_cap;
+    struct paxos_unsynced_entry *unsynced;
+    uint32_t unsynced_head, n_unsynced, unsynced_cap;
+    struct paxos_pending_reply *pending_replies;
+    uint32_t n_pending_replies, pending_replies_cap;
 
     /* Received messages that wait for a later event loop iteration (backlog.c). */
     struct paxos_backlog {
         struct paxos_postponed *first, *last;
         size_t bytes;
-    } states, requests;
+    } state_backlog, request_backlog;
 
     struct hmap tickets;
     uint64_t last_ticket;
     struct paxos_ticket *reads, *last_read; /* The list of pending reads, oldest first. */
 
-    struct paxos_doubt *doubts;
+    struct paxos_in_doubt *in_doubt;
     struct paxos_survey *surveys;
     /* n_surveys is the number of range reads being confirmed, and n_surveyed is the total
      * number of hash slots in their ranges. */
@@ -297,11 +297,11 @@ struct paxos {
     struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX];
     uint32_t n_catch_ups;
 
-    struct paxos_msg *msgs;
+    struct paxos_batch *msgs;
     uint32_t n_msgs, msgs_cap;
     struct buf scratch;
     /* True if `msgs` has been handed to the caller and must be cleared before reuse. */
-    bool gave;
+    bool msgs_returned;
     bool progressed;
     /* The statistics that paxos_info() returns. That function computes
      * info.ballot_conflicts_recent from `ballot_conflicts`, so the stored field is
@@ -311,9 +311,9 @@ struct paxos {
 };
 
 /* Returns true unless a test has disabled `rule`. */
-static inline bool paxos_keeps(const struct paxos *p, enum paxos_rule rule)
+static inline bool paxos_rule_is_on(const struct paxos *p, enum paxos_rule rule)
 {
-    return LIKELY(p->config.without != rule);
+    return LIKELY(p->config.disabled_rule != rule);
 }
 
 /* Returns the set that contains only the member at this position. */
@@ -326,58 +326,59 @@ static inline uint32_t member_bit(uint32_t member)
  * The next owner may still adopt that write, and the writer's connection may already have
  * made later writes to other hash slots. A read that missed the refused write could
  * therefore see the writes of that connection out of order. */
-static inline bool paxos_may_confirm(const struct paxos *p, const struct paxos_bucket *b)
+static inline bool paxos_may_confirm_read(const struct paxos *p, const struct paxos_slot *state)
 {
-    return ballot_compare(b->now.accepted, b->refused) >= 0 || !paxos_keeps(p, RULE_REFUSED_WRITE);
+    return ballot_compare(state->latest.accepted, state->refused) >= 0 ||
+           !paxos_rule_is_on(p, RULE_REFUSED_WRITE);
 }
 
-/* Sets the timer of `o` to expire after `ns`. */
-static inline void paxos_due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
+/* Sets the timer of `proposer` to expire after `ns`. */
+static inline void paxos_set_timer(struct paxos *p, struct paxos_proposer *proposer, uint64_t ns)
 {
-    heap_set(&p->dues, &o->due, p->now.ns + ns);
+    heap_set(&p->timers, &proposer->timer, p->now.ns + ns);
 }
 
 /* ---- paxos.c ---- */
 /* Returns the set of the connected members, including this server. */
-uint32_t paxos_members_up(const struct paxos *p);
+uint32_t paxos_connected_members(const struct paxos *p);
 /* Returns the state of hash slot `number`, and creates the state if necessary. */
-struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
+struct paxos_slot *paxos_slot_ensure(struct paxos *p, uint32_t number);
 /* Returns true if the set `members` is a quorum: a majority of the member list, and
  * during a membership change also of the old list. */
-bool paxos_majority(const struct paxos *p, uint32_t members);
+bool paxos_is_quorum(const struct paxos *p, uint32_t members);
 /* Returns the position of server `id` in p->members, or n_members for a non-member. */
-uint32_t paxos_place(const struct paxos *p, struct server_id id);
+uint32_t paxos_member_index(const struct paxos *p, struct server_id id);
 /* Records that a member list with version `epoch` exists. If that version is newer than
  * p->epoch, this server gives up all hash slots that it owns and fails its pending
  * requests. */
-void paxos_hear_epoch(struct paxos *p, uint64_t epoch);
-/* Creates the handle (ticket) of a new read or write, with the outcome PAXOS_WAITS. */
-struct paxos_ticket *paxos_ticket(struct paxos *p);
+void paxos_observe_epoch(struct paxos *p, uint64_t epoch);
+/* Creates the handle (ticket) of a new read or write, with the outcome PAXOS_PENDING. */
+struct paxos_ticket *paxos_ticket_new(struct paxos *p);
 /* Sets the final outcome of the read or write `t`. Also frees `t` if its holder has
- * already called paxos_drop(). */
-void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
+ * already called paxos_ticket_release(). */
+void paxos_ticket_complete(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
 
 /* ---- message.c ---- */
 /* Queues a message to the member at position `to`, unless that member is disconnected. */
-void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m);
+void paxos_send(struct paxos *p, uint32_t to, const struct paxos_message *m);
 /* Queues an ACCEPT that carries the log entry `payload`. */
-void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket, struct bytes payload,
+void paxos_send_accept(struct paxos *p, uint32_t to, uint32_t slot, struct bytes payload,
                        struct block *block);
 /* Queues an acceptor's reply, to be sent once the log is durable up to h->after. The
  * state that the reply reports is then on disk (P5 at the top of this file). */
-void paxos_hold(struct paxos *p, const struct paxos_held *h);
+void paxos_reply_when_durable(struct paxos *p, const struct paxos_pending_reply *h);
 /* Queues the replies that were waiting for log entries which are now durable, and puts
  * all queued messages in `out`. */
-void paxos_give(struct paxos *p, struct paxos_out *out);
+void paxos_collect_messages(struct paxos *p, struct paxos_out *out);
 /* Discards the queued messages, which the caller has sent or no longer needs. */
-void paxos_given(struct paxos *p);
+void paxos_clear_messages(struct paxos *p);
 /* Handles a message from a member. Returns false if the message is malformed. */
-bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m);
+bool paxos_dispatch(struct paxos *p, const struct paxos_message *m);
 
 /* ---- backlog.c ---- */
 /* Called before a message is handled that needs work on a whole hash slot. Returns true
  * if the message was copied to the backlog instead, and will be dispatched again. */
-bool paxos_postpones(struct paxos *p, const struct paxos_heard *m);
+bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m);
 /* Handles messages from the backlog until this iteration's budget is spent. */
 void paxos_backlog_resume(struct paxos *p);
 /* Discards the messages in the backlog. */
@@ -386,109 +387,113 @@ void paxos_backlog_free(struct paxos *p);
 /* ---- acceptor.c ---- */
 /* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or ASK request. Returns false if the
  * request is malformed. */
-bool paxos_answer(struct paxos *p, const struct paxos_heard *m);
+bool paxos_handle_request(struct paxos *p, const struct paxos_message *m);
 
 /* ---- proposer.c ---- */
 /* Handles a reply to one of this server's requests. Always returns true. */
-bool paxos_hear(struct paxos *p, const struct paxos_heard *m);
+bool paxos_handle_reply(struct paxos *p, const struct paxos_message *m);
 /* Starts to acquire the hash slot, unless this server owns it or is acquiring it. Returns
  * false if this server is not a member or lacks the latest member list. */
-bool paxos_acquire(struct paxos *p, struct paxos_bucket *b, enum paxos_need need);
+bool paxos_acquire_slot(struct paxos *p, struct paxos_slot *state, enum paxos_need need);
 /* Starts Phase 1 with a proposal number (round) above every one that this server knows
  * for the hash slot. If this server cannot log its own promise, the resend timer tries
  * again. */
-void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b);
+void paxos_start_phase1(struct paxos *p, struct paxos_slot *state);
 /* Counts the loss of a hash slot as a ballot conflict, unless this server has owned the
  * slot for a long time. Returns true if the loss was counted. */
-bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o);
+bool paxos_count_conflict(struct paxos *p, const struct paxos_proposer *proposer);
 /* Stops proposing for the hash slot, if another server's proposal number
  * `round` is higher than this server's. */
-void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
-/* Called when a log entry of the hash slot `b` has become durable. If this server is the
+void paxos_on_competing_round(struct paxos *p, struct paxos_slot *state, uint64_t round);
+/* Called when a log entry of the hash slot `state` has become durable. If this server is the
  * slot's proposer, counts its own promise or acceptance towards the majority. */
-void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
+void paxos_on_slot_durable(struct paxos *p, struct paxos_slot *state);
 /* Runs the expired proposer timers and fails the reads that have timed out. */
-void paxos_due(struct paxos *p);
+void paxos_run_timers(struct paxos *p);
 /* Decides the outcome of a pending read, if enough replies have arrived, and returns the
  * outcome. May free `t`. */
-enum paxos_outcome paxos_look(struct paxos *p, struct paxos_ticket *t);
+enum paxos_outcome paxos_try_complete_read(struct paxos *p, struct paxos_ticket *t);
 /* Drops the proposer state of a hash slot. Its pending writes end as PAXOS_LOST. */
-void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
+void paxos_proposer_free(struct paxos *p, struct paxos_slot *state);
 /* Called when `member` has reconnected and may have missed messages. Makes the proposer
  * timer of each hash slot expire immediately, so that pending requests are resent. Hash
  * slots that are backing off are skipped. */
-void paxos_tell_again(struct paxos *p, uint32_t member);
+void paxos_resend_to_member(struct paxos *p, uint32_t member);
 /* Makes a write that changes no key, in a hash slot that this server owns. Once a
  * majority accepts the write, that majority has this server's state of the slot. Returns
  * the write's handle (ticket), or 0 if the log is full. */
-uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
+uint64_t paxos_write_noop(struct paxos *p, uint32_t slot);
 
 /* ---- turns.c ---- */
 /* Returns true if no other server has used the hash slot recently or waits for it. */
-bool paxos_is_idle(const struct paxos *p, const struct paxos_bucket *b);
+bool paxos_slot_is_idle(const struct paxos *p, const struct paxos_slot *state);
 /* Returns true if the hash slot's holder is another server, and is reachable. */
-bool paxos_may_ask(const struct paxos *p, const struct paxos_bucket *b);
+bool paxos_holder_is_reachable(const struct paxos *p, const struct paxos_slot *state);
 /* Sends ASK to the holder, or to `everyone`, and waits for this server's turn. Starts
- * Phase 1 instead unless paxos_may_ask(). */
-void paxos_ask(struct paxos *p, struct paxos_bucket *b, bool everyone);
-/* Handles the timer in PHASE_ASKS: asks again, or preempts the holder. */
-void paxos_ask_due(struct paxos *p, struct paxos_owner *o);
+ * Phase 1 instead unless paxos_holder_is_reachable(). */
+void paxos_request_turn(struct paxos *p, struct paxos_slot *state, bool everyone);
+/* Handles the timer in PROPOSER_AWAITING_TURN: asks again, or preempts the holder. */
+void paxos_on_turn_timeout(struct paxos *p, struct paxos_proposer *proposer);
 /* Makes the proposer of `round` the holder and returns true, unless this server already
  * knows that round or a higher one. */
-bool paxos_raise_round(struct paxos_bucket *b, uint64_t round);
+bool paxos_raise_round(struct paxos_slot *state, uint64_t round);
 /* Records that another server proposes in `round`. Call this before logging the round. */
-void paxos_note_round(struct paxos *p, struct paxos_bucket *b, uint64_t round);
+void paxos_observe_round(struct paxos *p, struct paxos_slot *state, uint64_t round);
 /* Records that this server's turn as the owner begins now. */
-void paxos_begin_turn(struct paxos *p, struct paxos_owner *o);
+void paxos_begin_turn(struct paxos *p, struct paxos_proposer *proposer);
 /* Returns true if the owner must start no more writes, because other servers wait. */
-bool paxos_turn_is_over(const struct paxos *p, const struct paxos_owner *o);
-/* Sets the timer for paxos_release(), if other servers wait and no write is pending. */
-void paxos_schedule_release(struct paxos *p, struct paxos_owner *o);
+bool paxos_turn_is_over(const struct paxos *p, const struct paxos_proposer *proposer);
+/* Sets the timer for paxos_try_release_slot(), if other servers wait and no write is pending. */
+void paxos_schedule_release(struct paxos *p, struct paxos_proposer *proposer);
 /* Passes the hash slot to the next waiting member, if it is time for that. Returns true
- * if so; `o` has then been freed. */
-bool paxos_release(struct paxos *p, struct paxos_owner *o);
+ * if so; `proposer` has then been freed. */
+bool paxos_try_release_slot(struct paxos *p, struct paxos_proposer *proposer);
 /* These functions handle the messages ASK and LEFT. */
-void paxos_on_ask(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
-void paxos_on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
+void paxos_on_turn_request(struct paxos *p, const struct paxos_message *m,
+                           struct paxos_slot *state);
+void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
+                             struct paxos_slot *state);
 /* Stops waiting for a disconnected member, and removes its requests for turns. */
-void paxos_turns_peer_lost(struct paxos *p, uint32_t member);
+void paxos_stop_waiting_for_member(struct paxos *p, uint32_t member);
 /* Returns the members that may have pending writes, as far as this acceptor knows. */
-uint32_t paxos_rivals_here(const struct paxos *p, const struct paxos_bucket *b);
+uint32_t paxos_known_rivals(const struct paxos *p, const struct paxos_slot *state);
 /* Replies RIVALS to the PREPARE `m`, unless the PROMISE will say the same. Call this
  * before logging the promise. */
-void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b);
+void paxos_send_rivals(struct paxos *p, const struct paxos_message *m,
+                       const struct paxos_slot *state);
 /* Records the rivals that a PROMISE or RIVALS names, and that its sender has stopped. */
-void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o, const struct paxos_heard *m);
+void paxos_record_rivals(const struct paxos *p, struct paxos_proposer *proposer,
+                         const struct paxos_message *m);
 /* Returns true if Phase 1 must still wait for a rival. */
-bool paxos_awaits_rivals(struct paxos *p, const struct paxos_owner *o);
+bool paxos_awaits_rivals(struct paxos *p, const struct paxos_proposer *proposer);
 
 /* ---- in_doubt.c ---- */
 /* Takes over the pending writes of an owner that is losing the hash slot. */
-void paxos_doubt_begin(struct paxos *p, struct paxos_bucket *b);
+void paxos_in_doubt_begin(struct paxos *p, struct paxos_slot *state);
 /* Counts a member's acknowledgement of `ballot` for the slot's in-doubt writes. */
-void paxos_doubt_acked(struct paxos *p, const struct paxos_bucket *b, uint32_t member,
-                       struct ballot ballot);
+void paxos_in_doubt_on_ack(struct paxos *p, const struct paxos_slot *state, uint32_t member,
+                           struct ballot ballot);
 /* Records that the first write of `round` builds on the state `base`. */
-void paxos_doubt_note_base(struct paxos *p, const struct paxos_bucket *b, uint64_t round,
-                           struct ballot base);
+void paxos_in_doubt_record_base(struct paxos *p, const struct paxos_slot *state, uint64_t round,
+                                struct ballot base);
 /* Stops counting acknowledgements, because the member list changes. */
-void paxos_doubts_forget_acks(struct paxos *p);
+void paxos_in_doubt_ignore_acks(struct paxos *p);
 /* Advances the search for all outcomes. Returns when to call again, or 0. */
-struct instant paxos_doubts_on_iteration(struct paxos *p);
+struct instant paxos_in_doubt_on_iteration(struct paxos *p);
 /* Ends all in-doubt writes as PAXOS_LOST. */
-void paxos_doubts_free(struct paxos *p);
+void paxos_in_doubt_free_all(struct paxos *p);
 
 /* ---- survey.c ---- */
 /* Handles a SURVEY request, which asks for this server's ballots in a range of hash
  * slots. Returns false if the request is malformed. */
-bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);
+bool paxos_on_survey(struct paxos *p, const struct paxos_message *m);
 /* Handles a BALLOTS reply, which lists a member's ballots in a range of hash slots.
  * Returns false if the reply is malformed. */
-bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
+bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m);
 /* Replies to a SURVEY request from the member at position `to`, with the ballots that are
  * now on disk for the requested range of hash slots. Call this once the entries that were
  * logged before the request arrived are durable. */
-void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);
+void paxos_send_ballots(struct paxos *p, uint32_t to, struct paxos_message reply);
 /* Advances the confirmation of all pending range reads (surveys). Returns when the next
  * of their timers expires, or 0 if there is none. */
 struct instant paxos_surveys_on_iteration(struct paxos *p);

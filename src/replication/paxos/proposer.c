@@ -13,82 +13,83 @@
 #include "replication/paxos/paxos_state.h"
 
 enum {
-    DOUBLED_MAX = 6,
+    BACKOFF_DOUBLINGS_MAX = 6,
     /* Losing a hash slot to another proposer counts as a ballot conflict, and lengthens
      * the backoff, unless this server had owned the slot for longer than this multiple of
-     * the initial backoff time (pause_ns). */
-    STABLE_PAUSES = 64,
+     * the initial backoff time (backoff_ns). */
+    STABLE_OWNER_BACKOFFS = 64,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
     NS_PER_BYTE = 50,
     /* How often the timeout of a FETCH doubles. A large state can take minutes on a slow
      * link. */
-    FETCH_DOUBLED_MAX = 12,
+    FETCH_DOUBLINGS_MAX = 12,
 };
 
-static struct paxos_owner *owner_of(struct heap_node *due)
+static struct paxos_proposer *proposer_of_timer(struct heap_node *timer)
 {
-    /* The cast is valid because `due` is the first field of struct paxos_owner. */
-    return (struct paxos_owner *)(void *)due;
+    /* The cast is valid because `timer` is the first field of struct paxos_proposer. */
+    return (struct paxos_proposer *)(void *)timer;
 }
 
-static void say_to_others(struct paxos *p, const struct paxos_heard *m)
+static void broadcast(struct paxos *p, const struct paxos_message *m)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self) paxos_say(p, i, m);
+        if (i != p->self) paxos_send(p, i, m);
 }
 
 /* Returns true if this server is a member and has the latest member list that it has
  * heard of. */
-static bool may_act(const struct paxos *p)
+static bool may_propose(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch;
 }
 
 /* ---- acquiring a hash slot ---- */
 
-static size_t owner_size(const struct paxos *p)
+static size_t proposer_size(const struct paxos *p)
 {
-    return sizeof(struct paxos_owner) + p->n_members * sizeof(struct paxos_told);
+    return sizeof(struct paxos_proposer) + p->n_members * sizeof(struct paxos_progress);
 }
 
-static struct paxos_owner *owner_new(struct paxos *p, struct paxos_bucket *b)
+static struct paxos_proposer *proposer_new(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = mem_alloc_zeroed(p->mem, owner_size(p));
+    struct paxos_proposer *proposer = mem_alloc_zeroed(p->mem, proposer_size(p));
 
-    o->bucket = b;
-    o->writes_end = &o->writes;
-    b->owner = o;
-    return o;
+    proposer->slot = state;
+    proposer->writes_end = &proposer->writes;
+    state->proposer = proposer;
+    return proposer;
 }
 
 /* Ends the pending writes as PAXOS_LOST. Their outcome is unknown: the next owner adopts
  * a write if its Phase 1 happens to reach an acceptor that has the write. */
-static void give_up_writes(struct paxos *p, struct paxos_owner *o)
+static void abandon_pending_writes(struct paxos *p, struct paxos_proposer *proposer)
 {
-    while (o->writes != NULL) {
-        struct paxos_ticket *t = o->writes;
-        o->writes = t->next;
-        paxos_settle(p, t, PAXOS_LOST);
+    while (proposer->writes != NULL) {
+        struct paxos_ticket *t = proposer->writes;
+        proposer->writes = t->next;
+        paxos_ticket_complete(p, t, PAXOS_LOST);
     }
-    o->writes_end = &o->writes;
+    proposer->writes_end = &proposer->writes;
 }
 
-void paxos_owner_free(struct paxos *p, struct paxos_bucket *b)
+void paxos_proposer_free(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
+    struct paxos_proposer *proposer = state->proposer;
 
-    if (o == NULL) return;
-    give_up_writes(p, o);
-    p->info.owned -= o->phase == PHASE_OWNS;
-    heap_remove(&p->dues, &o->due);
-    mem_free(p->mem, o, owner_size(p));
-    b->owner = NULL;
+    if (proposer == NULL) return;
+    abandon_pending_writes(p, proposer);
+    p->info.slots_owned -= proposer->phase == PROPOSER_OWNER;
+    heap_remove(&p->timers, &proposer->timer);
+    mem_free(p->mem, proposer, proposer_size(p));
+    state->proposer = NULL;
 }
 
-bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o)
+bool paxos_count_conflict(struct paxos *p, const struct paxos_proposer *proposer)
 {
-    if (o->phase == PHASE_OWNS && p->now.ns > o->since.ns + STABLE_PAUSES * p->pause_ns)
+    if (proposer->phase == PROPOSER_OWNER &&
+        p->now.ns > proposer->owned_since.ns + STABLE_OWNER_BACKOFFS * p->backoff_ns)
         return false;
     p->info.counts.ballot_conflicts++;
     minute_counter_add(&p->ballot_conflicts, (int64_t)(p->now.ns / NS_PER_MS));
@@ -98,203 +99,214 @@ bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o)
 /* Stops proposing, because another server has a higher round. If that server is
  * reachable, this server waits for its turn. Otherwise it backs off for a random time
  * that doubles with each loss, so that the two do not keep preempting each other. */
-static void give_way(struct paxos *p, struct paxos_bucket *b)
+static void on_preempted(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
-    const bool owned = o->phase == PHASE_OWNS, may_ask = paxos_may_ask(p, b);
+    struct paxos_proposer *proposer = state->proposer;
+    const bool owned = proposer->phase == PROPOSER_OWNER,
+               is_reachable = paxos_holder_is_reachable(p, state);
 
-    if (!paxos_count_conflict(p, o) || may_ask) b->losses = 0;
-    paxos_doubt_begin(p, b);
-    give_up_writes(p, o);
-    o->tries = o->redirects = 0;
-    if (may_ask && owned) {
-        paxos_owner_free(p, b);
+    if (!paxos_count_conflict(p, proposer) || is_reachable) state->n_losses = 0;
+    paxos_in_doubt_begin(p, state);
+    abandon_pending_writes(p, proposer);
+    proposer->n_retries = proposer->n_redirects = 0;
+    if (is_reachable && owned) {
+        paxos_proposer_free(p, state);
         p->progressed = true;
-    } else if (may_ask) {
-        paxos_ask(p, b, true);
+    } else if (is_reachable) {
+        paxos_request_turn(p, state, true);
     } else {
-        if (b->losses < DOUBLED_MAX) b->losses++;
-        p->info.owned -= owned;
-        o->phase = PHASE_RESTS;
+        if (state->n_losses < BACKOFF_DOUBLINGS_MAX) state->n_losses++;
+        p->info.slots_owned -= owned;
+        proposer->phase = PROPOSER_BACKOFF;
         /* The backoff is limited, because requests wait for it. */
-        const uint64_t most_ns = p->pause_ns << b->losses;
-        paxos_due_in(p, o,
-                     prng_range(&p->prng, p->pause_ns,
-                                most_ns < 2 * p->resend_ns ? most_ns : 2 * p->resend_ns));
+        const uint64_t max_ns = p->backoff_ns << state->n_losses;
+        paxos_set_timer(p, proposer,
+                        prng_range(&p->prng, p->backoff_ns,
+                                   max_ns < 2 * p->resend_ns ? max_ns : 2 * p->resend_ns));
     }
 }
 
-void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round)
+void paxos_on_competing_round(struct paxos *p, struct paxos_slot *state, uint64_t round)
 {
-    const struct paxos_owner *o = b->owner;
+    const struct paxos_proposer *proposer = state->proposer;
 
-    paxos_note_round(p, b, round);
-    if (o == NULL || o->phase == PHASE_ASKS || o->phase == PHASE_RESTS) return;
-    if (round > o->round) give_way(p, b);
+    paxos_observe_round(p, state, round);
+    if (proposer == NULL || proposer->phase == PROPOSER_AWAITING_TURN ||
+        proposer->phase == PROPOSER_BACKOFF)
+        return;
+    if (round > proposer->round) on_preempted(p, state);
 }
 
-static void prepare(struct paxos *p, const struct paxos_owner *o)
+static void send_prepare(struct paxos *p, const struct paxos_proposer *proposer)
 {
-    const struct paxos_heard m = {
-        .kind = SAY_PREPARE, .bucket = o->bucket->number, .round = o->round};
+    const struct paxos_message m = {
+        .kind = PAXOS_MSG_PREPARE, .slot = proposer->slot->number, .round = proposer->round};
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && !(o->promised & member_bit(i))) paxos_say(p, i, &m);
+        if (i != p->self && !(proposer->promised & member_bit(i))) paxos_send(p, i, &m);
 }
 
-void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b)
+void paxos_start_phase1(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
-    const uint64_t promised = paxos_keeps(p, RULE_ROUND_ONCE) ? b->now.promised
-                                                              : b->now.accepted.round;
-    const uint64_t above = b->heard > promised ? b->heard : promised;
+    struct paxos_proposer *proposer = state->proposer;
+    const uint64_t promised = paxos_rule_is_on(p, RULE_ROUND_ONCE) ? state->latest.promised
+                                                                   : state->latest.accepted.round;
+    const uint64_t above = state->highest_seen_round > promised ? state->highest_seen_round
+                                                                : promised;
     const struct paxos_stamp s = {.kind = PAXOS_PROMISE,
                                   .epoch = p->epoch,
-                                  .bucket = b->number,
+                                  .slot = state->number,
                                   .ballot = {.round = round_after(above, p->config.self)}};
 
-    if (o->phase == PHASE_ASKS) o->tries = 0;
-    o->phase = PHASE_TAKES;
-    o->round = 0;
-    o->promised = o->stopped = 0;
-    o->rivals = paxos_rivals_here(p, b);
-    o->sent_at = p->now;
-    b->holder = p->config.self;
-    paxos_due_in(p, o, p->resend_ns);
-    if (s.ballot.round == 0 || p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK) return;
-    o->round = s.ballot.round;
-    o->best = b->now.accepted;
-    o->best_from = p->self;
-    p->info.counts.trips++;
-    prepare(p, o);
+    if (proposer->phase == PROPOSER_AWAITING_TURN) proposer->n_retries = 0;
+    proposer->phase = PROPOSER_PREPARING;
+    proposer->round = 0;
+    proposer->promised = proposer->stopped = 0;
+    proposer->rivals = paxos_known_rivals(p, state);
+    proposer->sent_at = p->now;
+    state->holder = p->config.self;
+    paxos_set_timer(p, proposer, p->resend_ns);
+    if (s.ballot.round == 0 || p->config.log->log_promise(p->config.ctx, &s) != PAXOS_LOG_OK)
+        return;
+    proposer->round = s.ballot.round;
+    proposer->highest_ballot = state->latest.accepted;
+    proposer->highest_member = p->self;
+    p->info.counts.round_trips++;
+    send_prepare(p, proposer);
 }
 
-bool paxos_acquire(struct paxos *p, struct paxos_bucket *b, enum paxos_need need)
+bool paxos_acquire_slot(struct paxos *p, struct paxos_slot *state, enum paxos_need need)
 {
-    if (!may_act(p)) return false;
-    if (b->owner == NULL) {
-        (void)owner_new(p, b);
-        if (p->has_turns && paxos_is_idle(p, b))
-            paxos_start_phase1(p, b);
+    if (!may_propose(p)) return false;
+    if (state->proposer == NULL) {
+        (void)proposer_new(p, state);
+        if (p->has_turns && paxos_slot_is_idle(p, state))
+            paxos_start_phase1(p, state);
         else
-            paxos_ask(p, b, true);
+            paxos_request_turn(p, state, true);
     }
-    if (need > b->owner->need) b->owner->need = need;
-    b->owner->is_for_sweep = false;
+    if (need > state->proposer->need) state->proposer->need = need;
+    state->proposer->is_for_sweep = false;
     return true;
 }
 
-bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
+bool paxos_prefetch_slot(struct paxos *p, uint32_t slot, struct instant now)
 {
     p->now = now;
-    return paxos_acquire(p, paxos_bucket(p, bucket), NEED_SOON);
+    return paxos_acquire_slot(p, paxos_slot_ensure(p, slot), NEED_SOON);
 }
 
-bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
+bool paxos_try_acquire(struct paxos *p, uint32_t slot, struct instant now)
 {
-    struct paxos_bucket *b = paxos_bucket(p, bucket);
+    struct paxos_slot *state = paxos_slot_ensure(p, slot);
 
     p->now = now;
-    return !p->is_paused && paxos_acquire(p, b, NEED_NOW) && b->owner->phase == PHASE_OWNS &&
-           b->doubt == NULL && !paxos_turn_is_over(p, b->owner);
+    return !p->is_paused && paxos_acquire_slot(p, state, NEED_NOW) &&
+           state->proposer->phase == PROPOSER_OWNER && state->in_doubt == NULL &&
+           !paxos_turn_is_over(p, state->proposer);
 }
 
-bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now)
+bool paxos_try_acquire_for_sweep(struct paxos *p, uint32_t slot, struct instant now)
 {
-    const struct paxos_bucket *b = paxos_bucket(p, bucket);
-    const bool is_for_sweep = b->owner == NULL || b->owner->is_for_sweep;
-    const bool owns = paxos_owns(p, bucket, now);
+    const struct paxos_slot *state = paxos_slot_ensure(p, slot);
+    const bool is_for_sweep = state->proposer == NULL || state->proposer->is_for_sweep;
+    const bool owns = paxos_try_acquire(p, slot, now);
 
-    if (b->owner != NULL && paxos_keeps(p, RULE_SWEEP_WAITS)) b->owner->is_for_sweep = is_for_sweep;
+    if (state->proposer != NULL && paxos_rule_is_on(p, RULE_SWEEP_WAITS))
+        state->proposer->is_for_sweep = is_for_sweep;
     return owns;
 }
 
-void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)
+void paxos_yield_slot(struct paxos *p, uint32_t slot, struct instant now)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
 
     p->now = now;
-    if (b == NULL || b->owner == NULL) return;
-    b->owner->need = NEED_NONE;
-    paxos_schedule_release(p, b->owner);
+    if (state == NULL || state->proposer == NULL) return;
+    state->proposer->need = NEED_NONE;
+    paxos_schedule_release(p, state->proposer);
 }
 
-static void owns(struct paxos *p, struct paxos_owner *o)
+static void become_owner(struct paxos *p, struct paxos_proposer *proposer)
 {
-    o->phase = PHASE_OWNS;
-    paxos_begin_turn(p, o);
-    o->tries = 0;
-    memset(o->at, 0, p->n_members * sizeof *o->at);
-    heap_remove(&p->dues, &o->due);
-    p->info.owned++;
-    p->info.counts.taken++;
+    proposer->phase = PROPOSER_OWNER;
+    paxos_begin_turn(p, proposer);
+    proposer->n_retries = 0;
+    memset(proposer->progress, 0, p->n_members * sizeof *proposer->progress);
+    heap_remove(&p->timers, &proposer->timer);
+    p->info.slots_owned++;
+    p->info.counts.slots_acquired++;
     p->progressed = true;
-    paxos_doubt_note_base(p, o->bucket, o->round, o->best);
-    if (o->repairs) paxos_due_in(p, o, 0);
-    paxos_schedule_release(p, o);
+    paxos_in_doubt_record_base(p, proposer->slot, proposer->round, proposer->highest_ballot);
+    if (proposer->needs_read_repair) paxos_set_timer(p, proposer, 0);
+    paxos_schedule_release(p, proposer);
 }
 
-static void fetch(struct paxos *p, struct paxos_owner *o)
+static void fetch_highest_state(struct paxos *p, struct paxos_proposer *proposer)
 {
     p->scratch.len = 0;
-    p->config.log->known(p->config.ctx, o->bucket->number, &p->scratch);
-    const struct paxos_heard m = {.kind = SAY_FETCH,
-                                  .bucket = o->bucket->number,
-                                  .round = o->round,
-                                  .ballot = o->best,
-                                  .body = buf_bytes(&p->scratch)};
-    o->phase = PHASE_FETCHES;
-    p->info.counts.trips++;
-    paxos_say(p, o->best_from, &m);
-    paxos_due_in(p, o, p->resend_ns << o->slow_fetches);
+    p->config.log->encode_versions(p->config.ctx, proposer->slot->number, &p->scratch);
+    const struct paxos_message m = {.kind = PAXOS_MSG_FETCH,
+                                    .slot = proposer->slot->number,
+                                    .round = proposer->round,
+                                    .ballot = proposer->highest_ballot,
+                                    .body = buf_bytes(&p->scratch)};
+    proposer->phase = PROPOSER_FETCHING;
+    p->info.counts.round_trips++;
+    paxos_send(p, proposer->highest_member, &m);
+    paxos_set_timer(p, proposer, p->resend_ns << proposer->n_fetch_timeouts);
 }
 
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
  * own durable promise; otherwise the server could use the same proposal number again
  * after a crash (P1 in paxos_state.h). As Paxos requires, the proposer continues from the
  * state with the highest accepted ballot, and fetches that state if necessary. */
-static void look_at_promises(struct paxos *p, struct paxos_owner *o)
+static void try_complete_phase1(struct paxos *p, struct paxos_proposer *proposer)
 {
-    if (!(o->promised & member_bit(p->self)) || !paxos_majority(p, o->promised) ||
-        paxos_awaits_rivals(p, o))
+    if (!(proposer->promised & member_bit(p->self)) || !paxos_is_quorum(p, proposer->promised) ||
+        paxos_awaits_rivals(p, proposer))
         return;
-    if (ballot_is(o->best, o->bucket->now.accepted) || !paxos_keeps(p, RULE_HIGHEST))
-        owns(p, o);
+    if (ballot_equal(proposer->highest_ballot, proposer->slot->latest.accepted) ||
+        !paxos_rule_is_on(p, RULE_HIGHEST))
+        become_owner(p, proposer);
     else
-        fetch(p, o);
+        fetch_highest_state(p, proposer);
 }
 
 /* Handles PROMISE and RIVALS. The ballot in RIVALS may not be durable. Continuing from it
  * is still safe, because its proposer continued from every chosen write of a lower
  * round. */
-static void on_promise(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
+static void on_promise(struct paxos *p, const struct paxos_message *m,
+                       struct paxos_proposer *proposer)
 {
-    if (o->phase != PHASE_TAKES || o->round == 0 || m->round != o->round) return;
-    if (m->kind == SAY_PROMISE) o->promised |= member_bit(m->from);
-    paxos_note_rivals(p, o, m);
+    if (proposer->phase != PROPOSER_PREPARING || proposer->round == 0 ||
+        m->round != proposer->round)
+        return;
+    if (m->kind == PAXOS_MSG_PROMISE) proposer->promised |= member_bit(m->from);
+    paxos_record_rivals(p, proposer, m);
     /* An acceptor with a corrupt key promises, but does not reply to FETCH. After a timeout,
      * the proposer therefore chooses another acceptor that has the same ballot. */
-    const int order = ballot_compare(m->ballot, o->best);
-    if (order > 0 || (order == 0 && o->slow_fetches % 2 == 1)) {
-        o->best = m->ballot;
-        o->best_from = m->from;
+    const int order = ballot_compare(m->ballot, proposer->highest_ballot);
+    if (order > 0 || (order == 0 && proposer->n_fetch_timeouts % 2 == 1)) {
+        proposer->highest_ballot = m->ballot;
+        proposer->highest_member = m->from;
     }
-    look_at_promises(p, o);
+    try_complete_phase1(p, proposer);
 }
 
 /* ---- writing ---- */
 
-struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
+struct paxos_stamp paxos_next_stamp(const struct paxos *p, uint32_t slot)
 {
-    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
-    const struct ballot base = b->now.accepted;
-    const uint64_t round = b->owner->round;
-    const bool grows = paxos_keeps(p, RULE_NUMBER_GROWS);
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
+    const struct ballot base = state->latest.accepted;
+    const uint64_t round = state->proposer->round;
+    const bool grows = paxos_rule_is_on(p, RULE_NUMBER_GROWS);
 
     return (struct paxos_stamp){
         .kind = PAXOS_WRITE,
         .epoch = p->epoch,
-        .bucket = bucket,
+        .slot = slot,
         .ballot = {round, base.round == round ? base.number + grows : 1},
         .base = base,
     };
@@ -302,11 +314,11 @@ struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
 
 /* Returns a log entry that has only the header `s` and changes no key. The result is
  * valid until p->scratch changes. */
-static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
+static struct bytes noop_payload(struct paxos *p, const struct paxos_stamp *s)
 {
     struct buf meta = buf_new(p->mem);
 
-    paxos_stamp_put(&meta, s);
+    paxos_stamp_encode(&meta, s);
     p->scratch.len = 0;
     entry_encode_meta(&p->scratch, buf_bytes(&meta));
     buf_free(&meta);
@@ -316,13 +328,13 @@ static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
 /* Sends an ACCEPT that changes no key and only moves the hash slot from the ballot `base`
  * to `ballot`. An acceptor that has either ballot replies ACCEPTED. Any other acceptor
  * replies BEHIND and then receives the hash slot's whole state. */
-static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket, struct ballot ballot,
-                       struct ballot base)
+static void send_noop_accept(struct paxos *p, uint32_t to, uint32_t slot, struct ballot ballot,
+                             struct ballot base)
 {
     const struct paxos_stamp s = {
-        .kind = PAXOS_WRITE, .epoch = p->epoch, .bucket = bucket, .ballot = ballot, .base = base};
+        .kind = PAXOS_WRITE, .epoch = p->epoch, .slot = slot, .ballot = ballot, .base = base};
 
-    paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
+    paxos_send_accept(p, to, slot, noop_payload(p, &s), NULL);
 }
 
 /* Handles FETCHED, which carries the hash slot's state with the highest ballot found in
@@ -330,162 +342,171 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket, struct bal
  * proposal number (round). The state must not be logged under its original ballot.
  * Another acceptor may hold a write with a higher ballot that was never chosen, and a
  * later Phase 1 would then prefer that write. */
-static void on_fetched(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
+static void on_fetched(struct paxos *p, const struct paxos_message *m,
+                       struct paxos_proposer *proposer)
 {
-    const struct ballot first = {o->round, 1};
-    const struct paxos_stamp s = {.kind = PAXOS_STATE,
-                                  .epoch = p->epoch,
-                                  .bucket = m->bucket,
-                                  .ballot = paxos_keeps(p, RULE_NEW_BALLOT) ? first : o->best,
-                                  .deleted = m->deleted};
+    const struct ballot first = {proposer->round, 1};
+    const struct paxos_stamp s = {
+        .kind = PAXOS_STATE,
+        .epoch = p->epoch,
+        .slot = m->slot,
+        .ballot = paxos_rule_is_on(p, RULE_NEW_BALLOT) ? first : proposer->highest_ballot,
+        .deleted = m->deleted};
 
-    if (o->phase != PHASE_FETCHES || m->round != o->round || !ballot_is(m->ballot, o->best) ||
-        paxos_postpones(p, m))
+    if (proposer->phase != PROPOSER_FETCHING || m->round != proposer->round ||
+        !ballot_equal(m->ballot, proposer->highest_ballot) || paxos_try_postpone(p, m))
         return;
-    switch (p->config.log->state(p->config.ctx, &s, m->body)) {
-    case PAXOS_TOOK: break;
-    case PAXOS_LACKS: fetch(p, o); return;
-    case PAXOS_NOT_NOW:
+    switch (p->config.log->log_state(p->config.ctx, &s, m->body)) {
+    case PAXOS_LOG_OK: break;
+    case PAXOS_LOG_VALUE_MISSING: fetch_highest_state(p, proposer); return;
+    case PAXOS_LOG_FULL:
     /* The fetched state of the hash slot could not be logged, because the log is full or
      * the state is malformed. Phase 1 restarts when the resend timer expires. */
-    case PAXOS_SENSELESS: return;
+    case PAXOS_LOG_MALFORMED: return;
     }
-    owns(p, o);
-    for (uint32_t i = 0; i < p->n_members && paxos_keeps(p, RULE_NEW_BALLOT); i++)
-        if (i != p->self) say_ballot(p, i, m->bucket, first, o->best);
+    become_owner(p, proposer);
+    for (uint32_t i = 0; i < p->n_members && paxos_rule_is_on(p, RULE_NEW_BALLOT); i++)
+        if (i != p->self) send_noop_accept(p, i, m->slot, first, proposer->highest_ballot);
 }
 
-uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
-                     struct block *block)
+uint64_t paxos_propose_write(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
+                             struct block *block)
 {
-    struct paxos_bucket *b = paxos_bucket(p, s->bucket);
-    struct paxos_owner *o = b->owner;
-    struct paxos_ticket *t = paxos_ticket(p);
+    struct paxos_slot *state = paxos_slot_ensure(p, s->slot);
+    struct paxos_proposer *proposer = state->proposer;
+    struct paxos_ticket *t = paxos_ticket_new(p);
 
     t->number = s->ballot.number;
-    *o->writes_end = t;
-    o->writes_end = &t->next;
+    *proposer->writes_end = t;
+    proposer->writes_end = &t->next;
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self) paxos_say_payload(p, i, s->bucket, payload, block);
-    if (o->due.position == 0 || block != NULL || !o->wrote)
-        paxos_due_in(p, o, p->resend_ns + payload.len * NS_PER_BYTE);
-    o->wrote = true;
+        if (i != p->self) paxos_send_accept(p, i, s->slot, payload, block);
+    if (proposer->timer.position == 0 || block != NULL || !proposer->has_written)
+        paxos_set_timer(p, proposer, p->resend_ns + payload.len * NS_PER_BYTE);
+    proposer->has_written = true;
     return t->id;
 }
 
-uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket)
+uint64_t paxos_write_noop(struct paxos *p, uint32_t slot)
 {
-    const struct paxos_stamp s = paxos_next(p, bucket);
-    const struct bytes payload = empty_payload(p, &s);
+    const struct paxos_stamp s = paxos_next_stamp(p, slot);
+    const struct bytes payload = noop_payload(p, &s);
 
-    if (p->config.log->write(p->config.ctx, &s, payload, NULL) != PAXOS_TOOK) return 0;
-    return paxos_wrote(p, &s, payload, NULL);
+    if (p->config.log->log_write(p->config.ctx, &s, payload, NULL) != PAXOS_LOG_OK) return 0;
+    return paxos_propose_write(p, &s, payload, NULL);
 }
 
 /* Completes, in order, the pending writes that a majority has accepted. */
-static void settle_writes(struct paxos *p, struct paxos_owner *o)
+static void complete_chosen_writes(struct paxos *p, struct paxos_proposer *proposer)
 {
-    while (o->writes != NULL) {
-        struct paxos_ticket *t = o->writes;
+    while (proposer->writes != NULL) {
+        struct paxos_ticket *t = proposer->writes;
         uint32_t have = 0;
         for (uint32_t i = 0; i < p->n_members; i++)
-            if (o->at[i].acked >= t->number) have |= member_bit(i);
-        if (!paxos_majority(p, have)) return;
-        o->writes = t->next;
-        if (o->writes == NULL) o->writes_end = &o->writes;
-        paxos_settle(p, t, PAXOS_AGREED);
+            if (proposer->progress[i].acked >= t->number) have |= member_bit(i);
+        if (!paxos_is_quorum(p, have)) return;
+        proposer->writes = t->next;
+        if (proposer->writes == NULL) proposer->writes_end = &proposer->writes;
+        paxos_ticket_complete(p, t, PAXOS_AGREED);
     }
 }
 
 /* Returns true if `member` is connected and has not acknowledged this owner's latest
  * write. */
-static bool lacks(const struct paxos *p, const struct paxos_owner *o, uint32_t member)
+static bool is_member_behind(const struct paxos *p, const struct paxos_proposer *proposer,
+                             uint32_t member)
 {
-    const struct ballot ballot = o->bucket->now.accepted;
+    const struct ballot ballot = proposer->slot->latest.accepted;
 
-    return member != p->self && p->members[member].up && ballot.round == o->round &&
-           o->at[member].acked < ballot.number;
+    return member != p->self && p->members[member].is_connected &&
+           ballot.round == proposer->round && proposer->progress[member].acked < ballot.number;
 }
 
-static bool any_lacks(const struct paxos *p, const struct paxos_owner *o)
+static bool is_any_member_behind(const struct paxos *p, const struct paxos_proposer *proposer)
 {
     uint32_t i = 0;
 
-    while (i < p->n_members && !lacks(p, o, i))
+    while (i < p->n_members && !is_member_behind(p, proposer, i))
         i++;
     return i < p->n_members;
 }
 
-static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member, uint64_t number)
+static void record_ack(struct paxos *p, struct paxos_proposer *proposer, uint32_t member,
+                       uint64_t number)
 {
-    if (number <= o->at[member].acked) return;
-    o->at[member].acked = number;
-    o->tries = 0;
-    if (o->phase == PHASE_OWNS && !any_lacks(p, o)) heap_remove(&p->dues, &o->due);
-    settle_writes(p, o);
-    paxos_schedule_release(p, o);
+    if (number <= proposer->progress[member].acked) return;
+    proposer->progress[member].acked = number;
+    proposer->n_retries = 0;
+    if (proposer->phase == PROPOSER_OWNER && !is_any_member_behind(p, proposer))
+        heap_remove(&p->timers, &proposer->timer);
+    complete_chosen_writes(p, proposer);
+    paxos_schedule_release(p, proposer);
 }
 
-static void on_accepted(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static void on_accepted(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
-    paxos_doubt_acked(p, b, m->from, m->ballot);
-    if (b->owner != NULL && m->ballot.round == b->owner->round)
-        acked(p, b->owner, m->from, m->ballot.number);
+    paxos_in_doubt_on_ack(p, state, m->from, m->ballot);
+    if (state->proposer != NULL && m->ballot.round == state->proposer->round)
+        record_ack(p, state->proposer, m->from, m->ballot.number);
 }
 
-void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
+void paxos_on_slot_durable(struct paxos *p, struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
+    struct paxos_proposer *proposer = state->proposer;
 
-    paxos_doubt_acked(p, b, p->self, b->disk.accepted);
-    if (o == NULL) return;
-    if (o->phase == PHASE_TAKES && o->round != 0 && b->disk.promised == o->round) {
-        o->promised |= member_bit(p->self);
-        look_at_promises(p, o);
+    paxos_in_doubt_on_ack(p, state, p->self, state->durable.accepted);
+    if (proposer == NULL) return;
+    if (proposer->phase == PROPOSER_PREPARING && proposer->round != 0 &&
+        state->durable.promised == proposer->round) {
+        proposer->promised |= member_bit(p->self);
+        try_complete_phase1(p, proposer);
     }
-    if (b->disk.accepted.round == o->round) acked(p, o, p->self, b->disk.accepted.number);
+    if (state->durable.accepted.round == proposer->round)
+        record_ack(p, proposer, p->self, state->durable.accepted.number);
 }
 
 /* Handles BEHIND, with which an acceptor reports that it missed an earlier write. Sends
  * the acceptor the hash slot's whole current state in a FILL message. */
-static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
+static void on_behind(struct paxos *p, const struct paxos_message *m,
+                      struct paxos_proposer *proposer)
 {
-    const struct paxos_bucket *b = o->bucket;
-    struct paxos_told *told = &o->at[m->from];
-    struct paxos_heard fill = {.kind = SAY_FILL,
-                               .bucket = m->bucket,
-                               .ballot = b->now.accepted,
-                               .deleted = b->now.deleted};
+    const struct paxos_slot *state = proposer->slot;
+    struct paxos_progress *progress = &proposer->progress[m->from];
+    struct paxos_message fill = {.kind = PAXOS_MSG_FILL,
+                                 .slot = m->slot,
+                                 .ballot = state->latest.accepted,
+                                 .deleted = state->latest.deleted};
 
-    if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
+    if (proposer->phase != PROPOSER_OWNER || m->ballot.round != proposer->round) return;
     /* Ignore the report if the acceptor has already been sent a full copy of the hash
      * slot that is newer than the write which the acceptor could not apply. */
-    if (m->ballot.number < told->filled) return;
+    if (m->ballot.number < progress->filled) return;
     /* A report about the state that was last sent may have crossed that FILL. */
-    if (m->ballot.number == told->filled && p->now.ns < told->refill_at.ns) return;
-    if (paxos_postpones(p, m)) return;
+    if (m->ballot.number == progress->filled && p->now.ns < progress->refill_at.ns) return;
+    if (paxos_try_postpone(p, m)) return;
     p->scratch.len = 0;
-    if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
+    if (!p->config.log->encode_state(p->config.ctx, m->slot, m->body, &p->scratch)) return;
     fill.body = buf_bytes(&p->scratch);
-    told->filled = fill.ballot.number;
-    told->refill_at.ns = p->now.ns + (p->resend_ns << o->tries);
-    paxos_say(p, m->from, &fill);
+    progress->filled = fill.ballot.number;
+    progress->refill_at.ns = p->now.ns + (p->resend_ns << proposer->n_retries);
+    paxos_send(p, m->from, &fill);
 }
 
-static void on_refused(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static void on_refused(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
     if (m->round == ROUND_OF_READ) {
         /* The round may be old, so the slot still counts as idle. */
-        if (b->owner == NULL) (void)paxos_raise_round(b, m->promised);
+        if (state->proposer == NULL) (void)paxos_raise_round(state, m->promised);
         return;
     }
-    paxos_note_round(p, b, m->promised);
+    paxos_observe_round(p, state, m->promised);
     /* If the reply has a newer member list version, this call gives up the hash slot and
-     * frees b->owner, so the next line checks b->owner for NULL. */
-    paxos_hear_epoch(p, m->epoch);
-    const struct paxos_owner *o = b->owner;
-    if (o != NULL && o->round == m->round && o->phase != PHASE_RESTS && o->phase != PHASE_ASKS)
-        give_way(p, b);
+     * frees b->proposer, so the next line checks b->proposer for NULL. */
+    paxos_observe_epoch(p, m->epoch);
+    const struct paxos_proposer *proposer = state->proposer;
+    if (proposer != NULL && proposer->round == m->round && proposer->phase != PROPOSER_BACKOFF &&
+        proposer->phase != PROPOSER_AWAITING_TURN)
+        on_preempted(p, state);
 }
 
 /* ---- reading ---- */
@@ -493,108 +514,109 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m, struct paxo
 /* Returns true if a majority can still confirm the read. Disconnected members are not
  * expected to reply, unless the connected members are no majority; in that case the read
  * waits for reconnections until the timeout. */
-static bool may_agree(const struct paxos *p, const struct paxos_ticket *t)
+static bool can_read_reach_quorum(const struct paxos *p, const struct paxos_ticket *t)
 {
     const uint32_t all = member_bit(p->n_members) - 1;
-    const uint32_t up = paxos_members_up(p);
+    const uint32_t up = paxos_connected_members(p);
 
-    return paxos_majority(p, (paxos_majority(p, up) ? up : all) & ~t->differ);
+    return paxos_is_quorum(p, (paxos_is_quorum(p, up) ? up : all) & ~t->differ);
 }
 
-enum paxos_outcome paxos_look(struct paxos *p, struct paxos_ticket *t)
+enum paxos_outcome paxos_try_complete_read(struct paxos *p, struct paxos_ticket *t)
 {
-    enum paxos_outcome outcome = PAXOS_WAITS;
+    enum paxos_outcome outcome = PAXOS_PENDING;
 
-    if (t->saw.v <= p->durable.v || !paxos_keeps(p, RULE_DISK_FIRST))
+    if (t->read_index.v <= p->durable.v || !paxos_rule_is_on(p, RULE_DISK_FIRST))
         t->agree |= member_bit(p->self) & ~t->differ;
-    if (paxos_majority(p, t->agree) ||
-        (!paxos_keeps(p, RULE_AGREED) && paxos_majority(p, t->agree | t->differ)))
+    if (paxos_is_quorum(p, t->agree) ||
+        (!paxos_rule_is_on(p, RULE_AGREED) && paxos_is_quorum(p, t->agree | t->differ)))
         outcome = PAXOS_AGREED;
-    else if (!may_agree(p, t))
+    else if (!can_read_reach_quorum(p, t))
         outcome = PAXOS_LOST;
-    if (outcome != PAXOS_WAITS) paxos_settle(p, t, outcome);
+    if (outcome != PAXOS_PENDING) paxos_ticket_complete(p, t, outcome);
     return outcome;
 }
 
-uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks, struct instant now)
+uint64_t paxos_confirm_read(struct paxos *p, uint32_t slot, struct bytes key_versions,
+                            struct instant now)
 {
-    const struct paxos_bucket *b = paxos_bucket(p, bucket);
-    struct paxos_ticket *t = paxos_ticket(p);
-    const struct paxos_heard m = {.kind = SAY_READ,
-                                  .bucket = bucket,
-                                  .round = t->id,
-                                  .promised = b->now.accepted.round,
-                                  .body = looks};
+    const struct paxos_slot *state = paxos_slot_ensure(p, slot);
+    struct paxos_ticket *t = paxos_ticket_new(p);
+    const struct paxos_message m = {.kind = PAXOS_MSG_READ,
+                                    .slot = slot,
+                                    .round = t->id,
+                                    .promised = state->latest.accepted.round,
+                                    .body = key_versions};
 
     p->now = now;
-    t->reads = true;
-    t->saw = b->index;
-    if (!paxos_may_confirm(p, b)) t->differ = member_bit(p->self);
-    t->until.ns = now.ns + p->resend_ns;
-    t->earlier = p->last_read;
-    *(p->last_read != NULL ? &p->last_read->later : &p->reads) = t;
+    t->is_read = true;
+    t->read_index = state->index;
+    if (!paxos_may_confirm_read(p, state)) t->differ = member_bit(p->self);
+    t->deadline.ns = now.ns + p->resend_ns;
+    t->prev_read = p->last_read;
+    *(p->last_read != NULL ? &p->last_read->next_read : &p->reads) = t;
     p->last_read = t;
-    if (p->epoch_known != p->epoch && paxos_keeps(p, RULE_KNOWN_MEMBERS)) {
-        paxos_settle(p, t, PAXOS_LOST);
+    if (p->epoch_known != p->epoch && paxos_rule_is_on(p, RULE_KNOWN_MEMBERS)) {
+        paxos_ticket_complete(p, t, PAXOS_LOST);
         return t->id;
     }
-    say_to_others(p, &m);
-    (void)paxos_look(p, t);
+    broadcast(p, &m);
+    (void)paxos_try_complete_read(p, t);
     return t->id;
 }
 
-static void on_seen(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+static void on_read_reply(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
     struct paxos_ticket *t = hmap_find(&p->tickets, m->round);
 
-    if (t == NULL || !t->reads || t->outcome != PAXOS_WAITS) return;
+    if (t == NULL || !t->is_read || t->outcome != PAXOS_PENDING) return;
     *(m->agrees ? &t->agree : &t->differ) |= member_bit(m->from);
     /* If the replicas of an idle slot differ, no write in transit will change that. So
      * start to fetch the latest state while the caller evaluates the read again. */
-    if (paxos_look(p, t) == PAXOS_LOST && paxos_is_idle(p, b) &&
-        paxos_keeps(p, RULE_READ_REPAIRS) && paxos_acquire(p, b, NEED_NONE))
-        b->owner->repairs = b->owner->phase != PHASE_OWNS;
+    if (paxos_try_complete_read(p, t) == PAXOS_LOST && paxos_slot_is_idle(p, state) &&
+        paxos_rule_is_on(p, RULE_READ_REPAIRS) && paxos_acquire_slot(p, state, NEED_NONE))
+        state->proposer->needs_read_repair = state->proposer->phase != PROPOSER_OWNER;
 }
 
 /* ---- replies and timeouts ---- */
 
-bool paxos_hear(struct paxos *p, const struct paxos_heard *m)
+bool paxos_handle_reply(struct paxos *p, const struct paxos_message *m)
 {
-    struct paxos_bucket *b = paxos_bucket(p, m->bucket);
-    struct paxos_owner *o = b->owner;
+    struct paxos_slot *state = paxos_slot_ensure(p, m->slot);
+    struct paxos_proposer *proposer = state->proposer;
 
-    if (m->kind == SAY_SEEN)
-        on_seen(p, m, b);
-    else if (m->kind == SAY_REFUSED)
-        on_refused(p, m, b);
-    else if (m->epoch != p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH))
+    if (m->kind == PAXOS_MSG_READ_REPLY)
+        on_read_reply(p, m, state);
+    else if (m->kind == PAXOS_MSG_REFUSED)
+        on_refused(p, m, state);
+    else if (m->epoch != p->epoch && paxos_rule_is_on(p, RULE_OLDER_EPOCH))
         return true;
-    else if (m->kind == SAY_LEFT)
-        paxos_on_left(p, m, b);
-    else if (m->kind == SAY_ACCEPTED)
-        on_accepted(p, m, b);
-    else if (o != NULL && (m->kind == SAY_PROMISE || m->kind == SAY_RIVALS))
-        on_promise(p, m, o);
-    else if (o != NULL && m->kind == SAY_FETCHED)
-        on_fetched(p, m, o);
-    else if (o != NULL && m->kind == SAY_BEHIND)
-        on_behind(p, m, o);
+    else if (m->kind == PAXOS_MSG_HOLDER)
+        paxos_on_holder_message(p, m, state);
+    else if (m->kind == PAXOS_MSG_ACCEPTED)
+        on_accepted(p, m, state);
+    else if (proposer != NULL && (m->kind == PAXOS_MSG_PROMISE || m->kind == PAXOS_MSG_RIVALS))
+        on_promise(p, m, proposer);
+    else if (proposer != NULL && m->kind == PAXOS_MSG_FETCHED)
+        on_fetched(p, m, proposer);
+    else if (proposer != NULL && m->kind == PAXOS_MSG_BEHIND)
+        on_behind(p, m, proposer);
     return true;
 }
 
-static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
+static bool resend_ballot(struct paxos *p, struct paxos_proposer *proposer)
 {
-    const struct ballot ballot = o->bucket->now.accepted;
+    const struct ballot ballot = proposer->slot->latest.accepted;
     bool any = false;
 
     for (uint32_t i = 0; i < p->n_members; i++) {
-        if (!lacks(p, o, i)) continue;
+        if (!is_member_behind(p, proposer, i)) continue;
         /* The ballot would overtake a large write that still waits for the link. The
          * member would then ask for the slot's whole state. */
         if (backpressure_allowed_bytes(&p->config.backpressure, p->members[i].id) > 0)
-            say_ballot(p, i, o->bucket->number, ballot, ballot);
-        else if (o->writes != NULL)
-            o->tries = 0; /* Nothing was sent, and a client waits, so do not back off. */
+            send_noop_accept(p, i, proposer->slot->number, ballot, ballot);
+        else if (proposer->writes != NULL)
+            proposer->n_retries = 0; /* Nothing was sent, and a client waits, so do not back off. */
         any = true;
     }
     return any;
@@ -602,82 +624,84 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
 
 /* Makes an empty write after a failed read, if it is another replica that has missed a
  * write. That replica then receives the slot. Returns true if a write was made. */
-static bool finish_repair(struct paxos *p, struct paxos_owner *o)
+static bool finish_read_repair(struct paxos *p, struct paxos_proposer *proposer)
 {
-    const bool is_needed = o->repairs && o->bucket->now.accepted.round != o->round;
+    const bool is_needed = proposer->needs_read_repair &&
+                           proposer->slot->latest.accepted.round != proposer->round;
 
-    o->repairs = false;
-    const uint64_t ticket = is_needed ? paxos_write_nothing(p, o->bucket->number) : 0;
-    if (ticket != 0) paxos_drop(p, ticket);
+    proposer->needs_read_repair = false;
+    const uint64_t ticket = is_needed ? paxos_write_noop(p, proposer->slot->number) : 0;
+    if (ticket != 0) paxos_ticket_release(p, ticket);
     return ticket != 0;
 }
 
-static void phase1_due(struct paxos *p, struct paxos_owner *o)
+static void on_phase1_timeout(struct paxos *p, struct paxos_proposer *proposer)
 {
-    look_at_promises(p, o);
-    if (o->phase != PHASE_TAKES) return;
-    /* If Phase 1 has been retried DOUBLED_MAX times without a majority, give up. A request
-     * that still needs the hash slot starts over in paxos_owns(). */
-    if (o->tries++ == DOUBLED_MAX) {
-        paxos_owner_free(p, o->bucket);
+    try_complete_phase1(p, proposer);
+    if (proposer->phase != PROPOSER_PREPARING) return;
+    /* If Phase 1 has been retried BACKOFF_DOUBLINGS_MAX times without a majority, give up. A
+     * request that still needs the hash slot starts over in paxos_try_acquire(). */
+    if (proposer->n_retries++ == BACKOFF_DOUBLINGS_MAX) {
+        paxos_proposer_free(p, proposer->slot);
         p->progressed = true;
-    } else if (o->round != 0 && o->round == o->bucket->now.promised) {
-        prepare(p, o);
-        paxos_due_in(p, o, p->resend_ns);
+    } else if (proposer->round != 0 && proposer->round == proposer->slot->latest.promised) {
+        send_prepare(p, proposer);
+        paxos_set_timer(p, proposer, p->resend_ns);
     } else {
-        paxos_start_phase1(p, o->bucket);
+        paxos_start_phase1(p, proposer->slot);
     }
 }
 
-static void owner_due(struct paxos *p, struct paxos_owner *o)
+static void on_proposer_timer(struct paxos *p, struct paxos_proposer *proposer)
 {
-    heap_remove(&p->dues, &o->due);
-    switch (o->phase) {
-    case PHASE_ASKS: paxos_ask_due(p, o); return;
-    case PHASE_TAKES: phase1_due(p, o); return;
-    case PHASE_FETCHES:
+    heap_remove(&p->timers, &proposer->timer);
+    switch (proposer->phase) {
+    case PROPOSER_AWAITING_TURN: paxos_on_turn_timeout(p, proposer); return;
+    case PROPOSER_PREPARING: on_phase1_timeout(p, proposer); return;
+    case PROPOSER_FETCHING:
         /* The reply may be in the backlog. */
         if (paxos_has_backlog(p)) {
-            paxos_due_in(p, o, p->resend_ns);
+            paxos_set_timer(p, proposer, p->resend_ns);
             return;
         }
         /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
          * complete without that acceptor. Or the state is large and needs more time. */
-        if (o->slow_fetches < FETCH_DOUBLED_MAX) o->slow_fetches++;
-        paxos_start_phase1(p, o->bucket);
+        if (proposer->n_fetch_timeouts < FETCH_DOUBLINGS_MAX) proposer->n_fetch_timeouts++;
+        paxos_start_phase1(p, proposer->slot);
         return;
-    case PHASE_OWNS:
-        if (finish_repair(p, o) || paxos_release(p, o)) return;
-        if (resend_ballot(p, o)) paxos_due_in(p, o, p->resend_ns << o->tries);
-        if (o->tries < DOUBLED_MAX) o->tries++;
-        paxos_schedule_release(p, o);
+    case PROPOSER_OWNER:
+        if (finish_read_repair(p, proposer) || paxos_try_release_slot(p, proposer)) return;
+        if (resend_ballot(p, proposer))
+            paxos_set_timer(p, proposer, p->resend_ns << proposer->n_retries);
+        if (proposer->n_retries < BACKOFF_DOUBLINGS_MAX) proposer->n_retries++;
+        paxos_schedule_release(p, proposer);
         return;
-    case PHASE_RESTS:
-        paxos_owner_free(p, o->bucket);
+    case PROPOSER_BACKOFF:
+        paxos_proposer_free(p, proposer->slot);
         p->progressed = true;
         return;
     }
 }
 
-void paxos_due(struct paxos *p)
+void paxos_run_timers(struct paxos *p)
 {
     struct heap_node *next;
 
-    while ((next = heap_min(&p->dues)) != NULL && next->key <= p->now.ns)
-        owner_due(p, owner_of(next));
-    while (p->reads != NULL && p->reads->until.ns <= p->now.ns)
-        paxos_settle(p, p->reads, PAXOS_LOST);
+    while ((next = heap_min(&p->timers)) != NULL && next->key <= p->now.ns)
+        on_proposer_timer(p, proposer_of_timer(next));
+    while (p->reads != NULL && p->reads->deadline.ns <= p->now.ns)
+        paxos_ticket_complete(p, p->reads, PAXOS_LOST);
 }
 
-void paxos_tell_again(struct paxos *p, uint32_t member)
+void paxos_resend_to_member(struct paxos *p, uint32_t member)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        struct paxos_owner *o = ((struct paxos_bucket *)value)->owner;
-        if (o == NULL || o->phase == PHASE_RESTS) continue;
-        o->at[member].filled = 0;
-        paxos_due_in(p, o, 0);
+    while (hmap_next(&p->slots, &at, &key, &value)) {
+        struct paxos_proposer *proposer = ((struct paxos_slot *)value)->proposer;
+        if (proposer == NULL || proposer->phase == PROPOSER_BACKOFF) continue;
+        proposer->progress[member].filled = 0;
+        paxos_set_timer(p, proposer, 0);
     }
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Surveys confirm a read of a range of hash slots (buckets), such as KEYS or DBSIZE.
  *
- * paxos_read() compares named keys, and so cannot detect a key that this server has
+ * paxos_confirm_read() compares named keys, and so cannot detect a key that this server has
  * missed. A survey instead asks each member for its ballot of every hash slot in the
  * range, and compares these with the ballots that the local read saw. The read is
  * confirmed if the state that the read saw in each hash slot is both
@@ -27,22 +27,22 @@
 
 enum {
     /* Maximum total number of hash slots in all range reads that are being confirmed. */
-    SURVEYED_MAX = 8 * PAXOS_BUCKETS,
+    SURVEYED_MAX = 8 * PAXOS_SLOTS,
     RESEND_DOUBLINGS_MAX = 4,
 };
 
 enum survey_phase {
-    SURVEY_ASKS = 1, /* Waiting for a majority of the members to report their ballots. */
+    SURVEY_AWAITS_QUORUM = 1, /* Waiting for a majority of the members to report their ballots. */
     /* A majority has replied, but too few of those members have accepted the state that
      * the local read saw. Waiting for the remaining members, who may complete a majority
      * for that state. */
     SURVEY_AWAITS_REST,
     SURVEY_AWAITS_WRITES,
-    SURVEY_REPAIRS,
+    SURVEY_REPAIRING,
 };
 
 /* The ballots that the members reported for one hash slot of a range read. */
-struct surveyed {
+struct surveyed_slot {
     struct ballot read; /* The hash slot's ballot on this server when the read ran. */
     /* The highest ballot that another member has reported for this hash slot. */
     struct ballot highest;
@@ -54,8 +54,8 @@ struct surveyed {
     uint32_t ahead;
 };
 
-struct repair {
-    uint32_t bucket;
+struct slot_repair {
+    uint32_t slot;
     /* The handle of the empty write that brings the hash slot up to date; 0 while the
      * slot is still being acquired. */
     uint64_t ticket;
@@ -73,39 +73,40 @@ struct paxos_survey {
     uint32_t replied;
     /* Bit mask of the members that had replied when compare_ballots() last compared the
      * ballots. Used to skip the comparison if no new reply has arrived. */
-    uint32_t judged;
+    uint32_t compared;
     uint32_t resends;
-    struct instant due;
+    struct instant deadline;
     /* The next hash slot to check while catching up. All earlier slots in the read's
      * range are up to date or are being updated (`repairs`). */
-    uint32_t next_bucket;
+    uint32_t next_slot;
     /* The hash slots that are being brought up to date. Allocated when first needed. */
-    struct repair *repairs;
+    struct slot_repair *repairs;
     uint32_t n_repairs, repairs_cap;
-    struct surveyed buckets[];
+    struct surveyed_slot slots[];
 };
 
-static uint32_t length_of(const struct paxos_survey *v)
+static uint32_t survey_slot_count(const struct paxos_survey *v)
 {
     return v->range.last - v->range.first + 1;
 }
 
-static size_t survey_size(uint32_t n_buckets)
+static size_t survey_size(uint32_t n_slots)
 {
-    return sizeof(struct paxos_survey) + n_buckets * sizeof(struct surveyed);
+    return sizeof(struct paxos_survey) + n_slots * sizeof(struct surveyed_slot);
 }
 
-static bool has_majority(const struct paxos *p)
+static bool has_connected_quorum(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch &&
-           paxos_majority(p, paxos_members_up(p));
+           paxos_is_quorum(p, paxos_connected_members(p));
 }
 
 /* ---- starting ---- */
 
-bool paxos_may_survey(const struct paxos *p)
+bool paxos_may_confirm_range_read(const struct paxos *p)
 {
-    return has_majority(p) && p->n_surveys < PAXOS_SURVEYS_MAX && p->n_surveyed < SURVEYED_MAX;
+    return has_connected_quorum(p) && p->n_surveys < PAXOS_SURVEYS_MAX &&
+           p->n_surveyed < SURVEYED_MAX;
 }
 
 static bool has_caught_up(const struct paxos *p, const struct paxos_range_read *read)
@@ -119,16 +120,16 @@ static bool has_caught_up(const struct paxos *p, const struct paxos_range_read *
     return false;
 }
 
-static void ask_members(struct paxos *p, struct paxos_survey *v)
+static void send_survey_requests(struct paxos *p, struct paxos_survey *v)
 {
-    const struct paxos_heard m = {.kind = SAY_SURVEY,
-                                  .bucket = v->range.first,
-                                  .round = v->ticket->id,
-                                  .promised = v->range.last};
+    const struct paxos_message m = {.kind = PAXOS_MSG_SURVEY,
+                                    .slot = v->range.first,
+                                    .round = v->ticket->id,
+                                    .promised = v->range.last};
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && !(v->replied & member_bit(i))) paxos_say(p, i, &m);
-    v->due.ns = p->now.ns + (p->resend_ns << v->resends);
+        if (i != p->self && !(v->replied & member_bit(i))) paxos_send(p, i, &m);
+    v->deadline.ns = p->now.ns + (p->resend_ns << v->resends);
     if (v->resends < RESEND_DOUBLINGS_MAX) v->resends++;
 }
 
@@ -140,9 +141,9 @@ static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
 
     v->ticket = t;
     v->range = (struct paxos_catch_up){read->first, read->last, p->epoch, p->now};
-    v->next_bucket = read->first;
+    v->next_slot = read->first;
     for (uint32_t i = 0; i < n; i++)
-        v->buckets[i].read = paxos_accepted(p, read->first + i);
+        v->slots[i].read = paxos_accepted_ballot(p, read->first + i);
     v->next = p->surveys;
     p->surveys = v;
     p->n_surveys++;
@@ -150,98 +151,100 @@ static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
     return v;
 }
 
-uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read, struct instant now)
+uint64_t paxos_confirm_range_read(struct paxos *p, const struct paxos_range_read *read,
+                                  struct instant now)
 {
-    struct paxos_ticket *t = paxos_ticket(p);
+    struct paxos_ticket *t = paxos_ticket_new(p);
 
     p->now = now;
-    t->surveys = true;
-    t->saw = p->last;
-    const bool caught_up = has_caught_up(p, read) || !paxos_keeps(p, RULE_SURVEY_RECENT);
-    if (read->without_messages && caught_up) {
-        paxos_settle(p, t, PAXOS_AGREED);
+    t->is_survey = true;
+    t->read_index = p->last;
+    const bool caught_up = has_caught_up(p, read) || !paxos_rule_is_on(p, RULE_SURVEY_RECENT);
+    if (read->has_old_members && caught_up) {
+        paxos_ticket_complete(p, t, PAXOS_AGREED);
         return t->id;
     }
     struct paxos_survey *v = survey_new(p, t, read);
     v->must_be_recent = !caught_up;
-    v->phase = read->without_messages ? SURVEY_REPAIRS : SURVEY_ASKS;
-    if (!read->without_messages) ask_members(p, v);
-    for (uint32_t i = 0; read->without_messages && i < length_of(v); i++)
+    v->phase = read->has_old_members ? SURVEY_REPAIRING : SURVEY_AWAITS_QUORUM;
+    if (!read->has_old_members) send_survey_requests(p, v);
+    for (uint32_t i = 0; read->has_old_members && i < survey_slot_count(v); i++)
         /* Some members run an older release that cannot report its ballots, so treat
          * every hash slot in the range as out of date on this server. */
-        v->buckets[i].highest.round = UINT64_MAX;
+        v->slots[i].highest.round = UINT64_MAX;
     return t->id;
 }
 
-uint64_t paxos_census(struct paxos *p, uint32_t first, uint32_t last,
-                      uint8_t occupied[PAXOS_BUCKETS / 8], struct instant now)
+uint64_t paxos_find_occupied_slots(struct paxos *p, uint32_t first, uint32_t last,
+                                   uint8_t occupied[PAXOS_SLOTS / 8], struct instant now)
 {
-    struct paxos_ticket *t = paxos_ticket(p);
+    struct paxos_ticket *t = paxos_ticket_new(p);
 
     p->now = now;
-    t->surveys = true;
-    t->saw = p->last;
+    t->is_survey = true;
+    t->read_index = p->last;
     struct paxos_survey *v = survey_new(p, t,
                                         &(struct paxos_range_read){.first = first, .last = last});
     v->occupied = occupied;
-    v->phase = SURVEY_ASKS;
-    ask_members(p, v);
+    v->phase = SURVEY_AWAITS_QUORUM;
+    send_survey_requests(p, v);
     return t->id;
 }
 
 /* ---- messages ---- */
 
-bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m)
+bool paxos_on_survey(struct paxos *p, const struct paxos_message *m)
 {
-    const struct paxos_heard reply = {.kind = SAY_BALLOTS,
-                                      .bucket = m->bucket,
-                                      .round = m->round,
-                                      .promised = m->promised,
-                                      .agrees = p->epoch_logged >= m->epoch};
+    const struct paxos_message reply = {.kind = PAXOS_MSG_BALLOTS,
+                                        .slot = m->slot,
+                                        .round = m->round,
+                                        .promised = m->promised,
+                                        .agrees = p->epoch_logged >= m->epoch};
 
-    if (m->promised < m->bucket || m->promised >= PAXOS_BUCKETS) return false;
-    paxos_hold(p, &(struct paxos_held){p->last, p->members[m->from].id, reply});
+    if (m->promised < m->slot || m->promised >= PAXOS_SLOTS) return false;
+    paxos_reply_when_durable(p,
+                             &(struct paxos_pending_reply){p->last, p->members[m->from].id, reply});
     return true;
 }
 
-void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply)
+void paxos_send_ballots(struct paxos *p, uint32_t to, struct paxos_message reply)
 {
     p->scratch.len = 0;
-    for (uint32_t i = reply.bucket; i <= reply.promised; i++) {
-        const struct paxos_bucket *b = hmap_find(&p->buckets, i);
-        if (b == NULL || b->disk.accepted.round == 0) continue;
+    for (uint32_t i = reply.slot; i <= reply.promised; i++) {
+        const struct paxos_slot *b = hmap_find(&p->slots, i);
+        if (b == NULL || b->durable.accepted.round == 0) continue;
         buf_put_varint(&p->scratch, i);
-        ballot_put(&p->scratch, b->disk.accepted);
-        ballot_put(&p->scratch, b->disk.previous);
+        ballot_put(&p->scratch, b->durable.accepted);
+        ballot_put(&p->scratch, b->durable.previous);
     }
     reply.body = buf_bytes(&p->scratch);
-    paxos_say(p, to, &reply);
+    paxos_send(p, to, &reply);
 }
 
-static bool contains(struct ballot later, struct ballot earlier)
+static bool ballot_includes(struct ballot later, struct ballot earlier)
 {
     return later.round == earlier.round && later.number >= earlier.number;
 }
 
-bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
+bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m)
 {
     struct paxos_survey *v = p->surveys;
     struct cursor in = cursor_of(m->body);
     struct ballot accepted, previous;
-    uint64_t bucket;
+    uint64_t slot;
 
-    paxos_hear_epoch(p, m->epoch);
+    paxos_observe_epoch(p, m->epoch);
     while (v != NULL && v->ticket->id != m->round)
         v = v->next;
     if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & member_bit(m->from)))
         return true;
     if (v->occupied != NULL && !m->agrees) return true;
     while (cursor_remaining(&in) > 0) {
-        if (!get_varint(&in, &bucket) || bucket < v->range.first || bucket > v->range.last ||
+        if (!get_varint(&in, &slot) || slot < v->range.first || slot > v->range.last ||
             !ballot_get(&in, &accepted) || !ballot_get(&in, &previous))
             return false;
-        struct surveyed *b = &v->buckets[bucket - v->range.first];
-        if (contains(accepted, b->read) || contains(previous, b->read))
+        struct surveyed_slot *b = &v->slots[slot - v->range.first];
+        if (ballot_includes(accepted, b->read) || ballot_includes(previous, b->read))
             b->holders |= member_bit(m->from);
         if (ballot_compare(accepted, b->read) > 0) b->ahead |= member_bit(m->from);
         if (ballot_compare(accepted, b->highest) > 0) b->highest = accepted;
@@ -252,10 +255,11 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
 
 /* ---- comparing ---- */
 
-static bool is_chosen(const struct paxos *p, const struct paxos_survey *v, const struct surveyed *b)
+static bool is_read_state_chosen(const struct paxos *p, const struct paxos_survey *v,
+                                 const struct surveyed_slot *b)
 {
-    return b->read.round == 0 || !paxos_keeps(p, RULE_SURVEY_CHOSEN) ||
-           paxos_majority(p, b->holders | (v->judged & member_bit(p->self)));
+    return b->read.round == 0 || !paxos_rule_is_on(p, RULE_SURVEY_CHOSEN) ||
+           paxos_is_quorum(p, b->holders | (v->compared & member_bit(p->self)));
 }
 
 /* Compares the ballots that the local range read saw with those in the members' replies.
@@ -263,44 +267,45 @@ static bool is_chosen(const struct paxos *p, const struct paxos_survey *v, const
  * for more replies or to start catching up. */
 static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
 {
-    const bool overdue = p->now.ns >= v->due.ns;
+    const bool overdue = p->now.ns >= v->deadline.ns;
     bool chosen = true, recent = true;
 
-    if (v->ticket->saw.v <= p->durable.v) v->replied |= member_bit(p->self);
-    if (!paxos_majority(p, v->replied)) {
-        if (overdue) ask_members(p, v);
+    if (v->ticket->read_index.v <= p->durable.v) v->replied |= member_bit(p->self);
+    if (!paxos_is_quorum(p, v->replied)) {
+        if (overdue) send_survey_requests(p, v);
         return false;
     }
-    if (v->judged == v->replied && !overdue) return false;
-    v->judged = v->replied;
-    for (const struct surveyed *b = v->buckets; b < v->buckets + length_of(v); b++) {
-        chosen = chosen && is_chosen(p, v, b);
-        recent = recent && (b->ahead == 0 || paxos_majority(p, v->replied & ~b->ahead));
+    if (v->compared == v->replied && !overdue) return false;
+    v->compared = v->replied;
+    for (const struct surveyed_slot *b = v->slots; b < v->slots + survey_slot_count(v); b++) {
+        chosen = chosen && is_read_state_chosen(p, v, b);
+        recent = recent && (b->ahead == 0 || paxos_is_quorum(p, v->replied & ~b->ahead));
     }
     if (chosen && (recent || !v->must_be_recent)) return true;
-    const bool awaits_rest = !chosen && (paxos_members_up(p) & ~v->replied) != 0;
+    const bool awaits_rest = !chosen && (paxos_connected_members(p) & ~v->replied) != 0;
     if (awaits_rest && v->phase == SURVEY_AWAITS_REST && !overdue) return false;
-    v->phase = awaits_rest && v->phase == SURVEY_ASKS ? SURVEY_AWAITS_REST : SURVEY_AWAITS_WRITES;
-    v->due.ns = p->now.ns + p->resend_ns;
+    v->phase = awaits_rest && v->phase == SURVEY_AWAITS_QUORUM ? SURVEY_AWAITS_REST
+                                                               : SURVEY_AWAITS_WRITES;
+    v->deadline.ns = p->now.ns + p->resend_ns;
     return false;
 }
 
 /* Completes a census once a majority has replied. Gives up after several resends, because
  * a member that has missed the caller's write in this epoch may never count. */
-static enum paxos_outcome census_step(struct paxos *p, struct paxos_survey *v)
+static enum paxos_outcome advance_census(struct paxos *p, struct paxos_survey *v)
 {
-    if (v->ticket->saw.v <= p->durable.v && p->epoch_logged == p->epoch)
+    if (v->ticket->read_index.v <= p->durable.v && p->epoch_logged == p->epoch)
         v->replied |= member_bit(p->self);
-    if (!paxos_majority(p, v->replied)) {
-        if (p->now.ns < v->due.ns) return PAXOS_WAITS;
+    if (!paxos_is_quorum(p, v->replied)) {
+        if (p->now.ns < v->deadline.ns) return PAXOS_PENDING;
         if (v->resends == RESEND_DOUBLINGS_MAX) return PAXOS_LOST;
-        ask_members(p, v);
-        return PAXOS_WAITS;
+        send_survey_requests(p, v);
+        return PAXOS_PENDING;
     }
-    memset(v->occupied, 0, PAXOS_BUCKETS / 8);
+    memset(v->occupied, 0, PAXOS_SLOTS / 8);
     for (uint32_t i = v->range.first; i <= v->range.last; i++) {
-        const bool elsewhere = v->buckets[i - v->range.first].highest.round != 0;
-        if (!paxos_is_empty(p, i) || (elsewhere && paxos_keeps(p, RULE_CENSUS_EMPTY)))
+        const bool elsewhere = v->slots[i - v->range.first].highest.round != 0;
+        if (!paxos_slot_is_empty(p, i) || (elsewhere && paxos_rule_is_on(p, RULE_CENSUS_EMPTY)))
             v->occupied[i / 8] |= (uint8_t)(1u << i % 8);
     }
     return PAXOS_AGREED;
@@ -308,66 +313,67 @@ static enum paxos_outcome census_step(struct paxos *p, struct paxos_survey *v)
 
 /* ---- catching up ---- */
 
-static bool needs_repair(const struct paxos *p, const struct paxos_survey *v, uint32_t bucket)
+static bool slot_needs_repair(const struct paxos *p, const struct paxos_survey *v, uint32_t slot)
 {
-    const struct surveyed *b = &v->buckets[bucket - v->range.first];
-    const struct ballot now = paxos_accepted(p, bucket);
+    const struct surveyed_slot *b = &v->slots[slot - v->range.first];
+    const struct ballot now = paxos_accepted_ballot(p, slot);
 
     return (v->must_be_recent && ballot_compare(now, b->highest) < 0) ||
-           (ballot_is(now, b->read) && !is_chosen(p, v, b));
+           (ballot_equal(now, b->read) && !is_read_state_chosen(p, v, b));
 }
 
 /* Brings one hash slot up to date by acquiring the slot and making an empty write. Call
  * this repeatedly. Returns true once a majority has accepted the write. */
-static bool repair_step(struct paxos *p, struct repair *r)
+static bool advance_slot_repair(struct paxos *p, struct slot_repair *r)
 {
-    if (r->ticket == 0 && paxos_owns_for_sweep(p, r->bucket, p->now))
-        r->ticket = paxos_write_nothing(p, r->bucket);
+    if (r->ticket == 0 && paxos_try_acquire_for_sweep(p, r->slot, p->now))
+        r->ticket = paxos_write_noop(p, r->slot);
     if (r->ticket == 0) return false;
-    const enum paxos_outcome outcome = paxos_outcome(p, r->ticket);
-    if (outcome == PAXOS_WAITS) return false;
-    paxos_drop(p, r->ticket);
+    const enum paxos_outcome outcome = paxos_ticket_outcome(p, r->ticket);
+    if (outcome == PAXOS_PENDING) return false;
+    paxos_ticket_release(p, r->ticket);
     r->ticket = 0;
     return outcome == PAXOS_AGREED;
 }
 
 /* Continues to bring the hash slots of a range read up to date. Returns true once no hash
  * slot in the range is left to update. */
-static bool catch_up(struct paxos *p, struct paxos_survey *v)
+static bool catch_up_range(struct paxos *p, struct paxos_survey *v)
 {
-    uint32_t kept = 0;
+    uint32_t n_remaining = 0;
 
-    if (p->now.ns >= v->due.ns) {
-        v->phase = SURVEY_REPAIRS;
+    if (p->now.ns >= v->deadline.ns) {
+        v->phase = SURVEY_REPAIRING;
         /* A hash slot is brought up to date by an empty write, which fails if the log is
          * full. Set the timer, so that such a write is tried again. */
-        v->due.ns = p->now.ns + p->resend_ns;
+        v->deadline.ns = p->now.ns + p->resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)
-        if (!repair_step(p, &v->repairs[i])) v->repairs[kept++] = v->repairs[i];
-    v->n_repairs = kept;
-    for (; v->next_bucket <= v->range.last; v->next_bucket++) {
-        if (!needs_repair(p, v, v->next_bucket)) continue;
-        if (v->phase != SURVEY_REPAIRS) return false;
+        if (!advance_slot_repair(p, &v->repairs[i])) v->repairs[n_remaining++] = v->repairs[i];
+    v->n_repairs = n_remaining;
+    for (; v->next_slot <= v->range.last; v->next_slot++) {
+        if (!slot_needs_repair(p, v, v->next_slot)) continue;
+        if (v->phase != SURVEY_REPAIRING) return false;
         if (v->repairs == NULL) {
             v->repairs_cap = 2 * p->window;
             v->repairs = mem_alloc(p->mem, v->repairs_cap * sizeof *v->repairs);
         }
         if (v->n_repairs == v->repairs_cap) return false;
-        struct repair r = {.bucket = v->next_bucket};
-        if (!repair_step(p, &r)) v->repairs[v->n_repairs++] = r;
+        struct slot_repair r = {.slot = v->next_slot};
+        if (!advance_slot_repair(p, &r)) v->repairs[v->n_repairs++] = r;
     }
     return v->n_repairs == 0;
 }
 
 /* ---- each event loop iteration ---- */
 
-static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
+static enum paxos_outcome advance_survey(struct paxos *p, struct paxos_survey *v)
 {
-    if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p)) return PAXOS_LOST;
-    if (v->occupied != NULL) return census_step(p, v);
+    if (v->ticket->is_released || v->range.epoch != p->epoch || !has_connected_quorum(p))
+        return PAXOS_LOST;
+    if (v->occupied != NULL) return advance_census(p, v);
     if (v->phase <= SURVEY_AWAITS_REST && compare_ballots(p, v)) return PAXOS_AGREED;
-    if (v->phase <= SURVEY_AWAITS_REST || !catch_up(p, v)) return PAXOS_WAITS;
+    if (v->phase <= SURVEY_AWAITS_REST || !catch_up_range(p, v)) return PAXOS_PENDING;
     if (v->must_be_recent) p->catch_ups[p->n_catch_ups++ % PAXOS_SURVEYS_MAX] = v->range;
     return PAXOS_LOST;
 }
@@ -378,12 +384,12 @@ static void survey_end(struct paxos *p, struct paxos_survey **link, enum paxos_o
 
     *link = v->next;
     for (uint32_t i = 0; i < v->n_repairs; i++)
-        if (v->repairs[i].ticket != 0) paxos_drop(p, v->repairs[i].ticket);
-    paxos_settle(p, v->ticket, outcome);
+        if (v->repairs[i].ticket != 0) paxos_ticket_release(p, v->repairs[i].ticket);
+    paxos_ticket_complete(p, v->ticket, outcome);
     p->n_surveys--;
-    p->n_surveyed -= length_of(v);
+    p->n_surveyed -= survey_slot_count(v);
     mem_free(p->mem, v->repairs, v->repairs_cap * sizeof *v->repairs);
-    mem_free(p->mem, v, survey_size(length_of(v)));
+    mem_free(p->mem, v, survey_size(survey_slot_count(v)));
 }
 
 struct instant paxos_surveys_on_iteration(struct paxos *p)
@@ -392,12 +398,12 @@ struct instant paxos_surveys_on_iteration(struct paxos *p)
 
     for (struct paxos_survey **link = &p->surveys; *link != NULL;) {
         struct paxos_survey *v = *link;
-        const enum paxos_outcome outcome = survey_step(p, v);
-        if (outcome != PAXOS_WAITS) {
+        const enum paxos_outcome outcome = advance_survey(p, v);
+        if (outcome != PAXOS_PENDING) {
             survey_end(p, link, outcome);
             continue;
         }
-        if (wake.ns == 0 || v->due.ns < wake.ns) wake = v->due;
+        if (wake.ns == 0 || v->deadline.ns < wake.ns) wake = v->deadline;
         link = &v->next;
     }
     return wake;

@@ -27,323 +27,340 @@
 
 enum {
     /* Preempt a holder that replies but keeps the slot for this many resend intervals. */
-    ASKS_MAX = 3,
+    TURN_REQUESTS_MAX = 3,
     /* The additional resend intervals for which a sweep or a survey waits before it
      * preempts anyone. */
     SWEEP_RESENDS = 5,
     /* The longest time for which an owner keeps a wanted slot for a queued request, in
      * units of tenure_ns. A pipeline can collect its other slots in this time. The time
-     * must be shorter than ASKS_MAX resend intervals. */
+     * must be shorter than TURN_REQUESTS_MAX resend intervals. */
     PREFETCH_TENURES = 20,
 };
 
 /* Returns the members other than this server that are connected and reply. */
-static uint32_t reachable(const struct paxos *p)
+static uint32_t reachable_members(const struct paxos *p)
 {
     uint32_t set = 0;
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && p->members[i].up && !p->members[i].silent) set |= member_bit(i);
+        if (i != p->self && p->members[i].is_connected && !p->members[i].is_unresponsive)
+            set |= member_bit(i);
     return set;
 }
 
 /* Returns the set with only server `id`, or the empty set for a non-member. */
-static uint32_t set_of(const struct paxos *p, struct server_id id)
+static uint32_t member_set_of(const struct paxos *p, struct server_id id)
 {
-    const uint32_t place = paxos_place(p, id);
+    const uint32_t member = paxos_member_index(p, id);
 
-    return place < p->n_members ? member_bit(place) : 0;
+    return member < p->n_members ? member_bit(member) : 0;
 }
 
-static struct server_id holder_of(const struct paxos_bucket *b)
+static struct server_id slot_holder(const struct paxos_slot *state)
 {
-    return b->holder.v != 0 ? b->holder : round_server(b->now.promised);
+    return state->holder.v != 0 ? state->holder : round_proposer(state->latest.promised);
 }
 
-static void say_to(struct paxos *p, uint32_t members, const struct paxos_heard *m)
+static void send_to_members(struct paxos *p, uint32_t members, const struct paxos_message *m)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && (members & member_bit(i))) paxos_say(p, i, m);
+        if (i != p->self && (members & member_bit(i))) paxos_send(p, i, m);
 }
 
-/* Marks those of `members` as silent that have sent nothing since `o` sent its request. */
-static void mark_silent(struct paxos *p, const struct paxos_owner *o, uint32_t members)
+/* Marks those of `members` as silent that have sent nothing since `proposer` sent its request. */
+static void mark_unresponsive(struct paxos *p, const struct paxos_proposer *proposer,
+                              uint32_t members)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
-        if ((members & member_bit(i)) && p->members[i].received_at.ns <= o->sent_at.ns)
-            p->members[i].silent = true;
+        if ((members & member_bit(i)) && p->members[i].received_at.ns <= proposer->sent_at.ns)
+            p->members[i].is_unresponsive = true;
 }
 
-static bool is_overdue(const struct paxos *p, const struct paxos_owner *o)
+static bool is_reply_overdue(const struct paxos *p, const struct paxos_proposer *proposer)
 {
-    return p->now.ns >= o->sent_at.ns + p->resend_ns;
+    return p->now.ns >= proposer->sent_at.ns + p->resend_ns;
 }
 
-static uint32_t extra_resends(const struct paxos_owner *o)
+static uint32_t extra_resends(const struct paxos_proposer *proposer)
 {
-    return o->is_for_sweep ? SWEEP_RESENDS : 0;
+    return proposer->is_for_sweep ? SWEEP_RESENDS : 0;
 }
 
-static void note_activity(const struct paxos *p, struct paxos_bucket *b)
+static void mark_slot_active(const struct paxos *p, struct paxos_slot *state)
 {
-    b->active_until.ns = p->now.ns + p->resend_ns;
+    state->active_until.ns = p->now.ns + p->resend_ns;
 }
 
-bool paxos_is_idle(const struct paxos *p, const struct paxos_bucket *b)
+bool paxos_slot_is_idle(const struct paxos *p, const struct paxos_slot *state)
 {
-    return p->now.ns >= b->active_until.ns && b->waiting == 0;
+    return p->now.ns >= state->active_until.ns && state->waiting == 0;
 }
 
 /* ---- waiting for a turn ---- */
 
-bool paxos_may_ask(const struct paxos *p, const struct paxos_bucket *b)
+bool paxos_holder_is_reachable(const struct paxos *p, const struct paxos_slot *state)
 {
-    return (set_of(p, holder_of(b)) & reachable(p)) != 0 && !p->config.asks_nobody;
+    return (member_set_of(p, slot_holder(state)) & reachable_members(p)) != 0 &&
+           !p->config.always_preempts;
 }
 
-void paxos_ask(struct paxos *p, struct paxos_bucket *b, bool everyone)
+void paxos_request_turn(struct paxos *p, struct paxos_slot *state, bool everyone)
 {
-    const struct paxos_heard m = {.kind = SAY_ASK, .bucket = b->number};
-    struct paxos_owner *o = b->owner;
+    const struct paxos_message m = {.kind = PAXOS_MSG_TURN_REQUEST, .slot = state->number};
+    struct paxos_proposer *proposer = state->proposer;
 
-    if (!paxos_may_ask(p, b)) {
-        paxos_start_phase1(p, b);
+    if (!paxos_holder_is_reachable(p, state)) {
+        paxos_start_phase1(p, state);
         return;
     }
-    o->phase = PHASE_ASKS;
-    o->sent_at = p->now;
-    paxos_due_in(p, o, p->resend_ns);
-    say_to(p, everyone ? UINT32_MAX : set_of(p, holder_of(b)), &m);
+    proposer->phase = PROPOSER_AWAITING_TURN;
+    proposer->sent_at = p->now;
+    paxos_set_timer(p, proposer, p->resend_ns);
+    send_to_members(p, everyone ? UINT32_MAX : member_set_of(p, slot_holder(state)), &m);
 }
 
-void paxos_ask_due(struct paxos *p, struct paxos_owner *o)
+void paxos_on_turn_timeout(struct paxos *p, struct paxos_proposer *proposer)
 {
-    if (is_overdue(p, o) && o->tries >= extra_resends(o))
-        mark_silent(p, o, set_of(p, holder_of(o->bucket)));
-    if (++o->tries < ASKS_MAX + extra_resends(o))
-        paxos_ask(p, o->bucket, true);
+    if (is_reply_overdue(p, proposer) && proposer->n_retries >= extra_resends(proposer))
+        mark_unresponsive(p, proposer, member_set_of(p, slot_holder(proposer->slot)));
+    if (++proposer->n_retries < TURN_REQUESTS_MAX + extra_resends(proposer))
+        paxos_request_turn(p, proposer->slot, true);
     else
-        paxos_start_phase1(p, o->bucket);
+        paxos_start_phase1(p, proposer->slot);
 }
 
-bool paxos_raise_round(struct paxos_bucket *b, uint64_t round)
+bool paxos_raise_round(struct paxos_slot *state, uint64_t round)
 {
-    if (round <= b->heard || round <= b->now.promised) return false;
-    b->heard = round;
-    b->holder = round_server(round);
+    if (round <= state->highest_seen_round || round <= state->latest.promised) return false;
+    state->highest_seen_round = round;
+    state->holder = round_proposer(round);
     return true;
 }
 
-void paxos_note_round(struct paxos *p, struct paxos_bucket *b, uint64_t round)
+void paxos_observe_round(struct paxos *p, struct paxos_slot *state, uint64_t round)
 {
-    struct paxos_owner *o = b->owner;
+    struct paxos_proposer *proposer = state->proposer;
 
-    note_activity(p, b);
-    if (!paxos_raise_round(b, round)) return;
-    if (o == NULL || o->phase != PHASE_ASKS || !paxos_may_ask(p, b)) return;
+    mark_slot_active(p, state);
+    if (!paxos_raise_round(state, round)) return;
+    if (proposer == NULL || proposer->phase != PROPOSER_AWAITING_TURN ||
+        !paxos_holder_is_reachable(p, state))
+        return;
     /* The slot has moved on, so wait for the new holder. Repeat the request to everyone
      * once per cycle, in case a member has missed it. */
-    o->tries = o->redirects = 0;
-    paxos_ask(p, b, ++o->turns % p->n_members == 0);
+    proposer->n_retries = proposer->n_redirects = 0;
+    paxos_request_turn(p, state, ++proposer->n_holder_changes % p->n_members == 0);
 }
 
 /* ---- passing a hash slot on ---- */
 
 /* Makes the next waiting member the holder. Does nothing if no member is waiting. */
-static void pass_on(struct paxos *p, struct paxos_bucket *b)
+static void pass_slot_to_next_waiter(struct paxos *p, struct paxos_slot *state)
 {
-    const uint32_t waiting = b->waiting & reachable(p);
-    uint32_t next = paxos_keeps(p, RULE_ROUND_ROBIN) ? p->self : p->n_members - 1;
+    const uint32_t waiting = state->waiting & reachable_members(p);
+    uint32_t next = paxos_rule_is_on(p, RULE_ROUND_ROBIN) ? p->self : p->n_members - 1;
 
     if (waiting == 0) return;
     do
         next = (next + 1) % p->n_members;
     while (!(waiting & member_bit(next)));
-    b->holder = p->members[next].id;
-    b->waiting &= ~member_bit(next);
-    note_activity(p, b);
-    say_to(p, waiting,
-           &(struct paxos_heard){.kind = SAY_LEFT, .bucket = b->number, .round = b->holder.v});
+    state->holder = p->members[next].id;
+    state->waiting &= ~member_bit(next);
+    mark_slot_active(p, state);
+    send_to_members(p, waiting,
+                    &(struct paxos_message){
+                        .kind = PAXOS_MSG_HOLDER, .slot = state->number, .round = state->holder.v});
 }
 
 /* Returns true if this server has a higher id than every waiting member. Two pipelines
  * can each own slots that the other needs first. If both kept their slots equally long,
  * they would exchange the slots again and again, so only one of them keeps its slots. */
-static bool outranks_waiting(const struct paxos *p, const struct paxos_bucket *b)
+static bool outranks_waiters(const struct paxos *p, const struct paxos_slot *state)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
-        if ((b->waiting & member_bit(i)) && p->members[i].id.v > p->config.self.v) return false;
+        if ((state->waiting & member_bit(i)) && p->members[i].id.v > p->config.self.v) return false;
     return true;
 }
 
 /* The slots that are kept for queued requests share one end time, so that they leave this
  * server together and return together. With a separate time for each slot, some slots would
  * always be away, and a long pipeline would wait for a whole cycle after every few writes. */
-void paxos_begin_turn(struct paxos *p, struct paxos_owner *o)
+void paxos_begin_turn(struct paxos *p, struct paxos_proposer *proposer)
 {
-    if (p->now.ns >= p->prefetch_ends.ns)
-        p->prefetch_ends.ns = p->now.ns + PREFETCH_TENURES * p->tenure_ns;
-    o->since = p->now;
-    o->prefetch_ends = p->prefetch_ends;
+    if (p->now.ns >= p->prefetch_until.ns)
+        p->prefetch_until.ns = p->now.ns + PREFETCH_TENURES * p->tenure_ns;
+    proposer->owned_since = p->now;
+    proposer->prefetch_until = p->prefetch_until;
 }
 
 /* Returns how long after Phase 1 the owner keeps a slot that other members wait for. */
-static uint64_t keeps_for_ns(const struct paxos *p, const struct paxos_owner *o)
+static uint64_t slot_hold_time_ns(const struct paxos *p, const struct paxos_proposer *proposer)
 {
-    if (o->wrote) return 0;
-    switch (o->need) {
+    if (proposer->has_written) return 0;
+    switch (proposer->need) {
     case NEED_NOW: return p->resend_ns;
     case NEED_SOON: {
-        const uint64_t shared_ns = o->prefetch_ends.ns - o->since.ns;
-        return outranks_waiting(p, o->bucket) && shared_ns > p->tenure_ns ? shared_ns
-                                                                          : p->tenure_ns;
+        const uint64_t shared_ns = proposer->prefetch_until.ns - proposer->owned_since.ns;
+        return outranks_waiters(p, proposer->slot) && shared_ns > p->tenure_ns ? shared_ns
+                                                                               : p->tenure_ns;
     }
     case NEED_NONE: break;
     }
-    return p->config.pause_ns;
+    return p->config.backoff_ns;
 }
 
-static bool is_wanted(const struct paxos *p, const struct paxos_bucket *b)
+static bool has_reachable_waiter(const struct paxos *p, const struct paxos_slot *state)
 {
-    return b->waiting != 0 && (b->waiting & reachable(p)) != 0;
+    return state->waiting != 0 && (state->waiting & reachable_members(p)) != 0;
 }
 
-static bool may_release(const struct paxos *p, const struct paxos_owner *o)
+static bool may_release_slot(const struct paxos *p, const struct paxos_proposer *proposer)
 {
-    return o->phase == PHASE_OWNS && o->writes == NULL && o->bucket->doubt == NULL &&
-           is_wanted(p, o->bucket);
+    return proposer->phase == PROPOSER_OWNER && proposer->writes == NULL &&
+           proposer->slot->in_doubt == NULL && has_reachable_waiter(p, proposer->slot);
 }
 
-bool paxos_turn_is_over(const struct paxos *p, const struct paxos_owner *o)
+bool paxos_turn_is_over(const struct paxos *p, const struct paxos_proposer *proposer)
 {
-    return o->wrote && is_wanted(p, o->bucket) && p->now.ns > o->since.ns + p->tenure_ns;
+    return proposer->has_written && has_reachable_waiter(p, proposer->slot) &&
+           p->now.ns > proposer->owned_since.ns + p->tenure_ns;
 }
 
-void paxos_schedule_release(struct paxos *p, struct paxos_owner *o)
+void paxos_schedule_release(struct paxos *p, struct paxos_proposer *proposer)
 {
-    if (!may_release(p, o)) return;
-    const uint64_t at_ns = o->since.ns + keeps_for_ns(p, o);
-    if (o->due.position == 0 || at_ns < o->due.key) heap_set(&p->dues, &o->due, at_ns);
+    if (!may_release_slot(p, proposer)) return;
+    const uint64_t at_ns = proposer->owned_since.ns + slot_hold_time_ns(p, proposer);
+    if (proposer->timer.position == 0 || at_ns < proposer->timer.key)
+        heap_set(&p->timers, &proposer->timer, at_ns);
 }
 
-bool paxos_release(struct paxos *p, struct paxos_owner *o)
+bool paxos_try_release_slot(struct paxos *p, struct paxos_proposer *proposer)
 {
-    struct paxos_bucket *b = o->bucket;
+    struct paxos_slot *state = proposer->slot;
 
-    if (!may_release(p, o) || p->now.ns < o->since.ns + keeps_for_ns(p, o)) return false;
-    paxos_count_conflict(p, o);
-    b->losses = 0;
-    paxos_owner_free(p, b);
-    pass_on(p, b);
+    if (!may_release_slot(p, proposer) ||
+        p->now.ns < proposer->owned_since.ns + slot_hold_time_ns(p, proposer))
+        return false;
+    paxos_count_conflict(p, proposer);
+    state->n_losses = 0;
+    paxos_proposer_free(p, state);
+    pass_slot_to_next_waiter(p, state);
     p->progressed = true;
     return true;
 }
 
 /* ---- the messages ASK and LEFT ---- */
 
-static bool is_proposing(const struct paxos_owner *o)
+static bool is_proposing(const struct paxos_proposer *proposer)
 {
-    return o != NULL && o->phase != PHASE_ASKS && o->phase != PHASE_RESTS;
+    return proposer != NULL && proposer->phase != PROPOSER_AWAITING_TURN &&
+           proposer->phase != PROPOSER_BACKOFF;
 }
 
-void paxos_on_ask(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+void paxos_on_turn_request(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
-    struct paxos_heard reply = {.kind = SAY_LEFT, .bucket = b->number, .round = holder_of(b).v};
+    struct paxos_message reply = {
+        .kind = PAXOS_MSG_HOLDER, .slot = state->number, .round = slot_holder(state).v};
 
-    b->waiting |= member_bit(m->from);
-    if (is_proposing(b->owner)) {
-        reply.kind = SAY_QUEUED;
-        if (p->has_turns) paxos_say(p, m->from, &reply);
-        paxos_schedule_release(p, b->owner);
+    state->waiting |= member_bit(m->from);
+    if (is_proposing(state->proposer)) {
+        reply.kind = PAXOS_MSG_QUEUED;
+        if (p->has_turns) paxos_send(p, m->from, &reply);
+        paxos_schedule_release(p, state->proposer);
     } else if (reply.round == p->config.self.v) {
-        pass_on(p, b);
+        pass_slot_to_next_waiter(p, state);
     } else {
-        paxos_say(p, m->from, &reply);
+        paxos_send(p, m->from, &reply);
     }
 }
 
-void paxos_on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
+void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
+                             struct paxos_slot *state)
 {
-    struct paxos_owner *o = b->owner;
-    const bool asks = o != NULL && o->phase == PHASE_ASKS;
+    struct paxos_proposer *proposer = state->proposer;
+    const bool is_awaiting_turn = proposer != NULL && proposer->phase == PROPOSER_AWAITING_TURN;
     const bool is_ours = m->round == p->config.self.v || m->round == 0;
 
     /* Any member but the holder may have outdated information. */
-    if (p->members[m->from].id.v != holder_of(b).v || is_proposing(o)) return;
-    if (is_ours && asks) {
-        paxos_start_phase1(p, b);
-        o->stopped |= member_bit(m->from);
+    if (p->members[m->from].id.v != slot_holder(state).v || is_proposing(proposer)) return;
+    if (is_ours && is_awaiting_turn) {
+        paxos_start_phase1(p, state);
+        proposer->stopped |= member_bit(m->from);
     } else if (is_ours) {
-        b->holder = p->config.self;
-        pass_on(p, b);
-    } else if (asks && o->redirects++ < p->n_members) {
-        b->holder.v = (uint32_t)m->round;
-        paxos_ask(p, b, false);
+        state->holder = p->config.self;
+        pass_slot_to_next_waiter(p, state);
+    } else if (is_awaiting_turn && proposer->n_redirects++ < p->n_members) {
+        state->holder.v = (uint32_t)m->round;
+        paxos_request_turn(p, state, false);
     }
 }
 
-void paxos_turns_peer_lost(struct paxos *p, uint32_t member)
+void paxos_stop_waiting_for_member(struct paxos *p, uint32_t member)
 {
     const struct server_id id = p->members[member].id;
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        struct paxos_bucket *b = value;
-        struct paxos_owner *o = b->owner;
-        if (o != NULL && ((o->phase == PHASE_ASKS && holder_of(b).v == id.v) ||
-                          (o->phase == PHASE_TAKES && (o->rivals & member_bit(member)))))
-            paxos_due_in(p, o, 0);
-        b->waiting &= ~member_bit(member);
-        if (b->holder.v == id.v) b->holder.v = 0;
+    while (hmap_next(&p->slots, &at, &key, &value)) {
+        struct paxos_slot *state = value;
+        struct paxos_proposer *proposer = state->proposer;
+        if (proposer != NULL &&
+            ((proposer->phase == PROPOSER_AWAITING_TURN && slot_holder(state).v == id.v) ||
+             (proposer->phase == PROPOSER_PREPARING && (proposer->rivals & member_bit(member)))))
+            paxos_set_timer(p, proposer, 0);
+        state->waiting &= ~member_bit(member);
+        if (state->holder.v == id.v) state->holder.v = 0;
     }
 }
 
 /* ---- rivals ---- */
 
-uint32_t paxos_rivals_here(const struct paxos *p, const struct paxos_bucket *b)
+uint32_t paxos_known_rivals(const struct paxos *p, const struct paxos_slot *state)
 {
-    return b->preempted | set_of(p, round_server(b->now.promised)) |
-           set_of(p, round_server(b->now.accepted.round));
+    return state->preempted | member_set_of(p, round_proposer(state->latest.promised)) |
+           member_set_of(p, round_proposer(state->latest.accepted.round));
 }
 
-void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b)
+void paxos_send_rivals(struct paxos *p, const struct paxos_message *m,
+                       const struct paxos_slot *state)
 {
-    const uint32_t rivals = paxos_rivals_here(p, b) & ~member_bit(m->from);
-    const struct server_id writer = round_server(b->now.accepted.round);
+    const uint32_t rivals = paxos_known_rivals(p, state) & ~member_bit(m->from);
+    const struct server_id writer = round_proposer(state->latest.accepted.round);
     /* The PROMISE names the last writer anyway. That writer itself replies immediately,
      * so that the proposer does not depend on the writer's disk. */
-    const uint32_t implied = writer.v == p->config.self.v ? 0 : set_of(p, writer);
+    const uint32_t implied = writer.v == p->config.self.v ? 0 : member_set_of(p, writer);
 
     if (!p->has_turns || (rivals & ~implied) == 0) return;
     p->scratch.len = 0;
     for (uint32_t i = 0; i < p->n_members; i++)
         if (rivals & member_bit(i)) buf_put_varint(&p->scratch, p->members[i].id.v);
-    paxos_say(p, m->from,
-              &(struct paxos_heard){.kind = SAY_RIVALS,
-                                    .bucket = m->bucket,
-                                    .round = m->round,
-                                    .ballot = b->now.accepted,
-                                    .body = buf_bytes(&p->scratch)});
+    paxos_send(p, m->from,
+               &(struct paxos_message){.kind = PAXOS_MSG_RIVALS,
+                                       .slot = m->slot,
+                                       .round = m->round,
+                                       .ballot = state->latest.accepted,
+                                       .body = buf_bytes(&p->scratch)});
 }
 
-void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o, const struct paxos_heard *m)
+void paxos_record_rivals(const struct paxos *p, struct paxos_proposer *proposer,
+                         const struct paxos_message *m)
 {
     struct cursor in = cursor_of(m->body);
     uint64_t id;
 
-    o->stopped |= member_bit(m->from);
-    o->rivals |= set_of(p, round_server(m->ballot.round));
+    proposer->stopped |= member_bit(m->from);
+    proposer->rivals |= member_set_of(p, round_proposer(m->ballot.round));
     while (get_varint(&in, &id))
-        o->rivals |= set_of(p, (struct server_id){(uint32_t)id});
+        proposer->rivals |= member_set_of(p, (struct server_id){(uint32_t)id});
 }
 
-bool paxos_awaits_rivals(struct paxos *p, const struct paxos_owner *o)
+bool paxos_awaits_rivals(struct paxos *p, const struct paxos_proposer *proposer)
 {
-    const uint32_t awaited = o->rivals & ~o->stopped & reachable(p);
+    const uint32_t awaited = proposer->rivals & ~proposer->stopped & reachable_members(p);
 
-    if (awaited == 0 || !p->has_turns || !paxos_keeps(p, RULE_RIVALS)) return false;
-    if (!is_overdue(p, o) || o->tries < extra_resends(o)) return true;
-    mark_silent(p, o, awaited);
+    if (awaited == 0 || !p->has_turns || !paxos_rule_is_on(p, RULE_RIVALS)) return false;
+    if (!is_reply_overdue(p, proposer) || proposer->n_retries < extra_resends(proposer))
+        return true;
+    mark_unresponsive(p, proposer, awaited);
     return false;
 }

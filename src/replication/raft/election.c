@@ -22,35 +22,35 @@
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
-void raft_elect_reset_timer(struct raft *raft)
+void raft_reset_election_timer(struct raft *raft)
 {
-    const uint64_t election_ns = raft_election_ns(raft);
+    const uint64_t election_ns = raft_election_timeout_ns(raft);
 
-    raft->deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
+    raft->election_deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
 }
 
-bool raft_elect_begun(const struct raft *raft)
+bool raft_has_entry_in_epoch(const struct raft *raft)
 {
-    return term_epoch(log_term_at(&raft->log, raft->log.last)) == term_epoch(raft->state.term);
+    return term_epoch(raft_log_term(&raft->log, raft->log.last)) == term_epoch(raft->state.term);
 }
 
-bool raft_elect_may_campaign(const struct raft *raft)
+bool raft_may_campaign(const struct raft *raft)
 {
     const struct server_id self = raft->settings.self;
-    const struct log_index at = raft_member_config_index(raft);
+    const struct log_index at = raft_current_config_index(raft);
 
-    if (!raft_trust_elects(raft->state.trust)) return false;
-    if (raft->apart) return false;
-    if (!raft_elect_begun(raft) && !raft->settings.bug_epoch_elects) return false;
+    if (!raft_trust_may_vote(raft->state.trust)) return false;
+    if (raft->is_diverged) return false;
+    if (!raft_has_entry_in_epoch(raft) && !raft->settings.bug_epoch_elects) return false;
     /* A voter may campaign. So may a former voter whose removal from the group is not yet
      * committed, because that replica may be the only one whose log is recent enough to
      * win [THESIS 4.2.2]. */
-    if (raft_members_has_voter(raft_member_config(raft), self)) return true;
+    if (raft_members_has_voter(raft_current_config(raft), self)) return true;
     return at.v > raft->commit.v && raft->n_configs > 1 &&
            raft_members_has_voter(&raft->configs[raft->n_configs - 2].config, self);
 }
 
-bool raft_elect_is_unfit(const struct raft *raft, struct server_id id)
+bool raft_is_unfit_leader(const struct raft *raft, struct server_id id)
 {
     return raft->settings.is_unfit != NULL && raft->settings.is_unfit(raft->settings.unfit_ctx, id);
 }
@@ -63,7 +63,7 @@ static void enter_term(struct raft *raft, struct term term)
     raft->state.term = term;
     raft->state.vote.v = 0;
     raft->state_dirty = true;
-    raft->offered.index.v = 0;
+    raft->offered_snapshot.index.v = 0;
     raft->has_leader_snapshot = false;
 }
 
@@ -71,58 +71,58 @@ static void enter_term(struct raft *raft, struct term term)
 static void leave_role(struct raft *raft)
 {
     raft_idle_wake(raft);
-    raft_replicate_transfer_end(raft);
-    if (raft->role == RAFT_LEADER) raft->current_at = raft->now;
+    raft_end_leader_transfer(raft);
+    if (raft->role == RAFT_LEADER) raft->lag_start_at = raft->now;
     raft->role = RAFT_FOLLOWER;
-    raft->transfer_vote = false;
-    raft->uncommitted_bytes = raft->uncommitted_blocks = 0;
-    raft->load_asked = raft->load_out = false;
+    raft->is_transfer_election = false;
+    raft->uncommitted_bytes = raft->uncommitted_block_bytes = 0;
+    raft->load_wanted = raft->is_loading = false;
     raft->n_loaded = 0;
     raft->round_wanted = false;
     raft->lease_used = false;
 }
 
-void raft_elect_follow(struct raft *raft, struct term term, struct server_id leader)
+void raft_become_follower(struct raft *raft, struct term term, struct server_id leader)
 {
-    const bool led = raft->role == RAFT_LEADER;
+    const bool was_leader = raft->role == RAFT_LEADER;
 
     if (term.v > raft->state.term.v) {
         enter_term(raft, term);
         raft->leader.v = 0;
         /* Drop the AppendEntries reply that is waiting to be sent. That reply was meant
          * for the old term's leader. */
-        raft->ack = (struct raft_ack){0};
+        raft->ack = (struct raft_pending_ack){0};
         /* `verified` is the index up to which our log is known to match the leader's log.
          * Committed entries match the log of every later leader [RAFT 5.4]. The exception
          * is a leader that a forced failover appointed, so in that case no entry is known
          * to match yet. */
-        raft->verified = raft_elect_begun(raft) ? raft->commit : (struct log_index){0};
+        raft->verified = raft_has_entry_in_epoch(raft) ? raft->commit : (struct log_index){0};
         raft->round_seen = 0;
     }
     if (raft->role != RAFT_FOLLOWER) {
         leave_role(raft);
         raft->leader.v = 0;
     }
-    if (led) raft_elect_reset_timer(raft);
+    if (was_leader) raft_reset_election_timer(raft);
     if (leader.v != raft->leader.v) {
-        raft_read_refuse(raft);
+        raft_fail_pending_reads(raft);
         raft->leader = leader;
         raft->leader_lost = false;
     }
 }
 
-void raft_elect_step_down(struct raft *raft)
+void raft_step_down(struct raft *raft)
 {
-    raft_elect_follow(raft, raft->state.term, (struct server_id){0});
+    raft_become_follower(raft, raft->state.term, (struct server_id){0});
 }
 
-void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
+void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg)
 {
-    raft_elect_follow(raft, raft->state.term, msg->from);
-    raft->leader_heard = raft->now;
+    raft_become_follower(raft, raft->state.term, msg->from);
+    raft->leader_contact_at = raft->now;
     raft->leader_lost = raft->campaign_skipped = false;
-    raft_elect_reset_timer(raft);
-    if (msg->flags & RAFT_LEASE) raft->promised_until = raft->now.ns + raft->settings.election_ns;
+    raft_reset_election_timer(raft);
+    if (msg->flags & RAFT_LEASE) raft->no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
 }
 
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
@@ -131,14 +131,14 @@ static bool leader_is_active(const struct raft *raft, struct server_id requester
     /* A leader whose process was paused may have lost its quorum, and may receive a vote
      * request before the CheckQuorum timer makes it step down. So a leader counts as
      * active only if a quorum has replied recently. */
-    if (raft->role == RAFT_LEADER) return raft_is_answered(raft);
+    if (raft->role == RAFT_LEADER) return raft_has_quorum_contact(raft);
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
-    if (raft->now.ns < raft->promised_until) return true;
+    if (raft->now.ns < raft->no_vote_until_ns) return true;
     return raft->leader.v != 0 && !raft->leader_lost &&
-           raft->now.ns < raft->leader_heard.ns + raft_election_ns(raft);
+           raft->now.ns < raft->leader_contact_at.ns + raft_election_timeout_ns(raft);
 }
 
-bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
+bool raft_must_deny_vote(const struct raft *raft, const struct raft_msg *msg)
 {
     if (msg->kind == RAFT_VOTE && (msg->flags & RAFT_TRANSFER)) return false;
     return leader_is_active(raft, msg->from);
@@ -153,7 +153,7 @@ bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
  * and this rule keeps an election from producing a rival to that leader. */
 static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
-    const struct term ours = log_term_at(&raft->log, raft->log.last);
+    const struct term ours = raft_log_term(&raft->log, raft->log.last);
 
     if (term_epoch(msg->log_term) != term_epoch(msg->term) && !raft->settings.bug_epoch_elects)
         return false;
@@ -163,53 +163,53 @@ static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_m
     return msg->index.v >= raft->log.last.v;
 }
 
-static void reply(struct raft *raft, const struct raft_msg *to, enum raft_msg_kind kind,
-                  struct term term, bool granted)
+static void send_vote_reply(struct raft *raft, const struct raft_msg *to, enum raft_msg_kind kind,
+                            struct term term, bool granted)
 {
-    raft_enqueue(raft, &(struct raft_msg){
-                           .kind = kind,
-                           .flags = granted ? 0 : RAFT_REJECT,
-                           .to = to->from,
-                           .term = term,
-                       });
+    raft_enqueue_message(raft, &(struct raft_msg){
+                                   .kind = kind,
+                                   .flags = granted ? 0 : RAFT_REJECT,
+                                   .to = to->from,
+                                   .term = term,
+                               });
 }
 
 static bool can_vote(const struct raft *raft)
 {
-    return raft_trust_elects(raft->state.trust) || raft->settings.bug_doubtful_counts;
+    return raft_trust_may_vote(raft->state.trust) || raft->settings.bug_unrepaired_counts;
 }
 
 /* A PreVote only reports whether a real vote would be granted, and changes neither the
  * term nor the vote. A grant carries the proposed term. A rejection carries this
  * replica's term, so that a requester with an older term catches up. */
-void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_prevote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool granted = can_vote(raft) && msg->term.v > raft->state.term.v &&
-                         !raft_elect_refuses(raft, msg) && candidate_is_up_to_date(raft, msg);
+                         !raft_must_deny_vote(raft, msg) && candidate_is_up_to_date(raft, msg);
 
-    reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
+    send_vote_reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
     /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
      * our vote, but has lost the leader too and may now grant us its vote. Retry soon. */
     if (raft->role == RAFT_PRECANDIDATE && !candidate_is_up_to_date(raft, msg))
-        raft_elect_on_leader_lost(raft);
+        raft_election_on_leader_lost(raft);
 }
 
 /* Replies to a vote request. check_term() has already run, and has raised our term to the
  * request's term if necessary. */
-void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_vote(struct raft *raft, const struct raft_msg *msg)
 {
-    const bool free_to = raft->state.vote.v == 0
-                             ? raft->leader.v == 0 || raft->leader.v == msg->from.v
-                             : raft->state.vote.v == msg->from.v;
-    const bool granted = msg->term.v == raft->state.term.v && free_to && can_vote(raft) &&
+    const bool is_vote_available = raft->state.vote.v == 0
+                                       ? raft->leader.v == 0 || raft->leader.v == msg->from.v
+                                       : raft->state.vote.v == msg->from.v;
+    const bool granted = msg->term.v == raft->state.term.v && is_vote_available && can_vote(raft) &&
                          candidate_is_up_to_date(raft, msg);
 
     if (granted) {
         if (raft->state.vote.v == 0) raft->state_dirty = true;
         raft->state.vote = msg->from;
-        raft_elect_reset_timer(raft);
+        raft_reset_election_timer(raft);
     }
-    reply(raft, msg, RAFT_VOTE_REPLY, raft->state.term, granted);
+    send_vote_reply(raft, msg, RAFT_VOTE_REPLY, raft->state.term, granted);
 }
 
 /* ---- campaigning ---- */
@@ -218,32 +218,32 @@ static void request_votes(struct raft *raft, enum raft_msg_kind kind, struct ter
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        peer->answered = peer->granted = peer->unsure = false;
+        peer->vote_replied = peer->vote_granted = peer->vote_needs_repair = false;
         if (!peer->voter) continue;
-        raft_enqueue(raft, &(struct raft_msg){
-                               .kind = kind,
-                               .flags = raft->transfer_vote ? RAFT_TRANSFER : 0,
-                               .to = peer->id,
-                               .term = term,
-                               .index = raft->log.last,
-                               .log_term = log_term_at(&raft->log, raft->log.last),
-                           });
+        raft_enqueue_message(raft, &(struct raft_msg){
+                                       .kind = kind,
+                                       .flags = raft->is_transfer_election ? RAFT_TRANSFER : 0,
+                                       .to = peer->id,
+                                       .term = term,
+                                       .index = raft->log.last,
+                                       .log_term = raft_log_term(&raft->log, raft->log.last),
+                                   });
     }
 }
 
-static void become(struct raft *raft, enum raft_role role)
+static void become_campaigner(struct raft *raft, enum raft_role role)
 {
-    if (raft->leader.v != 0) raft_read_refuse(raft);
+    if (raft->leader.v != 0) raft_fail_pending_reads(raft);
     raft->leader.v = 0;
     raft->role = role;
-    raft_elect_reset_timer(raft);
+    raft_reset_election_timer(raft);
 }
 
 /* Returns true if a forced failover may appoint this replica as the first leader of
  * `epoch` (the range of terms that starts with that failover).
  *
  * The cluster metadata names the appointed server for as long as the epoch lasts, so the
- * appointment (RAFT_DECREE) can arrive again much later. The appointment is valid only
+ * appointment (RAFT_FORCED_FAILOVER) can arrive again much later. The appointment is valid only
  * for the replica whose log the forced failover examined, and only until the epoch has
  * had its first leader. This function therefore rejects three cases:
  *
@@ -251,12 +251,12 @@ static void become(struct raft *raft, enum raft_role role)
  *   - The replica is empty and needs repair, so it was created on this server later.
  *   - The replica is in a later term in which it did not vote for itself, so another
  *     server has campaigned in the epoch. */
-bool raft_may_begin(const struct raft *raft, uint32_t epoch)
+bool raft_may_lead_new_epoch(const struct raft *raft, uint32_t epoch)
 {
-    const struct raft_state *state = &raft->state;
+    const struct raft_hard_state *state = &raft->state;
 
-    if (term_epoch(log_term_at(&raft->log, raft->log.last)) >= epoch) return false;
-    if (raft->log.last.v == 0 && !raft_trust_counts(state->trust)) return false;
+    if (term_epoch(raft_log_term(&raft->log, raft->log.last)) >= epoch) return false;
+    if (raft->log.last.v == 0 && !raft_trust_counts_in_quorum(state->trust)) return false;
     return state->term.v <= term_of_epoch(epoch).v ||
            (term_epoch(state->term) == epoch && state->vote.v == raft->settings.self.v);
 }
@@ -265,37 +265,37 @@ bool raft_may_begin(const struct raft *raft, uint32_t epoch)
  * appointed the replica. The failover starts a new epoch (range of terms). The epoch
  * cannot get two first leaders: no other replica can be elected without an entry of the
  * epoch, and the cluster metadata names only one appointed replica. */
-void raft_elect_on_decree(struct raft *raft, const struct raft_event *event)
+void raft_handle_forced_failover(struct raft *raft, const struct raft_event *event)
 {
     const uint32_t epoch = term_epoch(event->term);
-    const struct raft_members decreed = event->config == NULL ? (struct raft_members){0}
+    const struct raft_members members = event->config == NULL ? (struct raft_members){0}
                                                               : raft_config_members(event->config);
 
-    if (event->config == NULL || !raft_may_begin(raft, epoch) ||
-        !raft_members_has_voter(&decreed, raft->settings.self)) {
-        raft->refused++;
+    if (event->config == NULL || !raft_may_lead_new_epoch(raft, epoch) ||
+        !raft_members_has_voter(&members, raft->settings.self)) {
+        raft->n_ignored++;
         return;
     }
     if (term_epoch(raft->state.term) < epoch)
-        raft_elect_follow(raft, term_of_epoch(epoch), (struct server_id){0});
-    raft->ack = (struct raft_ack){0};
-    become(raft, RAFT_CANDIDATE);
+        raft_become_follower(raft, term_of_epoch(epoch), (struct server_id){0});
+    raft->ack = (struct raft_pending_ack){0};
+    become_campaigner(raft, RAFT_CANDIDATE);
     raft->elections++;
     enter_term(raft, term_next(raft->state.term));
     raft->state.vote = raft->settings.self;
     raft->verified = raft->commit;
     raft->round_seen = 0;
-    raft_replicate_lead(raft, RAFT_TRUST_ON_DECREED);
-    raft_member_on_decree(raft, event->config);
+    raft_become_leader(raft, RAFT_TRUST_ON_FORCED_FAILOVER);
+    raft_force_config(raft, event->config);
 }
 
 static void count_votes(struct raft *raft);
 
 static void start_election(struct raft *raft, bool transfer)
 {
-    raft->ack = (struct raft_ack){0};
-    become(raft, RAFT_CANDIDATE);
-    raft->transfer_vote = transfer;
+    raft->ack = (struct raft_pending_ack){0};
+    become_campaigner(raft, RAFT_CANDIDATE);
+    raft->is_transfer_election = transfer;
     raft->elections++;
     enter_term(raft, term_next(raft->state.term));
     raft->state.vote = raft->settings.self;
@@ -306,8 +306,8 @@ static void start_election(struct raft *raft, bool transfer)
 
 static void start_prevote(struct raft *raft)
 {
-    become(raft, RAFT_PRECANDIDATE);
-    raft->transfer_vote = false;
+    become_campaigner(raft, RAFT_PRECANDIDATE);
+    raft->is_transfer_election = false;
     request_votes(raft, RAFT_PREVOTE, term_next(raft->state.term));
 }
 
@@ -317,12 +317,12 @@ static void start_prevote(struct raft *raft)
 static void count_votes(struct raft *raft)
 {
     while (raft->role == RAFT_PRECANDIDATE || raft->role == RAFT_CANDIDATE) {
-        switch (raft_member_tally(raft)) {
-        case RAFT_TALLY_OPEN: return;
-        case RAFT_TALLY_LOST: raft_elect_step_down(raft); return;
-        case RAFT_TALLY_WON:
+        switch (raft_tally_votes(raft)) {
+        case RAFT_ELECTION_PENDING: return;
+        case RAFT_ELECTION_LOST: raft_step_down(raft); return;
+        case RAFT_ELECTION_WON:
             if (raft->role == RAFT_CANDIDATE)
-                raft_replicate_lead(raft, RAFT_TRUST_ON_ELECTED);
+                raft_become_leader(raft, RAFT_TRUST_ON_ELECTED);
             else
                 start_election(raft, false);
             break;
@@ -330,26 +330,26 @@ static void count_votes(struct raft *raft)
     }
 }
 
-void raft_elect_on_reply(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_vote_reply(struct raft *raft, const struct raft_msg *msg)
 {
     const bool pre = msg->kind == RAFT_PREVOTE_REPLY;
     const bool reject = (msg->flags & RAFT_REJECT) != 0;
-    struct raft_progress *peer = raft_member_find(raft, msg->from);
+    struct raft_progress *peer = raft_find_progress(raft, msg->from);
 
     if (peer == NULL || raft->role != (pre ? RAFT_PRECANDIDATE : RAFT_CANDIDATE)) return;
     if (pre && !reject && msg->term.v != raft->state.term.v + 1) return;
     if ((!pre || reject) && msg->term.v != raft->state.term.v) return;
-    if (peer->answered) return;
-    peer->answered = true;
-    peer->granted = !reject;
-    peer->unsure = (msg->flags & RAFT_NEEDS_REPAIR) != 0;
+    if (peer->vote_replied) return;
+    peer->vote_replied = true;
+    peer->vote_granted = !reject;
+    peer->vote_needs_repair = (msg->flags & RAFT_NEEDS_REPAIR) != 0;
     count_votes(raft);
 }
 
-void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_timeout_now(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role == RAFT_LEADER || raft->leader.v != msg->from.v) return;
-    if (msg->round < raft->round_seen || !raft_elect_may_campaign(raft)) return;
+    if (msg->round < raft->round_seen || !raft_may_campaign(raft)) return;
 
     start_election(raft, true);
     count_votes(raft);
@@ -361,7 +361,7 @@ void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg)
  * failed server get their new leaders on different servers. */
 static uint32_t campaign_position(const struct raft *raft)
 {
-    const struct raft_members *c = raft_member_config(raft);
+    const struct raft_members *c = raft_current_config(raft);
     uint32_t n = 0, self = 0;
 
     for (uint16_t i = 0; i < c->n_voters; i++) {
@@ -369,42 +369,42 @@ static uint32_t campaign_position(const struct raft *raft)
         if (c->voters[i].v == raft->settings.self.v) self = n;
         n++;
     }
-    return n == 0 ? 0 : (self + n - raft->settings.spread % n) % n;
+    return n == 0 ? 0 : (self + n - raft->settings.campaign_order_seed % n) % n;
 }
 
 /* Moves the next election forward because the leader is presumed dead. This replica first
  * waits until the leader's read lease, if any, has expired. The replica then waits one
  * heartbeat interval or round trip per follower that campaigns before it (campaign_position()), plus
  * random jitter. The delay keeps the followers from all campaigning concurrently. */
-void raft_elect_on_leader_lost(struct raft *raft)
+void raft_election_on_leader_lost(struct raft *raft)
 {
-    const uint64_t beat_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
-    const uint64_t wait_ns = campaign_position(raft) * beat_ns +
-                             prng_below(&raft->prng, beat_ns / 2 + 1);
-    uint64_t at_ns = raft->now.ns > raft->promised_until ? raft->now.ns : raft->promised_until;
+    const uint64_t interval_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
+    const uint64_t wait_ns = campaign_position(raft) * interval_ns +
+                             prng_below(&raft->prng, interval_ns / 2 + 1);
+    uint64_t at_ns = raft->now.ns > raft->no_vote_until_ns ? raft->now.ns : raft->no_vote_until_ns;
 
     raft->leader_lost = true;
     at_ns += wait_ns;
-    if (at_ns < raft->deadline.ns) raft->deadline.ns = at_ns;
+    if (at_ns < raft->election_deadline.ns) raft->election_deadline.ns = at_ns;
 }
 
 /* Makes a pre-candidate retry its PreVote soon. The PreVote has not reached a quorum so
  * far, but a peer has just reconnected, so a quorum may be available again. */
-void raft_elect_on_peer_up(struct raft *raft)
+void raft_election_on_peer_up(struct raft *raft)
 {
-    if (raft->role == RAFT_PRECANDIDATE) raft_elect_on_leader_lost(raft);
+    if (raft->role == RAFT_PRECANDIDATE) raft_election_on_leader_lost(raft);
 }
 
-static void on_timeout(struct raft *raft)
+static void on_election_timeout(struct raft *raft)
 {
-    const bool skips = !raft->campaign_skipped && raft_elect_is_unfit(raft, raft->settings.self);
+    const bool skips = !raft->campaign_skipped && raft_is_unfit_leader(raft, raft->settings.self);
 
     raft->campaign_skipped |= skips;
     /* The election timer has expired, but this replica may not campaign (a learner, for
      * example). The replica only records that the leader is now unknown. */
-    if (skips || !raft_elect_may_campaign(raft)) {
-        raft_elect_step_down(raft);
-        raft_elect_reset_timer(raft);
+    if (skips || !raft_may_campaign(raft)) {
+        raft_step_down(raft);
+        raft_reset_election_timer(raft);
         return;
     }
     start_prevote(raft);
@@ -415,19 +415,19 @@ static void on_timeout(struct raft *raft)
  * timeout, but only if the configuration that made it the only voter is committed. Until
  * then, the previous leader may still be executing that membership change and serving
  * lease reads. */
-bool raft_elect_leads_at_once(const struct raft *raft)
+bool raft_may_lead_immediately(const struct raft *raft)
 {
-    return raft_member_is_alone(raft) && raft_elect_may_campaign(raft) &&
-           raft_member_config_index(raft).v <= raft->commit.v;
+    return raft_is_sole_voter(raft) && raft_may_campaign(raft) &&
+           raft_current_config_index(raft).v <= raft->commit.v;
 }
 
-void raft_elect_on_tick(struct raft *raft)
+void raft_election_on_tick(struct raft *raft)
 {
     if (raft->role == RAFT_LEADER) return;
-    if (raft_elect_leads_at_once(raft)) {
+    if (raft_may_lead_immediately(raft)) {
         start_prevote(raft);
         count_votes(raft);
-    } else if (raft->now.ns >= raft->deadline.ns) {
-        on_timeout(raft);
+    } else if (raft->now.ns >= raft->election_deadline.ns) {
+        on_election_timeout(raft);
     }
 }

@@ -11,14 +11,14 @@
  *
  * Under ACK async no client waits for followers, so a follower acknowledges the entries
  * of a few milliseconds together. Acknowledging each append would double the number of
- * messages. A leader that needs a prompt reply starts a read round; see raft_hurry(). */
+ * messages. A leader that needs a prompt reply starts a read round; see raft_expedite_commit(). */
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
 
 /* Returns true if the append is well formed: its indexes are consecutive, its terms do
  * not decrease or exceed the message's term, and its entries are valid. */
-static bool is_sound(const struct raft_msg *msg)
+static bool is_valid_append(const struct raft_msg *msg)
 {
     struct term before = msg->log_term;
 
@@ -39,76 +39,76 @@ static bool is_sound(const struct raft_msg *msg)
  * a hint for the leader's next attempt: this replica's last entry, at or before
  * prevLogIndex, whose term is at most prevLogTerm. The hint is never below the commit
  * index, because every leader has the committed entries. */
-static void refuse(struct raft *raft, const struct raft_msg *msg)
+static void reject_append(struct raft *raft, const struct raft_msg *msg)
 {
-    struct log_index hint = log_find_term(&raft->log, msg->index, msg->log_term);
+    struct log_index hint = raft_log_find_conflict_by_term(&raft->log, msg->index, msg->log_term);
 
     if (hint.v < raft->commit.v) hint = raft->commit;
     raft->ack.reject = true;
-    raft->ack.prev = msg->index;
+    raft->ack.rejected_index = msg->index;
     raft->ack.hint = hint;
-    raft->ack.hint_term = log_term_at(&raft->log, hint);
+    raft->ack.hint_term = raft_log_term(&raft->log, hint);
 }
 
 /* Handles a conflict with the leader's log at or below the commit index, and returns whether
- * this replica has diverged (`apart`).
+ * this replica has diverged (`is_diverged`).
  *
  * Raft normally rules out such a conflict, so one of the logs is corrupt. Truncating
  * could destroy committed data, so the message is only counted and ignored. The exception
  * is a leader from a newer epoch, which means that a forced failover has deliberately
  * given up these entries. */
-static bool diverges(struct raft *raft, const struct raft_msg *msg)
+static bool check_divergence(struct raft *raft, const struct raft_msg *msg)
 {
-    const struct term ours = log_term_at(&raft->log, raft->commit);
+    const struct term ours = raft_log_term(&raft->log, raft->commit);
 
-    raft->apart = term_epoch(msg->term) > term_epoch(ours);
-    raft->refused += !raft->apart;
-    return raft->apart;
+    raft->is_diverged = term_epoch(msg->term) > term_epoch(ours);
+    raft->n_ignored += !raft->is_diverged;
+    return raft->is_diverged;
 }
 
-/* Handles a conflict at or below the commit index. The logs agree up to index `same`, so a
+/* Handles a conflict at or below the commit index. The logs agree up to index `last_match`, so a
  * diverged replica reports the later entries as discarded. */
-static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
-                                 struct log_index same)
+static void on_committed_conflict(struct raft *raft, const struct raft_msg *msg,
+                                  struct log_index last_match)
 {
-    if (!diverges(raft, msg)) return;
-    raft_note_discarded(raft, same);
-    raft->apart_is_compared = true;
-    if (same.v + 1 >= raft->log.mem_first.v) return;
-    raft->apart_from.v = (same.v > raft->log.base.v ? same.v : raft->log.base.v) + 1;
-    raft->apart_upto.v = raft->log.mem_first.v - 1;
+    if (!check_divergence(raft, msg)) return;
+    raft_save_discarded(raft, last_match);
+    raft->divergence_point_known = true;
+    if (last_match.v + 1 >= raft->log.first_in_memory.v) return;
+    raft->diverged_from.v = (last_match.v > raft->log.base.v ? last_match.v : raft->log.base.v) + 1;
+    raft->diverged_upto.v = raft->log.first_in_memory.v - 1;
 }
 
 /* Handles a conflict whose first index cannot be found, because that part of our log or of
  * the leader's log has been compacted. */
-static void cant_compare(struct raft *raft, const struct raft_msg *msg)
+static void on_compacted_conflict(struct raft *raft, const struct raft_msg *msg)
 {
-    raft->apart_is_uncompared = diverges(raft, msg);
+    raft->divergence_point_unknown = check_divergence(raft, msg);
 }
 
 /* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry,
- * which can happen after a forced failover. Unlike refuse(), this function lets the hint
+ * which can happen after a forced failover. Unlike reject_append(), this function lets the hint
  * (the index that the leader should try next) go below the commit index. The leader then
  * probes backward to the last matching entry, which shows exactly which entries are
  * lost. */
-static void refuse_below_commit(struct raft *raft, const struct raft_msg *msg)
+static void reject_append_below_commit(struct raft *raft, const struct raft_msg *msg)
 {
     const struct log_index below = {msg->index.v - 1};
 
     raft->ack.reject = true;
-    raft->ack.prev = msg->index;
-    raft->ack.hint = log_find_term(&raft->log, below, msg->log_term);
-    raft->ack.hint_term = log_term_at(&raft->log, raft->ack.hint);
+    raft->ack.rejected_index = msg->index;
+    raft->ack.hint = raft_log_find_conflict_by_term(&raft->log, below, msg->log_term);
+    raft->ack.hint_term = raft_log_term(&raft->log, raft->ack.hint);
 }
 
 /* Compares the `n` `entries`, which start at index prev + 1, with our log. Returns the
  * index up to which they match, which is `prev` if the first entry differs. */
-static struct log_index common(const struct raft *raft, struct log_index prev,
-                               const struct raft_entry *entries, uint32_t n)
+static struct log_index find_last_match(const struct raft *raft, struct log_index prev,
+                                        const struct raft_entry *entries, uint32_t n)
 {
     uint32_t i = 0;
 
-    while (i < n && log_term_at(&raft->log, entries[i].index).v == entries[i].term.v)
+    while (i < n && raft_log_term(&raft->log, entries[i].index).v == entries[i].term.v)
         i++;
     return (struct log_index){prev.v + i};
 }
@@ -117,36 +117,37 @@ static struct log_index common(const struct raft *raft, struct log_index prev,
  * not fit in memory. The reply gives the request's last index as the rejected
  * prevLogIndex. To the leader this looks as if the request had been lost and the next
  * request rejected, so the leader sends the entries again. */
-static void refuse_for_now(struct raft *raft, const struct raft_msg *msg)
+static void reject_append_no_memory(struct raft *raft, const struct raft_msg *msg)
 {
-    refuse(raft, &(struct raft_msg){
-                     .index = {msg->index.v + msg->n_entries},
-                     .log_term = log_term_at(&raft->log, msg->index),
-                 });
+    reject_append(raft, &(struct raft_msg){
+                            .index = {msg->index.v + msg->n_entries},
+                            .log_term = raft_log_term(&raft->log, msg->index),
+                        });
 }
 
 /* Adds the leader's entries to the log [RAFT 5.3]. Entries that are already present are
  * skipped, and the first conflicting entry truncates the log. Returns false, without
  * truncating, if the conflict is at or below the commit index. */
-static bool merge(struct raft *raft, struct log_index prev, const struct raft_entry *entries,
-                  uint32_t n)
+static bool append_leader_entries(struct raft *raft, struct log_index prev,
+                                  const struct raft_entry *entries, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
         const struct log_index at = {prev.v + 1 + i};
         if (at.v <= raft->log.last.v) {
-            if (log_term_at(&raft->log, at).v == entries[i].term.v) continue;
+            if (raft_log_term(&raft->log, at).v == entries[i].term.v) continue;
             if (raft->settings.bug_no_truncate) continue;
             if (at.v <= raft->commit.v) return false;
-            raft_truncate(raft, (struct log_index){at.v - 1});
+            raft_truncate_log(raft, (struct log_index){at.v - 1});
         }
-        raft_append(raft, entries[i].kind, entries[i].term, entries[i].payload, entries[i].block);
+        raft_append_entry(raft, entries[i].kind, entries[i].term, entries[i].payload,
+                          entries[i].block);
     }
     return true;
 }
 
 /* Records that the log matches the leader's up to `upto`, advances the commit index, and
  * schedules an acknowledgement. */
-static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_index upto)
+static void accept_append(struct raft *raft, const struct raft_msg *msg, struct log_index upto)
 {
     if (upto.v > raft->verified.v) raft->verified = upto;
     /* Commit only up to `verified`, the index up to which our log is known to match the
@@ -154,24 +155,26 @@ static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_i
      * our commit index. */
     const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v : raft->verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
-    /* `once` is an upper bound on the index that this replica applied before its last
-     * restart. A leader that has committed an entry of its own term knows the true commit
-     * index, and only committed entries were applied. So the bound can be lowered to the
-     * leader's commit index. */
-    if (msg->commit.v < raft->once.v && log_term_at(&raft->log, msg->commit).v == msg->term.v)
-        raft->once = msg->commit;
-    raft->ack.due = true;
-    raft->ack.large |= msg->n_entries > 0 && msg->entries[0].block != NULL;
-    if (raft->ack.reject && raft->ack.prev.v <= raft->verified.v) raft->ack.reject = false;
-    if (msg->flags & RAFT_CLEARED) raft_trust_move(raft, RAFT_TRUST_ON_CLEARED);
+    /* `applied_before_restart` is an upper bound on the index that this replica applied before its
+     * last restart. A leader that has committed an entry of its own term knows the true commit
+     * index, and only committed entries were applied. So the bound can be lowered to the leader's
+     * commit index. */
+    if (msg->commit.v < raft->applied_before_restart.v &&
+        raft_log_term(&raft->log, msg->commit).v == msg->term.v)
+        raft->applied_before_restart = msg->commit;
+    raft->ack.accept = true;
+    raft->ack.has_large_entry |= msg->n_entries > 0 && msg->entries[0].block != NULL;
+    if (raft->ack.reject && raft->ack.rejected_index.v <= raft->verified.v)
+        raft->ack.reject = false;
+    if (msg->flags & RAFT_REPAIRED) raft_trust_apply_event(raft, RAFT_TRUST_ON_REPAIRED);
 }
 
-static void note_round(struct raft *raft, const struct raft_msg *msg)
+static void record_read_round(struct raft *raft, const struct raft_msg *msg)
 {
-    struct raft_ack *ack = &raft->ack;
+    struct raft_pending_ack *ack = &raft->ack;
 
-    if (!ack->due && !ack->reject) *ack = (struct raft_ack){0};
-    if (msg->n_entries == 0 || msg->round > raft->round_seen) ack->at_once = true;
+    if (!ack->accept && !ack->reject) *ack = (struct raft_pending_ack){0};
+    if (msg->n_entries == 0 || msg->round > raft->round_seen) ack->is_urgent = true;
     if (msg->round > raft->round_seen) raft->round_seen = msg->round;
     if (msg->round > ack->round) ack->round = msg->round;
     if (msg->sent_ns > ack->sent_ns) ack->sent_ns = msg->sent_ns;
@@ -180,67 +183,67 @@ static void note_round(struct raft *raft, const struct raft_msg *msg)
 
 /* ---- staleness of the follower's state (see raft.h) ---- */
 
-static void note_stamp(struct raft *raft, const struct raft_msg *msg)
+static void record_echo(struct raft *raft, const struct raft_msg *msg)
 {
-    const uint64_t newest = raft->n_stamps > 0 ? raft->stamps[raft->n_stamps - 1].at_ns
-                                               : raft->fresh_ns;
+    const uint64_t newest = raft->n_echoes > 0 ? raft->echoes[raft->n_echoes - 1].at_ns
+                                               : raft->current_as_of_ns;
 
     if (msg->last.v > raft->leader_last.v) raft->leader_last = msg->last;
-    if (msg->stamp_ns <= newest || msg->stamp_ns > raft->now.ns) return;
+    if (msg->echo_ns <= newest || msg->echo_ns > raft->now.ns) return;
     /* Store the timestamp that the leader echoed, together with the leader's last log
      * index. Once that index is applied, our state is known to be at least as recent as
      * the timestamp. If the array is full, replace the newest timestamp. Dropping the
      * oldest instead could keep a slow follower from ever reaching the index of any
      * stored timestamp. */
-    if (raft->n_stamps == RAFT_STAMPS_MAX) raft->n_stamps--;
-    raft->stamps[raft->n_stamps++] = (struct raft_stamp){msg->stamp_ns, msg->last};
-    raft_follow_applied(raft);
+    if (raft->n_echoes == RAFT_ECHOES_MAX) raft->n_echoes--;
+    raft->echoes[raft->n_echoes++] = (struct raft_echo){msg->echo_ns, msg->last};
+    raft_update_staleness(raft);
 }
 
-void raft_follow_applied(struct raft *raft)
+void raft_update_staleness(struct raft *raft)
 {
     uint32_t n = 0;
 
-    while (n < raft->n_stamps && raft->stamps[n].last.v <= raft->applied.v)
-        raft->fresh_ns = raft->stamps[n++].at_ns;
+    while (n < raft->n_echoes && raft->echoes[n].last.v <= raft->applied.v)
+        raft->current_as_of_ns = raft->echoes[n++].at_ns;
     if (n == 0) return;
-    raft->n_stamps -= n;
-    memmove(raft->stamps, raft->stamps + n, raft->n_stamps * sizeof *raft->stamps);
+    raft->n_echoes -= n;
+    memmove(raft->echoes, raft->echoes + n, raft->n_echoes * sizeof *raft->echoes);
 }
 
 /* Returns true if this follower has memory for more log entries. Returns false if the
  * in-memory log is over its limit and committed entries are still waiting to be applied.
  * New entries are then rejected, and the leader resends them. */
-static bool has_room(const struct raft *raft)
+static bool has_log_space(const struct raft *raft)
 {
     return raft->log.bytes <= raft->settings.log_bytes_max || raft->applied.v == raft->commit.v;
 }
 
 /* Returns true if the leader's log is known to contain the entries that this replica has
  * compacted. Only a forced failover can have given them up. */
-static bool leader_has_base(const struct raft *raft)
+static bool leader_has_compacted_entries(const struct raft *raft)
 {
-    return raft_elect_begun(raft) || raft->has_leader_snapshot;
+    return raft_has_entry_in_epoch(raft) || raft->has_leader_snapshot;
 }
 
-void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_append(struct raft *raft, const struct raft_msg *msg)
 {
     const struct raft_entry *entries = msg->entries;
     struct log_index prev = msg->index;
-    uint32_t n = has_room(raft) ? msg->n_entries : 0;
+    uint32_t n = has_log_space(raft) ? msg->n_entries : 0;
 
-    if (!is_sound(msg)) {
-        raft->refused++;
+    if (!is_valid_append(msg)) {
+        raft->n_ignored++;
         return;
     }
-    raft_elect_leader_heard(raft, msg);
-    if (raft->apart) return;
-    note_round(raft, msg);
-    note_stamp(raft, msg);
-    if (msg->flags & RAFT_NEEDS_REPAIR) raft_trust_move(raft, RAFT_TRUST_ON_ACCUSED);
+    raft_on_leader_contact(raft, msg);
+    if (raft->is_diverged) return;
+    record_read_round(raft, msg);
+    record_echo(raft, msg);
+    if (msg->flags & RAFT_NEEDS_REPAIR) raft_trust_apply_event(raft, RAFT_TRUST_ON_LOSS_DETECTED);
 
-    if (prev.v < raft->log.base.v && !leader_has_base(raft)) {
-        cant_compare(raft, msg);
+    if (prev.v < raft->log.base.v && !leader_has_compacted_entries(raft)) {
+        on_compacted_conflict(raft, msg);
         return;
     }
     /* Skip the entries that we have already compacted (up to log.base). They are
@@ -248,174 +251,177 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
     if (prev.v < raft->log.base.v) {
         const uint64_t skip = raft->log.base.v - prev.v;
         if (n <= skip) {
-            accepted(raft, msg, raft->log.base);
+            accept_append(raft, msg, raft->log.base);
             return;
         }
         entries += skip;
         n -= (uint32_t)skip;
         prev = raft->log.base;
-    } else if (prev.v > raft->log.last.v || log_term_at(&raft->log, prev).v != msg->log_term.v) {
+    } else if (prev.v > raft->log.last.v || raft_log_term(&raft->log, prev).v != msg->log_term.v) {
         if (prev.v > raft->commit.v)
-            refuse(raft, msg);
-        else if (prev.v > raft->log.base.v && !raft_elect_begun(raft))
-            refuse_below_commit(raft, msg);
+            reject_append(raft, msg);
+        else if (prev.v > raft->log.base.v && !raft_has_entry_in_epoch(raft))
+            reject_append_below_commit(raft, msg);
         else
-            cant_compare(raft, msg);
+            on_compacted_conflict(raft, msg);
         return;
     }
-    if (!merge(raft, prev, entries, n)) {
-        differs_below_commit(raft, msg, common(raft, prev, entries, n));
+    if (!append_leader_entries(raft, prev, entries, n)) {
+        on_committed_conflict(raft, msg, find_last_match(raft, prev, entries, n));
         return;
     }
-    accepted(raft, msg, (struct log_index){prev.v + n});
-    if (n == 0 && msg->n_entries > 0) refuse_for_now(raft, msg);
-    if (msg->flags & RAFT_IDLE) raft_idle_follow(raft, msg);
+    accept_append(raft, msg, (struct log_index){prev.v + n});
+    if (n == 0 && msg->n_entries > 0) reject_append_no_memory(raft, msg);
+    if (msg->flags & RAFT_IDLE) raft_follower_try_become_idle(raft, msg);
 }
 
 /* ---- snapshots ---- */
 
-void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_snapshot(struct raft *raft, const struct raft_msg *msg)
 {
-    const bool fits = log_term_at(&raft->log, msg->index).v == msg->log_term.v;
+    const bool matches_log = raft_log_term(&raft->log, msg->index).v == msg->log_term.v;
 
-    raft_elect_leader_heard(raft, msg);
-    if (raft->apart) return;
-    raft->offered.index = msg->index;
-    raft->offered.term = msg->log_term;
+    raft_on_leader_contact(raft, msg);
+    if (raft->is_diverged) return;
+    raft->offered_snapshot.index = msg->index;
+    raft->offered_snapshot.term = msg->log_term;
     /* After a forced failover, the new leader may lack entries that we have committed. If
      * its snapshot does not match our log, the snapshot may replace such entries, and
      * there is no way to find out which ones. */
-    if (!raft_elect_begun(raft) && raft->commit.v > 0 && !fits) {
-        cant_compare(raft, msg);
+    if (!raft_has_entry_in_epoch(raft) && raft->commit.v > 0 && !matches_log) {
+        on_compacted_conflict(raft, msg);
         return;
     }
     if (msg->index.v > raft->commit.v) return;
 
     /* This replica has already committed everything in the snapshot. Acknowledge our
      * position, so that the leader continues from there. */
-    note_round(raft, &(struct raft_msg){.n_entries = 1});
-    raft->ack.due = true;
+    record_read_round(raft, &(struct raft_msg){.n_entries = 1});
+    raft->ack.accept = true;
 }
 
-bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg)
+bool raft_should_accept_snapshot(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_SNAPSHOT && raft->role == RAFT_FOLLOWER &&
            msg->term.v == raft->state.term.v && msg->from.v == raft->leader.v &&
-           msg->index.v > raft->commit.v && !raft->apart;
+           msg->index.v > raft->commit.v && !raft->is_diverged;
 }
 
 /* The entries after the snapshot are kept only if the log contains the snapshot's last
  * entry, with the same index and term [RAFT 7]. Otherwise they come from a conflicting
  * history, and keeping them would make this replica reject every later append. */
-void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
+void raft_on_snapshot_installed(struct raft *raft, const struct raft_event *event)
 {
-    const bool fits = event->index.v <= raft->log.last.v &&
-                      log_term_at(&raft->log, event->index).v == event->term.v;
+    const bool matches_log = event->index.v <= raft->log.last.v &&
+                             raft_log_term(&raft->log, event->index).v == event->term.v;
 
     check(event->config != NULL);
     if (event->index.v <= raft->applied.v || event->index.v <= raft->log.base.v) return;
-    if (!fits && (raft->role == RAFT_LEADER || event->index.v <= raft->commit.v)) {
-        raft->refused++;
+    if (!matches_log && (raft->role == RAFT_LEADER || event->index.v <= raft->commit.v)) {
+        raft->n_ignored++;
         return;
     }
-    if (fits)
-        log_compact(&raft->log, event->index);
+    if (matches_log)
+        raft_log_compact(&raft->log, event->index);
     else
         raft_reset_log(raft, event->index, event->term);
-    raft_member_installed(raft, event->config);
+    raft_membership_on_snapshot(raft, event->config);
     raft->applied = event->index;
     if (raft->commit.v < event->index.v) raft->commit = event->index;
     /* A snapshot that arrived before a forced failover may be installed after it. Such a
      * snapshot may differ from the new leader's log, and must not be acknowledged. */
-    raft->has_leader_snapshot = raft->offered.index.v == event->index.v &&
-                                raft->offered.term.v == event->term.v;
-    if (leader_has_base(raft) && raft->verified.v < event->index.v) raft->verified = event->index;
+    raft->has_leader_snapshot = raft->offered_snapshot.index.v == event->index.v &&
+                                raft->offered_snapshot.term.v == event->term.v;
+    if (leader_has_compacted_entries(raft) && raft->verified.v < event->index.v)
+        raft->verified = event->index;
     if (raft->durable.v < event->index.v) raft->durable = event->index;
-    if (raft->unwritten.v > 0 && raft->unwritten.v <= event->index.v)
-        raft->unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;
+    if (raft->first_unwritten.v > 0 && raft->first_unwritten.v <= event->index.v)
+        raft->first_unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;
     if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0) {
-        note_round(raft, &(struct raft_msg){.n_entries = 1});
-        raft->ack.due = true;
+        record_read_round(raft, &(struct raft_msg){.n_entries = 1});
+        raft->ack.accept = true;
     }
 }
 
 /* ---- replies to the leader ---- */
 
-static void emit_ack(struct raft *raft, struct log_index match, uint64_t after)
+static void emit_ack(struct raft *raft, struct log_index match, uint64_t write_seq)
 {
-    const struct raft_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->ack;
 
-    *raft_emit(raft) = (struct raft_msg){
+    *raft_emit_message(raft) = (struct raft_msg){
         .kind = RAFT_APPEND_REPLY,
         .flags = ack->flags,
         .to = raft->leader,
         .term = raft->state.term,
         .index = match,
-        .log_term = log_term_at(&raft->log, match),
+        .log_term = raft_log_term(&raft->log, match),
         .round = ack->round,
         .sent_ns = ack->sent_ns,
-        .stamp_ns = raft->now.ns,
-        .after = after,
+        .echo_ns = raft->now.ns,
+        .after_write_seq = write_seq,
     };
 }
 
-static void emit_refusal(struct raft *raft)
+static void emit_rejection(struct raft *raft)
 {
-    const struct raft_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->ack;
 
-    *raft_emit(raft) = (struct raft_msg){
+    *raft_emit_message(raft) = (struct raft_msg){
         .kind = RAFT_APPEND_REPLY,
         .flags = ack->flags | RAFT_REJECT,
         .to = raft->leader,
         .term = raft->state.term,
-        .index = ack->prev,
+        .index = ack->rejected_index,
         .log_term = ack->hint_term,
         .commit = ack->hint,
         .round = ack->round,
         .sent_ns = ack->sent_ns,
-        .stamp_ns = raft->now.ns,
+        .echo_ns = raft->now.ns,
     };
 }
 
 /* Returns true if this follower may delay its AppendEntries reply, to acknowledge several
  * requests together. That is allowed only in a keyspace with the option ACK async, where
  * no client waits for followers. */
-static bool may_wait(const struct raft *raft)
+static bool may_delay_ack(const struct raft *raft)
 {
-    if (raft->ack.at_once || raft->ack.reject || raft->ack.large) return false;
-    return raft->now.ns < raft->ack_sent.ns + RAFT_UNHURRIED_NS &&
-           raft->verified.v < raft->ack_of.v + RAFT_UNHURRIED_ENTRIES && raft_answers_at_once(raft);
+    if (raft->ack.is_urgent || raft->ack.reject || raft->ack.has_large_entry) return false;
+    return raft->now.ns < raft->ack_sent_at.ns + RAFT_DELAYED_ACK_NS &&
+           raft->verified.v < raft->ack_sent_index.v + RAFT_DELAYED_ACK_ENTRIES &&
+           raft_is_ack_async(raft);
 }
 
 /* Returns the latest time at which this follower must send an AppendEntries reply that it
- * has delayed for batching. The limit is three times the usual delay (RAFT_UNHURRIED_NS),
+ * has delayed for batching. The limit is three times the usual delay (RAFT_DELAYED_ACK_NS),
  * so that normally the next request triggers the reply before the timer does. A timer
  * shorter than one kernel tick would cost as much CPU time as the message that the delay
  * saves. */
-struct instant raft_follow_wake(const struct raft *raft)
+struct instant raft_delayed_ack_deadline(const struct raft *raft)
 {
-    return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS : UINT64_MAX};
+    return (struct instant){raft->ack.accept ? raft->ack_sent_at.ns + 3 * RAFT_DELAYED_ACK_NS
+                                             : UINT64_MAX};
 }
 
-/* This function must run after give_writes(), which assigns a sequence number (mark) to
+/* This function must run after output_disk_write(), which assigns a sequence number (mark) to
  * this iteration's disk write. The acknowledgement carries that number, so that it is
  * sent only once the write is durable. */
-void raft_follow_send(struct raft *raft)
+void raft_follower_send_reply(struct raft *raft)
 {
-    const struct raft_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->ack;
 
-    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->due) {
-        if (may_wait(raft)) return;
-        raft->ack_sent = raft->now;
-        raft->ack_of = raft->verified;
-        const uint64_t mark = raft_mark_of(raft, raft->verified);
+    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->accept) {
+        if (may_delay_ack(raft)) return;
+        raft->ack_sent_at = raft->now;
+        raft->ack_sent_index = raft->verified;
+        const uint64_t mark = raft_write_seq_for_index(raft, raft->verified);
         if (raft->settings.bug_ack_before_durable) {
             emit_ack(raft, raft->verified, 0);
         } else {
-            if (mark > 0 && ack->at_once) emit_ack(raft, raft->durable, 0);
+            if (mark > 0 && ack->is_urgent) emit_ack(raft, raft->durable, 0);
             emit_ack(raft, raft->verified, mark);
         }
     }
-    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->reject) emit_refusal(raft);
-    raft->ack = (struct raft_ack){0};
+    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->reject) emit_rejection(raft);
+    raft->ack = (struct raft_pending_ack){0};
 }

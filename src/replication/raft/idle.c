@@ -10,14 +10,14 @@
  * Failure detection then moves to the caller, which monitors servers instead of groups.
  * Each server sends "idle heartbeats" that confirm, for all its idle groups at once, that
  * it still leads them in the same terms. The caller reports a broken connection with
- * RAFT_PEER_LOST, an unreachable server with RAFT_SILENT, and a leader that is no longer
+ * RAFT_PEER_LOST, an unreachable server with RAFT_PEER_UNREACHABLE, and a leader that is no longer
  * confirmed with RAFT_WAKE.
  *
  * Waking is always safe: a replica that wakes needlessly only runs its timers until the
  * group is idle again. Any unexpected event therefore wakes the replica. A leader that
  * wakes immediately sends an append without RAFT_IDLE, which wakes the followers.
  *
- * A disconnected member (`gone`) that has not replied for an election timeout does not
+ * A disconnected member (`is_disconnected`) that has not replied for an election timeout does not
  * keep the group awake. The leader wakes when that member reconnects.
  *
  * The idea comes from quiescence in CockroachDB and hibernating regions in TiKV. The
@@ -27,7 +27,7 @@
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
-void raft_idle_busy(struct raft *raft)
+void raft_idle_record_activity(struct raft *raft)
 {
     raft->busy_at = raft->now;
 }
@@ -36,36 +36,36 @@ void raft_idle_busy(struct raft *raft)
  * time in which the peers failed to respond. For a leader, this function runs again at
  * the end of the event loop iteration, because raft_propose() can wake the group without
  * updating raft->now. */
-static void stamp(struct raft *raft)
+static void restart_timers_after_idle(struct raft *raft)
 {
-    raft_idle_busy(raft);
-    raft->current_at = raft->now;
+    raft_idle_record_activity(raft);
+    raft->lag_start_at = raft->now;
     if (raft->role != RAFT_LEADER) {
         /* While the group was idle, the leader's server kept confirming the leadership
          * with server-level heartbeats, so the leader counts as just heard from. */
-        raft->leader_heard = raft->now;
-        raft_elect_reset_timer(raft);
+        raft->leader_contact_at = raft->now;
+        raft_reset_election_timer(raft);
         return;
     }
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        if (!peer->gone) peer->heard = raft->now;
+        if (!peer->is_disconnected) peer->last_contact = raft->now;
         peer->send_now = true;
     }
 }
 
 void raft_idle_wake(struct raft *raft)
 {
-    if (!raft->quiet || raft->settings.bug_quiet_never_wakes) return;
+    if (!raft->is_idle || raft->settings.bug_idle_never_wakes) return;
 
-    raft->quiet = false;
+    raft->is_idle = false;
     raft->woken = true;
-    stamp(raft);
+    restart_timers_after_idle(raft);
 }
 
 void raft_idle_on_iteration(struct raft *raft)
 {
-    if (raft->woken && raft->role == RAFT_LEADER) stamp(raft);
+    if (raft->woken && raft->role == RAFT_LEADER) restart_timers_after_idle(raft);
     raft->woken = false;
 }
 
@@ -76,59 +76,62 @@ static bool is_duplicate_idle_append(const struct raft *raft, const struct raft_
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
            (msg->flags & (RAFT_IDLE | RAFT_NEEDS_REPAIR)) == RAFT_IDLE && msg->n_entries == 0 &&
            msg->index.v == raft->log.last.v &&
-           msg->log_term.v == log_term_at(&raft->log, msg->index).v;
+           msg->log_term.v == raft_log_term(&raft->log, msg->index).v;
 }
 
 /* Returns true if `msg` is an ordinary acknowledgement of an append sent before the group
  * became idle. A reply from a peer that was considered disconnected does not qualify,
  * because that peer may need to catch up. */
-static bool is_late_answer(struct raft *raft, const struct raft_msg *msg)
+static bool is_late_ack(struct raft *raft, const struct raft_msg *msg)
 {
-    const struct raft_progress *peer = raft_member_find(raft, msg->from);
+    const struct raft_progress *peer = raft_find_progress(raft, msg->from);
 
     return raft->role == RAFT_LEADER && msg->kind == RAFT_APPEND_REPLY &&
-           !(msg->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR)) && (peer == NULL || !peer->gone);
+           !(msg->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR)) &&
+           (peer == NULL || !peer->is_disconnected);
 }
 
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 {
     const bool current = msg->term.v == raft->state.term.v;
 
-    if (!raft->quiet) return;
-    if (current && is_late_answer(raft, msg)) return;
+    if (!raft->is_idle) return;
+    if (current && is_late_ack(raft, msg)) return;
     if (current && raft->role == RAFT_FOLLOWER && is_duplicate_idle_append(raft, msg)) return;
     raft_idle_wake(raft);
 }
 
 /* Returns true if this replica's whole log is committed and durable, no disk write is
  * pending, and the replica needs no repair. */
-static bool is_settled(const struct raft *raft)
+static bool is_fully_committed(const struct raft *raft)
 {
     return raft->commit.v == raft->log.last.v && raft->durable.v == raft->log.last.v &&
-           raft->n_writes == 0 && !raft->state_dirty && raft_trust_counts(raft->state.trust);
+           raft->n_writes == 0 && !raft->state_dirty &&
+           raft_trust_counts_in_quorum(raft->state.trust);
 }
 
-static bool is_unreachable(const struct raft *raft, const struct raft_progress *peer)
+static bool is_peer_unreachable(const struct raft *raft, const struct raft_progress *peer)
 {
-    return peer->gone && !raft_peer_responds(raft, peer);
+    return peer->is_disconnected && !raft_peer_recently_active(raft, peer);
 }
 
 /* Returns true if the peer is unreachable, and a quorum has replied since the peer's last
  * reply. A nearby peer counts as unreachable before CheckQuorum expires, so a leader without
  * a quorum could otherwise become idle and never step down. */
-static bool may_ignore(const struct raft *raft, const struct raft_progress *peer)
+static bool may_idle_without_peer(const struct raft *raft, const struct raft_progress *peer)
 {
-    return is_unreachable(raft, peer) &&
-           raft_member_quorum(raft, RAFT_COUNT_HEARD) > peer->heard.ns;
+    return is_peer_unreachable(raft, peer) &&
+           raft_quorum_value(raft, RAFT_QUORUM_CONTACT) > peer->last_contact.ns;
 }
 
-static bool has_all(const struct raft *raft, const struct raft_progress *peer)
+static bool is_peer_caught_up(const struct raft *raft, const struct raft_progress *peer)
 {
-    return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
-           peer->n_reads == 0 && peer->doubt == RAFT_REPAIR_NONE && raft_peer_responds(raft, peer);
+    return peer->state == RAFT_PROGRESS_PIPELINE && peer->match.v == raft->log.last.v &&
+           peer->n_reads == 0 && peer->repair == RAFT_REPAIR_NONE &&
+           raft_peer_recently_active(raft, peer);
 }
 
-static uint64_t quiet_at(const struct raft *raft)
+static uint64_t idle_time_ns(const struct raft *raft)
 {
     return raft->busy_at.ns + raft->settings.idle_after_ns;
 }
@@ -136,62 +139,66 @@ static uint64_t quiet_at(const struct raft *raft)
 /* Returns true if the leader has no work left and should make the group idle, which stops
  * its heartbeats. This function is called once per event loop iteration, after the leader
  * has updated its commit index and its confirmed ReadIndex reads. */
-bool raft_idle_is_due(const struct raft *raft)
+bool raft_should_become_idle(const struct raft *raft)
 {
-    if (raft->quiet || raft->settings.idle_after_ns == 0) return false;
-    if (raft->now.ns < quiet_at(raft) || !raft_is_ready(raft) || !is_settled(raft)) return false;
-    if (raft->applied.v != raft->commit.v || raft_member_is_joint(raft)) return false;
-    if (raft->transfer_to.v != 0 || raft->load_out || raft->n_snapshotting > 0) return false;
-    if (raft->round_wanted || raft->confirmed != raft->round) return false;
+    if (raft->is_idle || raft->settings.idle_after_ns == 0) return false;
+    if (raft->now.ns < idle_time_ns(raft) || !raft_has_committed_in_term(raft) ||
+        !is_fully_committed(raft))
+        return false;
+    if (raft->applied.v != raft->commit.v || raft_is_joint(raft)) return false;
+    if (raft->transfer_to.v != 0 || raft->is_loading || raft->n_snapshotting > 0) return false;
+    if (raft->round_wanted || raft->confirmed_round != raft->round) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (!may_ignore(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i])) return false;
+        if (!may_idle_without_peer(raft, &raft->peers[i]) &&
+            !is_peer_caught_up(raft, &raft->peers[i]))
+            return false;
     return true;
 }
 
-bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer)
+bool raft_idle_should_notify(const struct raft *raft, const struct raft_progress *peer)
 {
-    return !is_unreachable(raft, peer);
+    return !is_peer_unreachable(raft, peer);
 }
 
 /* Makes this follower idle if the follower is fully caught up. `msg` is an AppendEntries
- * request with RAFT_IDLE, which raft_follow_on_append() has already processed like any
+ * request with RAFT_IDLE, which raft_handle_append() has already processed like any
  * other. */
-void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
+void raft_follower_try_become_idle(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != msg->from.v) return;
-    if (raft->apart) return;
-    if (msg->index.v != raft->log.last.v || !is_settled(raft)) return;
-    if (raft->read_asked != raft->read_answered || raft->ack.reject) return;
-    raft->quiet = true;
+    if (raft->is_diverged) return;
+    if (msg->index.v != raft->log.last.v || !is_fully_committed(raft)) return;
+    if (raft->read_requested != raft->read_completed || raft->ack.reject) return;
+    raft->is_idle = true;
     /* Drop the pending AppendEntries reply. The leader is now idle and expects no
      * reply. */
-    raft->ack = (struct raft_ack){0};
+    raft->ack = (struct raft_pending_ack){0};
 }
 
 void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
 {
-    struct raft_progress *peer = raft_member_find(raft, id);
+    struct raft_progress *peer = raft_find_progress(raft, id);
 
-    if (peer == NULL || !peer->gone) return;
-    peer->gone = false;
+    if (peer == NULL || !peer->is_disconnected) return;
+    peer->is_disconnected = false;
     if (raft->role == RAFT_LEADER) raft_idle_wake(raft);
 }
 
 /* An idle follower reacts only if the unreachable server is its leader. An idle leader
  * always wakes, so that CheckQuorum can run. */
-void raft_idle_on_silent(struct raft *raft, struct server_id id)
+void raft_idle_on_peer_unreachable(struct raft *raft, struct server_id id)
 {
-    if (!raft->quiet || (raft->role == RAFT_FOLLOWER && raft->leader.v != id.v)) return;
+    if (!raft->is_idle || (raft->role == RAFT_FOLLOWER && raft->leader.v != id.v)) return;
 
     raft_idle_wake(raft);
-    if (raft->role == RAFT_FOLLOWER) raft_elect_on_leader_lost(raft);
+    if (raft->role == RAFT_FOLLOWER) raft_election_on_leader_lost(raft);
 }
 
-bool raft_rest(struct raft *raft)
+bool raft_shrink_idle(struct raft *raft)
 {
-    check(raft->quiet && raft->n_queue == 0 && raft->n_writes == 0);
+    check(raft->is_idle && raft->n_queue == 0 && raft->n_writes == 0);
 
-    const bool rests = raft->applied.v != raft->log.last.v || log_rest(&raft->log);
+    const bool is_done = raft->applied.v != raft->log.last.v || raft_log_shrink_idle(&raft->log);
     mem_free(raft->mem, raft->queue, raft->queue_cap * sizeof *raft->queue);
     mem_free(raft->mem, raft->msgs, raft->msgs_cap * sizeof *raft->msgs);
     mem_free(raft->mem, raft->writes, raft->writes_cap * sizeof *raft->writes);
@@ -206,12 +213,12 @@ bool raft_rest(struct raft *raft)
         peer->inflight = NULL;
         peer->inflight_cap = peer->inflight_head = 0;
     }
-    return rests;
+    return is_done;
 }
 
-void raft_idle_verify(const struct raft *raft)
+void raft_idle_check_invariants(const struct raft *raft)
 {
-    if (!raft->quiet) return;
+    if (!raft->is_idle) return;
 
     /* An idle replica is the leader or knows the leader. Its whole log is committed and
      * durable, it has no pending disk write or leadership transfer, and it is not
@@ -220,13 +227,13 @@ void raft_idle_verify(const struct raft *raft)
     check(raft->commit.v == raft->log.last.v);
     check(raft->durable.v == raft->log.last.v);
     check(raft->n_writes == 0 && !raft->state_dirty);
-    check(raft_trust_counts(raft->state.trust));
+    check(raft_trust_counts_in_quorum(raft->state.trust));
     check(raft->transfer_to.v == 0);
     if (raft->role != RAFT_LEADER) return;
     /* An idle leader has committed an entry of its term, and no read is waiting for a
      * round of heartbeats (I12 in raft_state.h). */
-    check(raft_is_ready(raft) && raft->confirmed == raft->round);
+    check(raft_has_committed_in_term(raft) && raft->confirmed_round == raft->round);
     /* Every connected member has the idle leader's whole log (I12 in raft_state.h). */
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        check(raft->peers[i].gone || raft->peers[i].match.v == raft->log.last.v);
+        check(raft->peers[i].is_disconnected || raft->peers[i].match.v == raft->log.last.v);
 }

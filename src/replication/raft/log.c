@@ -10,30 +10,31 @@
  * only a few entries. */
 enum { ENTRIES_CAP_MIN = 4, PIECES_CAP_MIN = 4, RUNS_CAP_MIN = 2, CHUNK_BYTES_MIN = 512 };
 
-uint64_t log_cost(struct bytes payload)
+uint64_t raft_log_entry_bytes(struct bytes payload)
 {
     return payload.len + sizeof(struct raft_entry);
 }
 
-static uint64_t count_in_memory(const struct log *log)
+static uint64_t count_in_memory(const struct raft_log *log)
 {
-    return log->last.v + 1 - log->mem_first.v;
+    return log->last.v + 1 - log->first_in_memory.v;
 }
 
-void log_init(struct log *log, struct mem *mem, struct log_index base, struct term base_term)
+void raft_log_init(struct raft_log *log, struct mem *mem, struct log_index base,
+                   struct term base_term)
 {
-    *log = (struct log){
+    *log = (struct raft_log){
         .mem = mem,
         .base = base,
         .last = base,
-        .mem_first = {base.v + 1},
+        .first_in_memory = {base.v + 1},
         .base_term = base_term,
     };
 }
 
 /* ---- payloads ---- */
 
-static void chunk_free(struct log *log, struct log_chunk *chunk)
+static void chunk_free(struct raft_log *log, struct log_chunk *chunk)
 {
     block_unref(chunk->block);
     mem_free(log->mem, chunk, sizeof *chunk + chunk->cap);
@@ -41,7 +42,7 @@ static void chunk_free(struct log *log, struct log_chunk *chunk)
 
 /* Frees a chunk, or keeps the chunk as a spare. Entries are appended and removed in
  * bursts, and the spares let a log of steady size avoid allocation. */
-static void chunk_release(struct log *log, struct log_chunk *chunk)
+static void chunk_release(struct raft_log *log, struct log_chunk *chunk)
 {
     if (log->n_spare == LOG_SPARE_MAX || chunk->cap != LOG_CHUNK_BYTES) {
         chunk_free(log, chunk);
@@ -52,7 +53,7 @@ static void chunk_release(struct log *log, struct log_chunk *chunk)
     log->n_spare++;
 }
 
-static void chunk_drop_oldest(struct log *log)
+static void chunk_drop_oldest(struct raft_log *log)
 {
     struct log_chunk *chunk = log->oldest;
 
@@ -64,7 +65,7 @@ static void chunk_drop_oldest(struct log *log)
     chunk_release(log, chunk);
 }
 
-static void chunk_drop_newest(struct log *log)
+static void chunk_drop_newest(struct raft_log *log)
 {
     struct log_chunk *chunk = log->newest;
 
@@ -76,7 +77,7 @@ static void chunk_drop_newest(struct log *log)
     chunk_release(log, chunk);
 }
 
-static void spare_free(struct log *log)
+static void free_spare_chunks(struct raft_log *log)
 {
     while (log->spare != NULL) {
         struct log_chunk *chunk = log->spare;
@@ -86,7 +87,7 @@ static void spare_free(struct log *log)
     log->n_spare = 0;
 }
 
-static struct log_chunk *chunk_add(struct log *log, struct log_index index, size_t cap)
+static struct log_chunk *chunk_add(struct raft_log *log, struct log_index index, size_t cap)
 {
     struct log_chunk *chunk = log->spare;
 
@@ -112,7 +113,7 @@ static struct log_chunk *chunk_add(struct log *log, struct log_index index, size
 
 /* Returns the capacity for the next chunk. Capacities double up to LOG_CHUNK_BYTES, so
  * that a group with few writes uses little memory. */
-static size_t chunk_bytes_next(const struct log *log)
+static size_t next_chunk_capacity(const struct raft_log *log)
 {
     if (log->spare != NULL) return LOG_CHUNK_BYTES;
     if (log->newest == NULL || log->newest->cap < CHUNK_BYTES_MIN) return CHUNK_BYTES_MIN;
@@ -122,12 +123,12 @@ static size_t chunk_bytes_next(const struct log *log)
 /* Reserves `len` bytes for the payload of entry `index` and returns their address. Starts
  * a new chunk if the newest chunk lacks space. An oversized payload gets a chunk of
  * exactly its size, which is freed when the entry is removed. */
-static uint8_t *payload_place(struct log *log, struct log_index index, size_t len)
+static uint8_t *alloc_payload(struct raft_log *log, struct log_index index, size_t len)
 {
     struct log_chunk *chunk = log->newest;
 
     if (chunk == NULL || chunk->cap - chunk->used < len) {
-        const size_t usual = chunk_bytes_next(log);
+        const size_t usual = next_chunk_capacity(log);
         chunk = chunk_add(log, index, len > usual ? len : usual);
     }
     uint8_t *at = chunk->data + chunk->used;
@@ -137,23 +138,24 @@ static uint8_t *payload_place(struct log *log, struct log_index index, size_t le
 
 /* ---- descriptors ---- */
 
-static struct raft_entry *entry_in(const struct log *log, uint64_t at)
+static struct raft_entry *entry_at_position(const struct raft_log *log, uint64_t at)
 {
-    return log->pieces_cap == 0 ? &log->piece[at] : &log->pieces[at / LOG_PIECE][at % LOG_PIECE];
+    return log->pieces_cap == 0 ? &log->piece[at]
+                                : &log->pieces[at / LOG_PIECE_ENTRIES][at % LOG_PIECE_ENTRIES];
 }
 
-static void piece_free(struct log *log, struct raft_entry *piece)
+static void piece_free(struct raft_log *log, struct raft_entry *piece)
 {
-    mem_free(log->mem, piece, LOG_PIECE * sizeof *piece);
+    mem_free(log->mem, piece, LOG_PIECE_ENTRIES * sizeof *piece);
 }
 
-static void pieces_free(struct log *log)
+static void pieces_free(struct raft_log *log)
 {
     if (log->pieces_cap == 0) {
         mem_free(log->mem, log->piece, log->entries_cap * sizeof *log->piece);
         return;
     }
-    for (uint32_t i = 0; i < log->entries_cap / LOG_PIECE; i++)
+    for (uint32_t i = 0; i < log->entries_cap / LOG_PIECE_ENTRIES; i++)
         piece_free(log, log->pieces[i]);
     mem_free(log->mem, log->pieces, log->pieces_cap * sizeof *log->pieces);
 }
@@ -161,7 +163,7 @@ static void pieces_free(struct log *log)
 /* Makes space for another entry in a short log, which keeps all its entry descriptors in
  * one array (`piece`). If at least half of the array lies unused before `head`, moves the
  * descriptors to the front. Otherwise doubles the array. */
-static void piece_grow(struct log *log)
+static void piece_grow(struct raft_log *log)
 {
     if (log->head > 0 && log->head >= log->entries_cap / 2) {
         memmove(log->piece, log->piece + log->head, count_in_memory(log) * sizeof *log->piece);
@@ -169,18 +171,18 @@ static void piece_grow(struct log *log)
         return;
     }
     uint32_t cap = log->entries_cap > 0 ? 2 * log->entries_cap : ENTRIES_CAP_MIN;
-    if (cap > LOG_PIECE) cap = LOG_PIECE;
+    if (cap > LOG_PIECE_ENTRIES) cap = LOG_PIECE_ENTRIES;
     log->piece = mem_resize(log->mem, log->piece, log->entries_cap * sizeof *log->piece,
                             cap * sizeof *log->piece);
     log->entries_cap = cap;
 }
 
-/* Adds a piece, which is an array of LOG_PIECE entry descriptors. This may reallocate the
+/* Adds a piece, which is an array of LOG_PIECE_ENTRIES entry descriptors. This may reallocate the
  * array of pointers to the pieces. That copy is cheap, because the pointer array is
  * thousands of times smaller than the pieces. */
-static void piece_add(struct log *log)
+static void piece_add(struct raft_log *log)
 {
-    const uint32_t n = log->entries_cap / LOG_PIECE;
+    const uint32_t n = log->entries_cap / LOG_PIECE_ENTRIES;
 
     if (log->pieces_cap == 0) {
         struct raft_entry *first = log->piece;
@@ -192,30 +194,30 @@ static void piece_add(struct log *log)
                                  2 * n * sizeof *log->pieces);
         log->pieces_cap = 2 * n;
     }
-    log->pieces[n] = mem_alloc(log->mem, LOG_PIECE * sizeof **log->pieces);
-    log->entries_cap += LOG_PIECE;
+    log->pieces[n] = mem_alloc(log->mem, LOG_PIECE_ENTRIES * sizeof **log->pieces);
+    log->entries_cap += LOG_PIECE_ENTRIES;
 }
 
-static struct raft_entry *entry_place(struct log *log)
+static struct raft_entry *alloc_entry(struct raft_log *log)
 {
     const uint64_t count = count_in_memory(log);
 
     if (log->head + count == log->entries_cap) {
-        if (log->entries_cap < LOG_PIECE)
+        if (log->entries_cap < LOG_PIECE_ENTRIES)
             piece_grow(log);
         else
             piece_add(log);
     }
-    return entry_in(log, log->head + count);
+    return entry_at_position(log, log->head + count);
 }
 
 /* Frees the arrays of entry descriptors (pieces) that no longer hold entries, except for
  * one spare at the end. With the spare, a log that drops old entries as fast as it
  * appends new ones needs no allocation. */
-static void pieces_fit(struct log *log)
+static void free_unused_pieces(struct raft_log *log)
 {
-    const uint32_t behind = log->head / LOG_PIECE;
-    uint32_t n = log->entries_cap / LOG_PIECE;
+    const uint32_t behind = log->head / LOG_PIECE_ENTRIES;
+    uint32_t n = log->entries_cap / LOG_PIECE_ENTRIES;
 
     if (log->pieces_cap == 0) return;
     if (behind > 0) {
@@ -225,17 +227,17 @@ static void pieces_fit(struct log *log)
         n -= behind;
         memmove(log->pieces, log->pieces + behind, n * sizeof *log->pieces);
         log->pieces[n++] = next;
-        log->head %= LOG_PIECE;
+        log->head %= LOG_PIECE_ENTRIES;
     }
-    const uint64_t wanted = (log->head + count_in_memory(log)) / LOG_PIECE + 2;
+    const uint64_t wanted = (log->head + count_in_memory(log)) / LOG_PIECE_ENTRIES + 2;
     while (n > wanted)
         piece_free(log, log->pieces[--n]);
-    log->entries_cap = n * LOG_PIECE;
+    log->entries_cap = n * LOG_PIECE_ENTRIES;
 }
 
 /* ---- terms ---- */
 
-static void run_add(struct log *log, struct log_index from, struct term term)
+static void append_term_run(struct raft_log *log, struct log_index from, struct term term)
 {
     if (log->n_runs > 0 && log->runs[log->runs_head + log->n_runs - 1].term.v == term.v) return;
     if (log->runs_head + log->n_runs == log->runs_cap) {
@@ -249,75 +251,76 @@ static void run_add(struct log *log, struct log_index from, struct term term)
             log->runs_cap = cap;
         }
     }
-    log->runs[log->runs_head + log->n_runs++] = (struct log_run){from, term};
+    log->runs[log->runs_head + log->n_runs++] = (struct log_term_run){from, term};
 }
 
 /* ---- the log ---- */
 
-void log_free(struct log *log)
+void raft_log_free(struct raft_log *log)
 {
     while (log->oldest != NULL)
         chunk_drop_oldest(log);
-    spare_free(log);
+    free_spare_chunks(log);
     pieces_free(log);
     mem_free(log->mem, log->runs, log->runs_cap * sizeof *log->runs);
-    log_init(log, log->mem, log->base, log->base_term);
+    raft_log_init(log, log->mem, log->base, log->base_term);
 }
 
-struct log_index log_append(struct log *log, struct term term, enum raft_entry_kind kind,
-                            struct bytes payload, struct block *block)
+struct log_index raft_log_append(struct raft_log *log, struct term term, enum raft_entry_kind kind,
+                                 struct bytes payload, struct block *block)
 {
     const struct log_index index = {log->last.v + 1};
-    struct raft_entry *entry = entry_place(log);
+    struct raft_entry *entry = alloc_entry(log);
 
     *entry = (struct raft_entry){index, term, kind, payload, block};
     if (block != NULL) {
         chunk_add(log, index, 0)->block = block_ref(block);
     } else {
-        uint8_t *at = payload_place(log, index, payload.len);
+        uint8_t *at = alloc_payload(log, index, payload.len);
         if (payload.len > 0) memcpy(at, payload.at, payload.len);
         entry->payload.at = at;
     }
-    run_add(log, index, term);
+    append_term_run(log, index, term);
     log->last = index;
-    log->bytes += log_cost(payload);
+    log->bytes += raft_log_entry_bytes(payload);
     return index;
 }
 
-void log_pass(struct log *log, struct term term)
+void raft_log_append_term_only(struct raft_log *log, struct term term)
 {
-    check(log->mem_first.v > log->last.v);
+    check(log->first_in_memory.v > log->last.v);
     log->last.v++;
-    log->mem_first.v++;
-    run_add(log, log->last, term);
+    log->first_in_memory.v++;
+    append_term_run(log, log->last, term);
 }
 
-void log_reach_back(struct log *log, struct log *before)
+void raft_log_prepend_terms(struct raft_log *log, struct raft_log *older)
 {
-    const struct log parted = *log;
+    const struct raft_log original = *log;
 
-    check(before->last.v == log->base.v);
+    check(older->last.v == log->base.v);
     for (uint32_t i = 0; i < log->n_runs; i++)
-        run_add(before, log->runs[log->runs_head + i].from, log->runs[log->runs_head + i].term);
-    log->base = before->base;
-    log->base_term = before->base_term;
-    log->runs = before->runs;
-    log->runs_head = before->runs_head;
-    log->n_runs = before->n_runs;
-    log->runs_cap = before->runs_cap;
-    before->runs = parted.runs;
-    before->runs_cap = parted.runs_cap;
-    log_free(before);
+        append_term_run(older, log->runs[log->runs_head + i].from,
+                        log->runs[log->runs_head + i].term);
+    log->base = older->base;
+    log->base_term = older->base_term;
+    log->runs = older->runs;
+    log->runs_head = older->runs_head;
+    log->n_runs = older->n_runs;
+    log->runs_cap = older->runs_cap;
+    older->runs = original.runs;
+    older->runs_cap = original.runs_cap;
+    raft_log_free(older);
 }
 
 /* Resets the payload storage when no entry is left in memory. Keeps at most one payload
  * buffer (chunk) for reuse. A chunk that is oversized or that references a shared large
  * payload (struct block) is freed, because `log->bytes` no longer accounts for that
  * memory. */
-static void memory_restart(struct log *log)
+static void reset_empty_storage(struct raft_log *log)
 {
     log->head = 0;
-    pieces_fit(log);
+    free_unused_pieces(log);
     while (log->oldest != NULL && log->oldest != log->newest)
         chunk_drop_oldest(log);
     if (log->oldest == NULL) return;
@@ -329,64 +332,65 @@ static void memory_restart(struct log *log)
     log->oldest->used = 0;
 }
 
-void log_truncate(struct log *log, struct log_index last)
+void raft_log_truncate(struct raft_log *log, struct log_index last)
 {
     check(last.v >= log->base.v);
 
-    while (log->last.v > last.v && log->last.v >= log->mem_first.v) {
-        const struct raft_entry *entry = log_at(log, log->last);
-        log->bytes -= log_cost(entry->payload);
+    while (log->last.v > last.v && log->last.v >= log->first_in_memory.v) {
+        const struct raft_entry *entry = raft_log_entry(log, log->last);
+        log->bytes -= raft_log_entry_bytes(entry->payload);
         log->last.v--;
     }
     if (log->last.v > last.v) {
         log->last = last;
-        log->mem_first.v = last.v + 1;
+        log->first_in_memory.v = last.v + 1;
     }
     while (log->n_runs > 0 && log->runs[log->runs_head + log->n_runs - 1].from.v > last.v)
         log->n_runs--;
-    if (log->last.v < log->mem_first.v) {
-        memory_restart(log);
+    if (log->last.v < log->first_in_memory.v) {
+        reset_empty_storage(log);
         return;
     }
-    pieces_fit(log);
+    free_unused_pieces(log);
     while (log->newest->first.v > log->last.v)
         chunk_drop_newest(log);
     if (log->newest->block != NULL) return;
-    const struct bytes end = log_at(log, log->last)->payload;
+    const struct bytes end = raft_log_entry(log, log->last)->payload;
     log->newest->used = (size_t)(end.at + end.len - log->newest->data);
 }
 
-static void drop_front(struct log *log)
+static void drop_oldest_entry(struct raft_log *log)
 {
-    log->bytes -= log_cost(entry_in(log, log->head)->payload);
+    log->bytes -= raft_log_entry_bytes(entry_at_position(log, log->head)->payload);
     log->head++;
-    log->mem_first.v++;
+    log->first_in_memory.v++;
 }
 
-static void drop_behind(struct log *log)
+static void free_evicted_storage(struct raft_log *log)
 {
-    if (log->mem_first.v > log->last.v) {
-        memory_restart(log);
+    if (log->first_in_memory.v > log->last.v) {
+        reset_empty_storage(log);
         return;
     }
-    pieces_fit(log);
-    while (log->oldest->next != NULL && log->oldest->next->first.v <= log->mem_first.v)
+    free_unused_pieces(log);
+    while (log->oldest->next != NULL && log->oldest->next->first.v <= log->first_in_memory.v)
         chunk_drop_oldest(log);
 }
 
-void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max)
+void raft_log_evict(struct raft_log *log, struct log_index upto, uint64_t bytes_max)
 {
-    if (log->bytes <= bytes_max || log->mem_first.v > upto.v) return;
+    if (log->bytes <= bytes_max || log->first_in_memory.v > upto.v) return;
 
-    while (log->bytes > bytes_max && log->mem_first.v <= upto.v && log->mem_first.v <= log->last.v)
-        drop_front(log);
-    drop_behind(log);
+    while (log->bytes > bytes_max && log->first_in_memory.v <= upto.v &&
+           log->first_in_memory.v <= log->last.v)
+        drop_oldest_entry(log);
+    free_evicted_storage(log);
 }
 
 /* Minimizes the memory of an idle group's log. Copies the entries that are still in
- * memory, at most LOG_REST_BYTES, into allocations of exactly the required size and frees
+ * memory, at most LOG_IDLE_BYTES, into allocations of exactly the required size and frees
  * the old allocations. */
-static void repack(struct log *log)
+static void repack_entries(struct raft_log *log)
 {
     const uint64_t n = count_in_memory(log);
     struct log_chunk *old = log->oldest;
@@ -395,9 +399,9 @@ static void repack(struct log *log)
     log->oldest = log->newest = NULL;
     if (n > 0) {
         const size_t len = log->bytes - n * sizeof *entries;
-        uint8_t *at = chunk_add(log, log->mem_first, len)->data;
+        uint8_t *at = chunk_add(log, log->first_in_memory, len)->data;
         for (uint64_t i = 0; i < n; i++) {
-            entries[i] = *entry_in(log, log->head + i);
+            entries[i] = *entry_at_position(log, log->head + i);
             const struct bytes payload = entries[i].payload;
             if (payload.len > 0) memcpy(at, payload.at, payload.len);
             entries[i].payload.at = at;
@@ -417,34 +421,35 @@ static void repack(struct log *log)
     log->pieces_cap = log->head = 0;
 }
 
-bool log_rest(struct log *log)
+bool raft_log_shrink_idle(struct raft_log *log)
 {
-    const uint64_t step = log->bytes > LOG_REST_STEP ? log->bytes - LOG_REST_STEP : 0;
+    const uint64_t step = log->bytes > LOG_SHRINK_STEP_BYTES ? log->bytes - LOG_SHRINK_STEP_BYTES
+                                                             : 0;
 
-    log_evict(log, log->last, step > LOG_REST_BYTES ? step : LOG_REST_BYTES);
-    if (log->bytes > LOG_REST_BYTES) return false;
-    spare_free(log);
-    repack(log);
+    raft_log_evict(log, log->last, step > LOG_IDLE_BYTES ? step : LOG_IDLE_BYTES);
+    if (log->bytes > LOG_IDLE_BYTES) return false;
+    free_spare_chunks(log);
+    repack_entries(log);
     return true;
 }
 
-void log_free_spares(struct log *log)
+void raft_log_free_spare_chunks(struct raft_log *log)
 {
-    if (log->bytes <= LOG_REST_BYTES && log->oldest != NULL &&
-        (log->oldest->cap > LOG_REST_BYTES || log->entries_cap >= LOG_PIECE))
-        repack(log);
-    spare_free(log);
+    if (log->bytes <= LOG_IDLE_BYTES && log->oldest != NULL &&
+        (log->oldest->cap > LOG_IDLE_BYTES || log->entries_cap >= LOG_PIECE_ENTRIES))
+        repack_entries(log);
+    free_spare_chunks(log);
 }
 
-void log_compact(struct log *log, struct log_index base)
+void raft_log_compact(struct raft_log *log, struct log_index base)
 {
     check(base.v >= log->base.v);
     check(base.v <= log->last.v);
 
-    log->base_term = log_term_at(log, base);
-    while (log->mem_first.v <= base.v && log->mem_first.v <= log->last.v)
-        drop_front(log);
-    drop_behind(log);
+    log->base_term = raft_log_term(log, base);
+    while (log->first_in_memory.v <= base.v && log->first_in_memory.v <= log->last.v)
+        drop_oldest_entry(log);
+    free_evicted_storage(log);
     while (log->n_runs > 1 && log->runs[log->runs_head + 1].from.v <= base.v + 1) {
         log->runs_head++;
         log->n_runs--;
@@ -455,22 +460,22 @@ void log_compact(struct log *log, struct log_index base)
     log->base = base;
 }
 
-void log_reset(struct log *log, struct log_index base, struct term base_term)
+void raft_log_reset(struct raft_log *log, struct log_index base, struct term base_term)
 {
     log->base = log->last = base;
     log->base_term = base_term;
-    log->mem_first.v = base.v + 1;
+    log->first_in_memory.v = base.v + 1;
     log->runs_head = log->n_runs = 0;
     log->bytes = 0;
-    memory_restart(log);
+    reset_empty_storage(log);
 }
 
 /* Returns the position, in the log's list of runs, of the run that contains `index`. A
  * run is a range of consecutive entries with the same term. `index` must be in base + 1
  * .. last. */
-static uint32_t run_of(const struct log *log, struct log_index index)
+static uint32_t find_term_run(const struct raft_log *log, struct log_index index)
 {
-    const struct log_run *runs = log->runs + log->runs_head;
+    const struct log_term_run *runs = log->runs + log->runs_head;
     uint32_t lo = 0, hi = log->n_runs - 1;
 
     /* Check the newest term first, because most lookups are for recent entries. */
@@ -485,55 +490,59 @@ static uint32_t run_of(const struct log *log, struct log_index index)
     return lo;
 }
 
-struct term log_term_at(const struct log *log, struct log_index index)
+struct term raft_log_term(const struct raft_log *log, struct log_index index)
 {
     if (index.v == log->base.v) return log->base_term;
     if (index.v < log->base.v || index.v > log->last.v) return (struct term){0};
-    return log->runs[log->runs_head + run_of(log, index)].term;
+    return log->runs[log->runs_head + find_term_run(log, index)].term;
 }
 
-struct log_index log_find_term(const struct log *log, struct log_index index, struct term term)
+struct log_index raft_log_find_conflict_by_term(const struct raft_log *log, struct log_index index,
+                                                struct term term)
 {
     if (index.v > log->last.v) index = log->last;
     if (index.v <= log->base.v) return log->base;
 
-    for (uint32_t i = run_of(log, index) + 1; i-- > 0;) {
-        const struct log_run *run = &log->runs[log->runs_head + i];
+    for (uint32_t i = find_term_run(log, index) + 1; i-- > 0;) {
+        const struct log_term_run *run = &log->runs[log->runs_head + i];
         if (run->term.v <= term.v) return index;
         index.v = run->from.v - 1;
     }
     return log->base;
 }
 
-const struct raft_entry *log_at(const struct log *log, struct log_index index)
+const struct raft_entry *raft_log_entry(const struct raft_log *log, struct log_index index)
 {
-    if (index.v < log->mem_first.v || index.v > log->last.v) return NULL;
-    return entry_in(log, log->head + (index.v - log->mem_first.v));
+    if (index.v < log->first_in_memory.v || index.v > log->last.v) return NULL;
+    return entry_at_position(log, log->head + (index.v - log->first_in_memory.v));
 }
 
-const struct raft_entry *log_slice(const struct log *log, struct log_index index, uint64_t *n)
+const struct raft_entry *raft_log_slice(const struct raft_log *log, struct log_index index,
+                                        uint64_t *n)
 {
-    const struct raft_entry *entry = log_at(log, index);
+    const struct raft_entry *entry = raft_log_entry(log, index);
 
     *n = 0;
     if (entry == NULL) return NULL;
     const uint64_t left = log->last.v + 1 - index.v;
-    const uint64_t in_piece = LOG_PIECE - (log->head + (index.v - log->mem_first.v)) % LOG_PIECE;
+    const uint64_t in_piece = LOG_PIECE_ENTRIES -
+                              (log->head + (index.v - log->first_in_memory.v)) % LOG_PIECE_ENTRIES;
     *n = left < in_piece ? left : in_piece;
     return entry;
 }
 
-void log_verify(const struct log *log)
+void raft_log_check_invariants(const struct raft_log *log)
 {
     check(log->base.v <= log->last.v);
-    check(log->mem_first.v > log->base.v);
-    check(log->mem_first.v <= log->last.v + 1);
+    check(log->first_in_memory.v > log->base.v);
+    check(log->first_in_memory.v <= log->last.v + 1);
     check((log->n_runs == 0) == (log->base.v == log->last.v));
     check(log->n_runs == 0 || log->runs[log->runs_head].from.v == log->base.v + 1);
     check((log->oldest == NULL) == (log->newest == NULL));
-    check(log->mem_first.v > log->last.v || log->oldest->first.v <= log->mem_first.v);
+    check(log->first_in_memory.v > log->last.v || log->oldest->first.v <= log->first_in_memory.v);
     check(log->head + count_in_memory(log) <= log->entries_cap);
-    check(log->pieces_cap > 0 ? log->entries_cap % LOG_PIECE == 0 : log->entries_cap <= LOG_PIECE);
+    check(log->pieces_cap > 0 ? log->entries_cap % LOG_PIECE_ENTRIES == 0
+                              : log->entries_cap <= LOG_PIECE_ENTRIES);
     check(log->bytes >= count_in_memory(log) * sizeof(struct raft_entry));
-    check(log->mem_first.v <= log->last.v || log->bytes == 0);
+    check(log->first_in_memory.v <= log->last.v || log->bytes == 0);
 }

@@ -21,7 +21,7 @@ bool raft_pause_followers(struct raft *raft, raft_pause_fn *pause_of, void *ctx)
     return any;
 }
 
-bool raft_may_resume(const struct raft *raft, raft_pause_fn *pause_of, void *ctx)
+bool raft_may_resume_follower(const struct raft *raft, raft_pause_fn *pause_of, void *ctx)
 {
     for (uint32_t i = 0; raft->role == RAFT_LEADER && i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
@@ -32,8 +32,8 @@ bool raft_may_resume(const struct raft *raft, raft_pause_fn *pause_of, void *ctx
     return false;
 }
 
-bool raft_pause_allows(const struct raft *raft, const struct raft_progress *peer,
-                       uint32_t n_entries, uint64_t bytes)
+bool raft_pause_allows_append(const struct raft *raft, const struct raft_progress *peer,
+                              uint32_t n_entries, uint64_t bytes)
 {
     if (peer->pause == RAFT_PAUSE_NONE) return true;
     if (peer->pause == RAFT_PAUSE_LARGE) return bytes <= raft->settings.append_bytes_max;
@@ -41,9 +41,9 @@ bool raft_pause_allows(const struct raft *raft, const struct raft_progress *peer
            peer->next.v + n_entries > raft->log.last.v;
 }
 
-void raft_free_buffers(struct raft *raft)
+void raft_free_spare_buffers(struct raft *raft)
 {
-    log_free_spares(&raft->log);
+    raft_log_free_spare_chunks(&raft->log);
     block_unref(raft->loaded_block);
     raft->loaded_block = NULL;
     raft->n_loaded = 0;

@@ -18,7 +18,7 @@ static bool get_server(struct cursor *c, struct server_id *out)
     return true;
 }
 
-static void put_head(struct buf *out, const struct raft_msg *m)
+static void put_message_header(struct buf *out, const struct raft_msg *m)
 {
     buf_put_u8(out, (uint8_t)m->kind);
     buf_put_u8(out, m->flags);
@@ -31,12 +31,12 @@ static void put_head(struct buf *out, const struct raft_msg *m)
     buf_put_varint(out, m->round);
     buf_put_varint(out, m->offset);
     buf_put_varint(out, m->sent_ns);
-    buf_put_varint(out, m->stamp_ns);
+    buf_put_varint(out, m->echo_ns);
     buf_put_varint(out, m->last.v);
     buf_put_varint(out, m->n_entries);
 }
 
-static void put_entry_head(struct buf *out, const struct raft_msg *m, const struct raft_entry *e)
+static void put_entry_header(struct buf *out, const struct raft_msg *m, const struct raft_entry *e)
 {
     buf_put_varint(out, m->term.v - e->term.v);
     buf_put_u8(out, (uint8_t)e->kind);
@@ -45,23 +45,23 @@ static void put_entry_head(struct buf *out, const struct raft_msg *m, const stru
 
 void raft_msg_encode(struct buf *out, const struct raft_msg *m)
 {
-    put_head(out, m);
+    put_message_header(out, m);
     for (uint32_t i = 0; i < m->n_entries; i++) {
-        put_entry_head(out, m, &m->entries[i]);
+        put_entry_header(out, m, &m->entries[i]);
         buf_put(out, m->entries[i].payload.at, m->entries[i].payload.len);
     }
     buf_put_blob(out, m->data);
 }
 
-const struct raft_entry *raft_msg_encode_around(struct buf *out, const struct raft_msg *m,
-                                                size_t *at)
+const struct raft_entry *raft_msg_encode_zero_copy(struct buf *out, const struct raft_msg *m,
+                                                   size_t *at)
 {
     if (m->n_entries != 1 || m->entries[0].block == NULL) {
         raft_msg_encode(out, m);
         return NULL;
     }
-    put_head(out, m);
-    put_entry_head(out, m, &m->entries[0]);
+    put_message_header(out, m);
+    put_entry_header(out, m, &m->entries[0]);
     *at = out->len;
     buf_put_blob(out, m->data);
     return &m->entries[0];
@@ -97,7 +97,7 @@ bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft_entry *e
     if (!get_varint(&c, &m.term.v) || !get_varint(&c, &m.index.v) ||
         !get_varint(&c, &m.log_term.v) || !get_varint(&c, &m.commit.v) ||
         !get_varint(&c, &m.round) || !get_varint(&c, &m.offset) || !get_varint(&c, &m.sent_ns) ||
-        !get_varint(&c, &m.stamp_ns) || !get_varint(&c, &m.last.v) || !get_varint(&c, &n))
+        !get_varint(&c, &m.echo_ns) || !get_varint(&c, &m.last.v) || !get_varint(&c, &n))
         return false;
 
     if (n > max || (n > 0 && kind != RAFT_APPEND)) return false;
@@ -160,7 +160,7 @@ struct raft_members raft_config_members(const struct raft_config *c)
     };
 }
 
-void raft_members_config(const struct raft_members *m, struct raft_config *out)
+void raft_members_to_config(const struct raft_members *m, struct raft_config *out)
 {
     *out = (struct raft_config){
         .version = m->version,
@@ -180,7 +180,7 @@ bool raft_members_has_voter(const struct raft_members *m, struct server_id id)
     return has_id(m->voters, m->n_voters, id) || has_id(m->old, m->n_old, id);
 }
 
-bool raft_members_has(const struct raft_members *m, struct server_id id)
+bool raft_members_contains(const struct raft_members *m, struct server_id id)
 {
     return raft_members_has_voter(m, id) || has_id(m->learners, m->n_learners, id);
 }
@@ -188,7 +188,7 @@ bool raft_members_has(const struct raft_members *m, struct server_id id)
 /* Returns true if the member lists are consistent. A voter of the new set cannot also be
  * a learner, but a voter of the old set can, during a demotion. There must be at most
  * RAFT_PEERS_MAX distinct members. */
-static bool config_is_sound(const struct raft_config *c)
+static bool config_is_valid(const struct raft_config *c)
 {
     unsigned members = c->n_voters;
 
@@ -202,24 +202,24 @@ static bool config_is_sound(const struct raft_config *c)
     return members <= RAFT_PEERS_MAX;
 }
 
-/* Returns true if the commit quorum size is valid for `n` voters. `copies` must be 0,
+/* Returns true if the commit quorum size is valid for `n` voters. `commit_quorum` must be 0,
  * meaning a majority, or else at least 2 and less than a majority. */
-static bool rules_are_sound(const struct raft_rules *r, uint32_t n)
+static bool rules_are_valid(const struct raft_rules *r, uint32_t n)
 {
-    return r->copies == 0 || (r->copies > 1 && r->copies < n / 2 + 1);
+    return r->commit_quorum == 0 || (r->commit_quorum > 1 && r->commit_quorum < n / 2 + 1);
 }
 
 bool raft_rules_equal(const struct raft_rules *a, const struct raft_rules *b)
 {
-    return a->early == b->early && a->ack == b->ack && a->memory == b->memory &&
-           a->copies == b->copies;
+    return a->replies_before_commit == b->replies_before_commit && a->ack == b->ack &&
+           a->skips_fsync == b->skips_fsync && a->commit_quorum == b->commit_quorum;
 }
 
 static void put_rules(struct buf *out, const struct raft_rules *r)
 {
-    buf_put_u8(out, (uint8_t)(r->early | r->memory << 1));
+    buf_put_u8(out, (uint8_t)(r->replies_before_commit | r->skips_fsync << 1));
     buf_put_u8(out, r->ack);
-    buf_put_u8(out, r->copies);
+    buf_put_u8(out, r->commit_quorum);
 }
 
 static bool get_rules(struct cursor *c, struct raft_rules *r)
@@ -227,9 +227,9 @@ static bool get_rules(struct cursor *c, struct raft_rules *r)
     uint8_t bits;
 
     if (!get_u8(c, &bits) || bits > 3) return false;
-    r->early = bits & 1;
-    r->memory = (bits & 2) != 0;
-    return get_u8(c, &r->ack) && get_u8(c, &r->copies);
+    r->replies_before_commit = bits & 1;
+    r->skips_fsync = (bits & 2) != 0;
+    return get_u8(c, &r->ack) && get_u8(c, &r->commit_quorum);
 }
 
 void raft_config_encode(struct buf *out, const struct raft_config *c)
@@ -242,7 +242,7 @@ void raft_config_encode(struct buf *out, const struct raft_config *c)
     buf_put_varint(out, c->version);
 }
 
-bool raft_config_get(struct cursor *in, struct raft_config *out)
+bool raft_config_decode_next(struct cursor *in, struct raft_config *out)
 {
     struct cursor c = *in;
     struct raft_config config = {0};
@@ -252,9 +252,9 @@ bool raft_config_get(struct cursor *in, struct raft_config *out)
     if (!get_ids(&c, config.old, RAFT_VOTERS_MAX, &config.n_old)) return false;
     if (!get_ids(&c, config.learners, RAFT_PEERS_MAX, &config.n_learners)) return false;
     if (!get_varint(&c, &config.version)) return false;
-    if (!config_is_sound(&config)) return false;
-    if (!rules_are_sound(&config.rules, config.n_voters)) return false;
-    if (!rules_are_sound(&config.old_rules, config.n_old)) return false;
+    if (!config_is_valid(&config)) return false;
+    if (!rules_are_valid(&config.rules, config.n_voters)) return false;
+    if (!rules_are_valid(&config.old_rules, config.n_old)) return false;
 
     *out = config;
     *in = c;
@@ -266,16 +266,16 @@ bool raft_config_decode(struct bytes in, struct raft_config *out)
     struct cursor c = cursor_of(in);
     struct raft_config config;
 
-    if (!raft_config_get(&c, &config) || cursor_remaining(&c) > 0) return false;
+    if (!raft_config_decode_next(&c, &config) || cursor_remaining(&c) > 0) return false;
     *out = config;
     return true;
 }
 
 static const uint8_t trust_bits[RAFT_TRUST_END] = {
-    [RAFT_TRUST_WHOLE] = 0,
+    [RAFT_TRUST_INTACT] = 0,
     [RAFT_TRUST_REBOOTED] = 3,
-    [RAFT_TRUST_RETURNED] = 5,
-    [RAFT_TRUST_DAMAGED] = 1,
+    [RAFT_TRUST_REJOINED] = 5,
+    [RAFT_TRUST_CORRUPT] = 1,
 };
 
 static bool get_trust(struct cursor *c, enum raft_trust *out)
@@ -291,27 +291,27 @@ static bool get_trust(struct cursor *c, enum raft_trust *out)
     return false;
 }
 
-void raft_state_encode(struct buf *out, const struct raft_state *s)
+void raft_hard_state_encode(struct buf *out, const struct raft_hard_state *s)
 {
     buf_put_varint(out, s->term.v);
     buf_put_varint(out, s->vote.v);
     buf_put_u8(out, trust_bits[s->trust]);
-    buf_put_u64(out, s->boot);
-    if (s->verdict != RAFT_VERDICT_NONE) buf_put_u8(out, (uint8_t)s->verdict);
+    buf_put_u64(out, s->boot_id);
+    if (s->digest_result != RAFT_DIGEST_NONE) buf_put_u8(out, (uint8_t)s->digest_result);
 }
 
-bool raft_state_decode(struct bytes in, struct raft_state *out)
+bool raft_hard_state_decode(struct bytes in, struct raft_hard_state *out)
 {
     struct cursor c = cursor_of(in);
-    struct raft_state s = {0};
-    uint8_t verdict;
+    struct raft_hard_state s = {0};
+    uint8_t result;
 
     if (!get_varint(&c, &s.term.v) || !get_server(&c, &s.vote)) return false;
     if (!get_trust(&c, &s.trust)) return false;
-    if (!get_u64(&c, &s.boot)) return false;
-    if (get_u8(&c, &verdict)) {
-        if (verdict == RAFT_VERDICT_NONE || verdict >= RAFT_VERDICT_END) return false;
-        s.verdict = (enum raft_verdict)verdict;
+    if (!get_u64(&c, &s.boot_id)) return false;
+    if (get_u8(&c, &result)) {
+        if (result == RAFT_DIGEST_NONE || result >= RAFT_DIGEST_END) return false;
+        s.digest_result = (enum raft_digest_result)result;
     }
     if (cursor_remaining(&c) > 0) return false;
 

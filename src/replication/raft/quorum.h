@@ -12,7 +12,7 @@ uint32_t quorum_to_acknowledge(const struct raft_rules *r, uint32_t n);
  * fewer voters steps down. */
 uint32_t quorum_to_commit(const struct raft_rules *r, uint32_t n);
 /* Returns how many of `n` voters must be up for the current leader to accept writes. */
-uint32_t quorum_with_leader(const struct raft_rules *r, uint32_t n);
+uint32_t quorum_to_accept_writes(const struct raft_rules *r, uint32_t n);
 /* Returns how many of `n` voters must be up for writes to continue, whichever voters
  * fail. This is the largest of the quorums for commit, election and acknowledgement. */
-uint32_t quorum_needed(const struct raft_rules *r, uint32_t n);
+uint32_t quorum_to_stay_available(const struct raft_rules *r, uint32_t n);

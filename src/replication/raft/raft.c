@@ -7,113 +7,114 @@
 
 #include <string.h>
 
-/* A Raft group may use at most 1 / LOG_ROOM_PART of the server's free memory for log
+/* A Raft group may use at most 1 / LOG_CACHE_MEMORY_DIVISOR of the server's free memory for log
  * entries that have already been applied. */
-enum { LOG_ROOM_PART = 32 };
+enum { LOG_CACHE_MEMORY_DIVISOR = 32 };
 
 /* ---- pending disk writes ---- */
 
-static struct raft_write *write_at(const struct raft *raft, uint32_t nth)
+static struct raft_write *pending_write_at(const struct raft *raft, uint32_t nth)
 {
     return &raft->writes[(raft->writes_head + nth) % raft->writes_cap];
 }
 
-static void write_push(struct raft *raft, struct raft_write write)
+static void push_pending_write(struct raft *raft, struct raft_write write)
 {
     if (raft->n_writes == raft->writes_cap) {
         const uint32_t cap = raft->writes_cap > 0 ? 2 * raft->writes_cap : 4;
-        struct raft_write *fresh = mem_alloc(raft->mem, cap * sizeof *fresh);
+        struct raft_write *ring = mem_alloc(raft->mem, cap * sizeof *ring);
         for (uint32_t i = 0; i < raft->n_writes; i++)
-            fresh[i] = *write_at(raft, i);
-        mem_free(raft->mem, raft->writes, raft->writes_cap * sizeof *fresh);
-        raft->writes = fresh;
+            ring[i] = *pending_write_at(raft, i);
+        mem_free(raft->mem, raft->writes, raft->writes_cap * sizeof *ring);
+        raft->writes = ring;
         raft->writes_cap = cap;
         raft->writes_head = 0;
     }
     raft->n_writes++;
-    *write_at(raft, raft->n_writes - 1) = write;
+    *pending_write_at(raft, raft->n_writes - 1) = write;
 }
 
 /* Searches the pending disk writes for the first one that covers `index`. If the log was
  * truncated after a write was issued, the write covers only the entries that remain,
- * because clamp() has lowered the write's `upto`. */
-uint64_t raft_mark_of(const struct raft *raft, struct log_index index)
+ * because clamp_indexes() has lowered the write's `upto`. */
+uint64_t raft_write_seq_for_index(const struct raft *raft, struct log_index index)
 {
     if (index.v <= raft->durable.v) return 0;
     for (uint32_t i = 0; i < raft->n_writes; i++) {
-        const struct raft_write *write = write_at(raft, i);
-        if (write->upto.v >= index.v) return write->mark;
+        const struct raft_write *write = pending_write_at(raft, i);
+        if (write->upto.v >= index.v) return write->seq;
     }
     /* No pending disk write covers `index`. That is a bug: this function was called
-     * before give_writes() had issued this iteration's write. */
+     * before output_disk_write() had issued this iteration's write. */
     check(false);
-    return raft->mark;
+    return raft->write_seq;
 }
 
-static void on_durable(struct raft *raft, uint64_t mark)
+static void on_durable(struct raft *raft, uint64_t write_seq)
 {
-    if (mark > raft->mark) {
-        raft->refused++;
+    if (write_seq > raft->write_seq) {
+        raft->n_ignored++;
         return;
     }
     /* The disk is making progress, so restart the stuck-disk timer. */
-    if (raft->n_writes > 0) write_at(raft, 0)->at = raft->now;
-    if (mark > raft->mark_durable) raft->mark_durable = mark;
-    while (raft->n_writes > 0 && write_at(raft, 0)->mark <= mark) {
-        const struct raft_write *write = write_at(raft, 0);
+    if (raft->n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
+    if (write_seq > raft->durable_write_seq) raft->durable_write_seq = write_seq;
+    while (raft->n_writes > 0 && pending_write_at(raft, 0)->seq <= write_seq) {
+        const struct raft_write *write = pending_write_at(raft, 0);
         if (write->upto.v > raft->durable.v) raft->durable = write->upto;
         raft->writes_head = (raft->writes_head + 1) % raft->writes_cap;
         raft->n_writes--;
-        if (raft->n_writes > 0) write_at(raft, 0)->at = raft->now;
+        if (raft->n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
     }
 }
 
 /* ---- appending to the log ---- */
 
-struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind, struct term term,
-                             struct bytes payload, struct block *block)
+struct log_index raft_append_entry(struct raft *raft, enum raft_entry_kind kind, struct term term,
+                                   struct bytes payload, struct block *block)
 {
-    struct block *made = NULL;
+    struct block *new_block = NULL;
 
     if (block == NULL && payload.len >= BLOCK_BYTES_MIN) {
         struct buf copy = buf_new(raft->mem);
         buf_put(&copy, payload.at, payload.len);
-        block = made = block_from_buf(&copy);
-        payload = buf_bytes(&made->bytes);
+        block = new_block = block_from_buf(&copy);
+        payload = buf_bytes(&new_block->bytes);
     }
-    const struct log_index index = log_append(&raft->log, term, kind, payload, block);
-    block_unref(made);
+    const struct log_index index = raft_log_append(&raft->log, term, kind, payload, block);
+    block_unref(new_block);
 
-    if (raft->unwritten.v == 0) raft->unwritten = index;
+    if (raft->first_unwritten.v == 0) raft->first_unwritten = index;
     if (raft->role == RAFT_LEADER) {
-        raft->uncommitted_bytes += log_cost(payload);
-        if (block != NULL) raft->uncommitted_blocks += payload.len;
+        raft->uncommitted_bytes += raft_log_entry_bytes(payload);
+        if (block != NULL) raft->uncommitted_block_bytes += payload.len;
     }
     raft->iteration_bytes += payload.len;
     raft->appended_at = raft->now;
     raft_idle_wake(raft);
-    raft_idle_busy(raft);
-    if (kind == RAFT_CONFIG) raft_member_appended(raft, log_at(&raft->log, index));
+    raft_idle_record_activity(raft);
+    if (kind == RAFT_CONFIG) raft_membership_on_append(raft, raft_log_entry(&raft->log, index));
     return index;
 }
 
 /* Lowers every index that refers to entries after `last`, which are being removed. */
-static void clamp(struct raft *raft, struct log_index last)
+static void clamp_indexes(struct raft *raft, struct log_index last)
 {
     if (raft->durable.v > last.v) raft->durable = last;
     if (raft->verified.v > last.v) raft->verified = last;
-    if (raft->unwritten.v > last.v) raft->unwritten.v = 0;
+    if (raft->first_unwritten.v > last.v) raft->first_unwritten.v = 0;
     for (uint32_t i = 0; i < raft->n_writes; i++)
-        if (write_at(raft, i)->upto.v > last.v) write_at(raft, i)->upto = last;
+        if (pending_write_at(raft, i)->upto.v > last.v) pending_write_at(raft, i)->upto = last;
 }
 
 /* ---- entries that a new leader overwrites ---- */
 
-bool raft_answers_early(const struct raft *raft)
+bool raft_replies_before_commit(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_configs; i++) {
         const struct raft_members *c = &raft->configs[i].config;
-        if (c->rules.early || (c->n_old > 0 && c->old_rules.early)) return true;
+        if (c->rules.replies_before_commit || (c->n_old > 0 && c->old_rules.replies_before_commit))
+            return true;
     }
     return false;
 }
@@ -121,25 +122,25 @@ bool raft_answers_early(const struct raft *raft)
 /* How many election timeouts a discarded entry waits for the commit of its replacement. */
 enum { DISCARDED_WAIT_TIMEOUTS = 10 };
 
-static void discarded_clear(struct raft *raft)
+static void clear_reported_discarded(struct raft *raft)
 {
-    if (!raft->discarded_given) return;
-    raft->discarded_given = false;
+    if (!raft->discarded_reported) return;
+    raft->discarded_reported = false;
     raft->n_discarded = 0;
     buf_free(&raft->discarded_bytes);
 }
 
-void raft_note_discarded(struct raft *raft, struct log_index kept)
+void raft_save_discarded(struct raft *raft, struct log_index after)
 {
-    discarded_clear(raft);
-    for (uint64_t at = kept.v + 1; at <= raft->log.last.v; at++) {
-        const struct raft_entry *e = log_at(&raft->log, (struct log_index){at});
+    clear_reported_discarded(raft);
+    for (uint64_t at = after.v + 1; at <= raft->log.last.v; at++) {
+        const struct raft_entry *e = raft_log_entry(&raft->log, (struct log_index){at});
         if (e == NULL || e->kind != RAFT_COMMAND) continue;
         if (raft->n_discarded == 0)
-            raft->discarded_due.ns = raft->now.ns +
-                                     DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
-        if (raft->n_discarded == 0 || kept.v < raft->discarded_from.v)
-            raft->discarded_from.v = kept.v + 1;
+            raft->discarded_deadline.ns = raft->now.ns +
+                                          DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
+        if (raft->n_discarded == 0 || after.v < raft->discarded_from.v)
+            raft->discarded_from.v = after.v + 1;
         if (raft->n_discarded == raft->discarded_cap) {
             const uint32_t cap = raft->discarded_cap > 0 ? 2 * raft->discarded_cap : 16;
             raft->discarded = mem_resize(raft->mem, raft->discarded,
@@ -156,16 +157,16 @@ void raft_note_discarded(struct raft *raft, struct log_index kept)
 }
 
 /* Returns whether the committed entries rule out `e`, which is not in the log. */
-static bool is_lost(const struct raft *raft, const struct raft_entry *e)
+static bool can_never_commit(const struct raft *raft, const struct raft_entry *e)
 {
-    return raft->apart_is_compared ||
+    return raft->divergence_point_known ||
            (e->index.v > raft->log.base.v && e->index.v <= raft->commit.v) ||
-           e->term.v < log_term_at(&raft->log, raft->commit).v;
+           e->term.v < raft_log_term(&raft->log, raft->commit).v;
 }
 
 void raft_take_discarded(struct raft *raft, struct raft_out *out)
 {
-    discarded_clear(raft);
+    clear_reported_discarded(raft);
     if (raft->n_discarded == 0) return;
 
     const uint8_t *at = raft->discarded_bytes.at;
@@ -176,63 +177,65 @@ void raft_take_discarded(struct raft *raft, struct raft_out *out)
         at += e.payload.len;
         /* Do not report an entry as discarded if it is in the log again. Another leader
          * may have resent the entry after the truncation. */
-        if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v) raft->discarded[n++] = e;
+        if (raft->is_diverged || raft_log_term(&raft->log, e.index).v != e.term.v)
+            raft->discarded[n++] = e;
     }
     raft->n_discarded = n;
-    raft->discarded_given = true;
+    raft->discarded_reported = true;
     out->discarded = raft->discarded;
     out->n_discarded = raft->n_discarded;
     out->discarded_are_lost = true;
     for (uint32_t i = 0; i < n; i++)
-        out->discarded_are_lost &= is_lost(raft, &raft->discarded[i]);
+        out->discarded_are_lost &= can_never_commit(raft, &raft->discarded[i]);
 }
 
-static void give_discarded(struct raft *raft, struct raft_out *out)
+static void output_discarded(struct raft *raft, struct raft_out *out)
 {
-    discarded_clear(raft);
-    if (raft->apart || raft->commit.v >= raft->discarded_from.v ||
-        raft->now.ns >= raft->discarded_due.ns)
+    clear_reported_discarded(raft);
+    if (raft->is_diverged || raft->commit.v >= raft->discarded_from.v ||
+        raft->now.ns >= raft->discarded_deadline.ns)
         raft_take_discarded(raft, out);
 }
 
-void raft_truncate(struct raft *raft, struct log_index last)
+void raft_truncate_log(struct raft *raft, struct log_index last)
 {
     check(last.v >= raft->commit.v);
 
     /* Report the removed entries if a client may have seen them acknowledged. That is
      * possible in MODE primary, which replies before commit, and after a forced failover,
      * which can drop committed entries. */
-    if (raft_answers_early(raft) || !raft_elect_begun(raft)) raft_note_discarded(raft, last);
-    log_truncate(&raft->log, last);
-    clamp(raft, last);
-    raft_member_truncated(raft);
+    if (raft_replies_before_commit(raft) || !raft_has_entry_in_epoch(raft))
+        raft_save_discarded(raft, last);
+    raft_log_truncate(&raft->log, last);
+    clamp_indexes(raft, last);
+    raft_membership_on_truncate(raft);
 }
 
-bool raft_gives_way(const struct raft *raft, struct log_index index, struct term term)
+bool raft_snapshot_discards_acked(const struct raft *raft, struct log_index index, struct term term)
 {
     /* If one leader wrote both the last entry and the snapshot's, the snapshot includes the
      * whole log. */
-    return log_term_at(&raft->log, index).v != term.v &&
-           log_term_at(&raft->log, raft->log.last).v != term.v &&
+    return raft_log_term(&raft->log, index).v != term.v &&
+           raft_log_term(&raft->log, raft->log.last).v != term.v &&
            raft->log.last.v > raft->commit.v &&
-           (raft_answers_early(raft) || !raft_elect_begun(raft));
+           (raft_replies_before_commit(raft) || !raft_has_entry_in_epoch(raft));
 }
 
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term)
 {
-    clamp(raft, raft->log.base);
-    log_reset(&raft->log, base, base_term);
+    clamp_indexes(raft, raft->log.base);
+    raft_log_reset(&raft->log, base, base_term);
     raft->durable = base;
 }
 
-bool raft_is_ready(const struct raft *raft)
+bool raft_has_committed_in_term(const struct raft *raft)
 {
     return raft->role == RAFT_LEADER && raft->commit.v >= raft->noop_index.v;
 }
 
 /* ---- messages ---- */
 
-struct raft_msg *raft_emit(struct raft *raft)
+struct raft_msg *raft_emit_message(struct raft *raft)
 {
     if (raft->n_msgs == raft->msgs_cap) {
         const uint32_t cap = raft->msgs_cap > 0 ? 2 * raft->msgs_cap : 4;
@@ -245,10 +248,10 @@ struct raft_msg *raft_emit(struct raft *raft)
 
 /* The queue is limited, so that a flood of requests from a peer cannot exhaust memory.
  * Excess messages are dropped. */
-void raft_enqueue(struct raft *raft, const struct raft_msg *msg)
+void raft_enqueue_message(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->n_queue == RAFT_QUEUE_MAX) {
-        raft->refused++;
+        raft->n_ignored++;
         return;
     }
     if (raft->n_queue == raft->queue_cap) {
@@ -261,7 +264,7 @@ void raft_enqueue(struct raft *raft, const struct raft_msg *msg)
 }
 
 /* Returns false for a message that no correct peer could have sent to this replica. */
-static bool is_plausible(const struct raft *raft, const struct raft_msg *msg)
+static bool is_plausible_message(const struct raft *raft, const struct raft_msg *msg)
 {
     const uint64_t low = msg->term.v & ((UINT64_C(1) << TERM_EPOCH_SHIFT) - 1);
 
@@ -303,7 +306,7 @@ static void on_old_term(struct raft *raft, const struct raft_msg *msg)
     case RAFT_READ_INDEX_REPLY:
     case RAFT_MSG_KIND_END: return;
     }
-    raft_enqueue(raft, &reply);
+    raft_enqueue_message(raft, &reply);
 }
 
 /* Applies the term rules of [RAFT 5.1]: rejects a message from an older term and adopts a
@@ -326,26 +329,26 @@ static bool check_term(struct raft *raft, const struct raft_msg *msg)
         return false;
     }
     if (msg->term.v > raft->state.term.v) {
-        if (msg->kind == RAFT_VOTE && raft_elect_refuses(raft, msg)) return false;
-        raft_elect_follow(raft, msg->term, (struct server_id){0});
+        if (msg->kind == RAFT_VOTE && raft_must_deny_vote(raft, msg)) return false;
+        raft_become_follower(raft, msg->term, (struct server_id){0});
     }
     return true;
 }
 
 /* Returns true if the sender can be the leader of the current term. A term has at most
  * one leader, so a message from a second one indicates a bug and is ignored. */
-static bool from_our_leader(struct raft *raft, const struct raft_msg *msg)
+static bool check_sender_is_leader(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_LEADER && (raft->leader.v == 0 || raft->leader.v == msg->from.v))
         return true;
-    raft->refused++;
+    raft->n_ignored++;
     return false;
 }
 
 static void on_message(struct raft *raft, const struct raft_msg *msg)
 {
-    if (!is_plausible(raft, msg)) {
-        raft->refused++;
+    if (!is_plausible_message(raft, msg)) {
+        raft->n_ignored++;
         return;
     }
     raft_idle_on_message(raft, msg);
@@ -353,29 +356,29 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
 
     switch (msg->kind) {
     case RAFT_APPEND:
-        if (from_our_leader(raft, msg)) raft_follow_on_append(raft, msg);
+        if (check_sender_is_leader(raft, msg)) raft_handle_append(raft, msg);
         break;
     case RAFT_SNAPSHOT:
-        if (from_our_leader(raft, msg)) raft_follow_on_snapshot(raft, msg);
+        if (check_sender_is_leader(raft, msg)) raft_handle_snapshot(raft, msg);
         break;
     case RAFT_APPEND_REPLY:
-    case RAFT_SNAPSHOT_REPLY: raft_replicate_on_reply(raft, msg); break;
-    case RAFT_PREVOTE: raft_elect_on_prevote(raft, msg); break;
-    case RAFT_VOTE: raft_elect_on_vote(raft, msg); break;
+    case RAFT_SNAPSHOT_REPLY: raft_handle_append_reply(raft, msg); break;
+    case RAFT_PREVOTE: raft_handle_prevote(raft, msg); break;
+    case RAFT_VOTE: raft_handle_vote(raft, msg); break;
     case RAFT_PREVOTE_REPLY:
-    case RAFT_VOTE_REPLY: raft_elect_on_reply(raft, msg); break;
-    case RAFT_TIMEOUT_NOW: raft_elect_on_timeout_now(raft, msg); break;
-    case RAFT_READ_INDEX: raft_read_on_request(raft, msg); break;
-    case RAFT_READ_INDEX_REPLY: raft_read_on_answer(raft, msg); break;
+    case RAFT_VOTE_REPLY: raft_handle_vote_reply(raft, msg); break;
+    case RAFT_TIMEOUT_NOW: raft_handle_timeout_now(raft, msg); break;
+    case RAFT_READ_INDEX: raft_handle_read_index(raft, msg); break;
+    case RAFT_READ_INDEX_REPLY: raft_handle_read_index_reply(raft, msg); break;
     case RAFT_MSG_KIND_END: break;
     }
 }
 
 /* ---- other events ---- */
 
-static bool is_active(const struct raft *raft, const struct raft_progress *peer)
+static bool is_peer_active(const struct raft *raft, const struct raft_progress *peer)
 {
-    return (raft->quiet && !peer->gone) || raft_peer_responds(raft, peer);
+    return (raft->is_idle && !peer->is_disconnected) || raft_peer_recently_active(raft, peer);
 }
 
 /* Returns the highest index up to which the leader may compact its log without forcing
@@ -386,10 +389,10 @@ static bool is_active(const struct raft *raft, const struct raft_progress *peer)
  * Delaying compaction for a peer cannot fill the memory or the disk. Entries in memory
  * have a separate limit, and the write-ahead log deletes old files by size regardless of
  * this index (wal.h). */
-static uint64_t needed_from(const struct raft *raft, const struct raft_progress *peer)
+static uint64_t peer_compaction_limit(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->snapshot_ready) return peer->snapshot_index.v;
-    if (peer->snapshotting || peer->match.v == 0 || !is_active(raft, peer)) return UINT64_MAX;
+    if (peer->snapshotting || peer->match.v == 0 || !is_peer_active(raft, peer)) return UINT64_MAX;
     return peer->match.v;
 }
 
@@ -398,97 +401,98 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
     uint64_t upto = index.v > keep.v ? index.v - keep.v : 0;
 
     if (index.v > raft->applied.v) {
-        raft->refused++;
+        raft->n_ignored++;
         return;
     }
     for (uint32_t i = 0; i < raft->n_peers && raft->role == RAFT_LEADER; i++) {
-        const uint64_t needed = needed_from(raft, &raft->peers[i]);
+        const uint64_t needed = peer_compaction_limit(raft, &raft->peers[i]);
         if (needed < upto) upto = needed;
     }
-    if (raft->settings.bug_cut_past_followers) upto = index.v;
+    if (raft->settings.bug_compact_past_followers) upto = index.v;
     if (upto <= raft->log.base.v) return;
-    log_compact(&raft->log, (struct log_index){upto});
-    raft_member_compacted(raft);
+    raft_log_compact(&raft->log, (struct log_index){upto});
+    raft_membership_on_compact(raft);
     /* The compacted entries count as durable even if their log write has not completed,
      * because the checkpoint on disk includes them. */
     if (raft->durable.v < upto) raft->durable.v = upto;
-    if (raft->unwritten.v > 0 && raft->unwritten.v <= upto)
-        raft->unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
+    if (raft->first_unwritten.v > 0 && raft->first_unwritten.v <= upto)
+        raft->first_unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
     if (raft->verified.v < upto) raft->verified.v = upto;
 }
 
 static void on_tick(struct raft *raft)
 {
-    if (raft->quiet) return;
+    if (raft->is_idle) return;
     if (raft->role == RAFT_LEADER)
-        raft_replicate_on_tick(raft);
+        raft_leader_on_tick(raft);
     else
-        raft_elect_on_tick(raft);
+        raft_election_on_tick(raft);
 }
 
 static void on_peer_lost(struct raft *raft, struct server_id peer)
 {
-    const bool led_from_there = raft->role == RAFT_FOLLOWER && raft->leader.v != 0 &&
-                                raft->leader.v == peer.v;
-    struct raft_progress *member = raft_member_find(raft, peer);
+    const bool is_our_leader = raft->role == RAFT_FOLLOWER && raft->leader.v != 0 &&
+                               raft->leader.v == peer.v;
+    struct raft_progress *member = raft_find_progress(raft, peer);
 
-    if (led_from_there || (raft->role == RAFT_LEADER && member != NULL && !member->gone))
+    if (is_our_leader || (raft->role == RAFT_LEADER && member != NULL && !member->is_disconnected))
         raft_idle_wake(raft);
-    raft_replicate_on_peer_lost(raft, peer);
-    if (member != NULL) member->gone = true;
-    if (led_from_there) raft_elect_on_leader_lost(raft);
+    raft_leader_on_peer_lost(raft, peer);
+    if (member != NULL) member->is_disconnected = true;
+    if (is_our_leader) raft_election_on_leader_lost(raft);
 }
 
 static void on_applied(struct raft *raft, struct log_index index)
 {
     check(index.v <= raft->commit.v);
     if (index.v > raft->applied.v) raft->applied = index;
-    raft_follow_applied(raft);
+    raft_update_staleness(raft);
 }
 
 void raft_step(struct raft *raft, const struct raft_event *event)
 {
-    raft_verify(raft);
+    raft_check_invariants(raft);
     if (event->now.ns > raft->now.ns) raft->now = event->now;
 
     switch (event->kind) {
     case RAFT_TICK: on_tick(raft); break;
     case RAFT_RECV: on_message(raft, event->msg); break;
-    case RAFT_DURABLE: on_durable(raft, event->mark); break;
-    case RAFT_UNSENT: raft_replicate_on_peer_lost(raft, event->peer); break;
+    case RAFT_DURABLE: on_durable(raft, event->write_seq); break;
+    case RAFT_MESSAGES_DROPPED: raft_leader_on_peer_lost(raft, event->peer); break;
     case RAFT_PEER_LOST: on_peer_lost(raft, event->peer); break;
     case RAFT_PEER_UP:
         raft_idle_on_peer_up(raft, event->peer);
-        raft_elect_on_peer_up(raft);
+        raft_election_on_peer_up(raft);
         break;
     case RAFT_WAKE:
         if (raft->leader.v == event->peer.v) raft_idle_wake(raft);
         break;
-    case RAFT_SILENT: raft_idle_on_silent(raft, event->peer); break;
-    case RAFT_CHANGE: raft_member_on_change(raft, event->config); break;
-    case RAFT_TRANSFER_TO: raft_replicate_transfer(raft, event->peer); break;
+    case RAFT_PEER_UNREACHABLE: raft_idle_on_peer_unreachable(raft, event->peer); break;
+    case RAFT_CONFIG_CHANGE: raft_handle_config_change(raft, event->config); break;
+    case RAFT_TRANSFER_TO: raft_start_leader_transfer(raft, event->peer); break;
     case RAFT_COMPACT: on_compact(raft, event->index, event->keep); break;
-    case RAFT_SNAPSHOT_READY: raft_replicate_on_snapshot_ready(raft, event); break;
-    case RAFT_SNAPSHOT_SENT: raft_replicate_on_snapshot_sent(raft, event); break;
-    case RAFT_INSTALLED: raft_follow_on_installed(raft, event); break;
-    case RAFT_LOADED: raft_replicate_on_loaded(raft, event); break;
+    case RAFT_SNAPSHOT_READY: raft_leader_on_snapshot_ready(raft, event); break;
+    case RAFT_SNAPSHOT_SENT: raft_leader_on_snapshot_sent(raft, event); break;
+    case RAFT_SNAPSHOT_INSTALLED: raft_on_snapshot_installed(raft, event); break;
+    case RAFT_ENTRIES_LOADED: raft_leader_on_entries_loaded(raft, event); break;
     case RAFT_APPLIED: on_applied(raft, event->index); break;
-    case RAFT_EPOCH:
+    case RAFT_NEW_EPOCH:
         if (event->term.v > raft->state.term.v)
-            raft_elect_follow(raft, event->term, (struct server_id){0});
+            raft_become_follower(raft, event->term, (struct server_id){0});
         break;
-    case RAFT_DECREE: raft_elect_on_decree(raft, event); break;
+    case RAFT_FORCED_FAILOVER: raft_handle_forced_failover(raft, event); break;
     }
-    raft_verify(raft);
+    raft_check_invariants(raft);
 }
 
 enum raft_propose_result raft_may_propose(const struct raft *raft)
 {
     if (raft->role != RAFT_LEADER) return RAFT_NOT_LEADER;
-    if (raft->transfer_to.v != 0 || raft_member_is_leaving(raft)) return RAFT_TRANSFERRING;
-    if (raft->uncommitted_bytes - raft->uncommitted_blocks >= raft->settings.uncommitted_bytes_max)
-        return RAFT_FULL;
-    return raft_member_can_ack(raft) ? RAFT_PROPOSED : RAFT_LONELY;
+    if (raft->transfer_to.v != 0 || raft_is_removed_voter(raft)) return RAFT_TRANSFERRING;
+    if (raft->uncommitted_bytes - raft->uncommitted_block_bytes >=
+        raft->settings.uncommitted_bytes_max)
+        return RAFT_UNCOMMITTED_LIMIT;
+    return raft_has_enough_followers(raft) ? RAFT_PROPOSED : RAFT_TOO_FEW_FOLLOWERS;
 }
 
 uint64_t raft_uncommitted_bytes(const struct raft *raft)
@@ -501,42 +505,42 @@ uint64_t raft_uncommitted_bytes(const struct raft *raft)
  * always be completed. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload, struct block *block)
 {
-    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0 || raft_member_is_leaving(raft))
+    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0 || raft_is_removed_voter(raft))
         return (struct log_index){0};
-    return raft_append(raft, RAFT_COMMAND, raft->state.term, payload, block);
+    return raft_append_entry(raft, RAFT_COMMAND, raft->state.term, payload, block);
 }
 
 /* ---- the end of an event loop iteration ---- */
 
-static void lead(struct raft *raft)
+static void advance_leader(struct raft *raft)
 {
-    raft_replicate_commit(raft);
-    raft_member_leave_joint(raft);
+    raft_maybe_commit(raft);
+    raft_maybe_leave_joint(raft);
     /* Leaving the joint configuration may have reduced the quorum, so try to commit
      * again. */
-    raft_replicate_commit(raft);
-    const uint64_t acked = raft_member_acked(raft);
+    raft_maybe_commit(raft);
+    const uint64_t acked = raft_acked_index(raft);
     if (acked > raft->acked.v) raft->acked.v = acked;
     if (raft->round_wanted) {
         raft->round_wanted = false;
         raft->round++;
     }
-    raft_read_confirm(raft);
-    raft_replicate_hand_over(raft);
+    raft_confirm_reads(raft);
+    raft_advance_leader_transfer(raft);
 }
 
 /* Returns the commit index to persist. The index is limited to the durable part of the
  * log, so that recovery always finds the committed entries. */
-static struct log_index noted_commit(const struct raft *raft)
+static struct log_index commit_index_to_persist(const struct raft *raft)
 {
     return raft->commit.v < raft->durable.v ? raft->commit : raft->durable;
 }
 
-void raft_note_commit(struct raft *raft)
+void raft_persist_commit(struct raft *raft)
 {
-    if (noted_commit(raft).v <= raft->state.commit.v) return;
+    if (commit_index_to_persist(raft).v <= raft->state.commit.v) return;
     raft_idle_wake(raft);
-    raft->note_wanted = true;
+    raft->must_persist_commit = true;
 }
 
 /* Returns true if the commit index should be persisted now. Raft does not require this,
@@ -544,10 +548,10 @@ void raft_note_commit(struct raft *raft)
  * leader. The index is written only when client writes pause. During continuous writes
  * that would not help: a restart would find entries after the persisted index, and only a
  * leader can say whether those are committed. */
-static bool note_is_due(const struct raft *raft)
+static bool should_persist_commit(const struct raft *raft)
 {
-    if (raft->quiet || noted_commit(raft).v <= raft->state.commit.v) return false;
-    return raft->note_wanted ||
+    if (raft->is_idle || commit_index_to_persist(raft).v <= raft->state.commit.v) return false;
+    return raft->must_persist_commit ||
            (raft->commit.v == raft->log.last.v && raft->n_writes == 0 &&
             raft->now.ns >= raft->appended_at.ns + raft->settings.heartbeat_ns);
 }
@@ -555,54 +559,57 @@ static bool note_is_due(const struct raft *raft)
 /* Returns true if the commit index should be added to a write of entries. MODE primary does
  * that once per second, because a restarted replica may have to list every entry after the
  * persisted index in rollback/. */
-static bool periodic_note_is_due(const struct raft *raft)
+static bool should_piggyback_commit(const struct raft *raft)
 {
-    return raft->now.ns >= raft->noted_at.ns + NS_PER_SEC && raft_answers_early(raft) &&
-           noted_commit(raft).v > raft->state.commit.v;
+    return raft->now.ns >= raft->commit_persisted_at.ns + NS_PER_SEC &&
+           raft_replies_before_commit(raft) &&
+           commit_index_to_persist(raft).v > raft->state.commit.v;
 }
 
 /* Adds this iteration's disk write to `out`, if the state or the log has changed. */
-static void give_writes(struct raft *raft, struct raft_out *out)
+static void output_disk_write(struct raft *raft, struct raft_out *out)
 {
-    const bool notes = note_is_due(raft);
+    const bool persists_commit = should_persist_commit(raft);
 
-    if (!raft->state_dirty && !notes && raft->unwritten.v == 0) return;
+    if (!raft->state_dirty && !persists_commit && raft->first_unwritten.v == 0) return;
 
-    out->mark = ++raft->mark;
-    const bool syncs_state = raft->state_dirty || notes;
-    if (syncs_state || periodic_note_is_due(raft)) {
+    out->write_seq = ++raft->write_seq;
+    const bool syncs_state = raft->state_dirty || persists_commit;
+    if (syncs_state || should_piggyback_commit(raft)) {
         /* Outgoing messages must wait until a changed term, vote or need for repair
          * (state.trust) is on disk. They need not wait for a write that only updates the
          * commit index. */
-        if (raft->state_dirty) raft->state_mark = out->mark;
-        raft->state_dirty = raft->note_wanted = false;
-        raft->state.commit = noted_commit(raft);
-        raft->noted_at = raft->now;
+        if (raft->state_dirty) raft->state_write_seq = out->write_seq;
+        raft->state_dirty = raft->must_persist_commit = false;
+        raft->state.commit = commit_index_to_persist(raft);
+        raft->commit_persisted_at = raft->now;
         out->write_state = true;
         out->state = raft->state;
     }
-    if (raft->unwritten.v != 0) {
-        out->append_from = raft->unwritten;
+    if (raft->first_unwritten.v != 0) {
+        out->append_from = raft->first_unwritten;
         out->append_upto = raft->log.last;
-        raft->unwritten.v = 0;
+        raft->first_unwritten.v = 0;
     }
     /* A configuration entry is always synced, even with DURABILITY memory. The entry
-     * contains the DURABILITY setting, which note_boot() reads after a power loss to
+     * contains the DURABILITY setting, which detect_reboot() reads after a power loss to
      * decide whether unsynced entries may have been lost. */
-    out->lazy = raft_member_rules(raft)->memory && !syncs_state &&
-                raft_member_config_index(raft).v < out->append_from.v;
-    write_push(raft, (struct raft_write){out->mark, out->append_upto, raft->now});
+    out->may_skip_fsync = raft_current_rules(raft)->skips_fsync && !syncs_state &&
+                          raft_current_config_index(raft).v < out->append_from.v;
+    push_pending_write(raft, (struct raft_write){out->write_seq, out->append_upto, raft->now});
 }
 
-/* Sets the sender and the flags that report data loss (RAFT_NEEDS_REPAIR, RAFT_REMEMBERS)
+/* Sets the sender and the flags that report data loss (RAFT_NEEDS_REPAIR, RAFT_HAS_HARD_STATE)
  * in the outgoing messages, and makes each message wait until the current term and vote
  * are durable. Otherwise a replica could crash, forget a vote that was already sent, and
  * vote again in the same term. Snapshot chunks, which src/shard sends directly, need not
  * wait; README.md explains why. */
-static void seal_messages(struct raft *raft)
+static void finalize_messages(struct raft *raft)
 {
-    const uint64_t state_after = raft->state_mark > raft->mark_durable ? raft->state_mark : 0;
-    const bool hasty = raft->settings.bug_vote_before_durable;
+    const uint64_t state_after = raft->state_write_seq > raft->durable_write_seq
+                                     ? raft->state_write_seq
+                                     : 0;
+    const bool skips_wait = raft->settings.bug_vote_before_durable;
     const enum raft_trust trust = raft->state.trust;
 
     for (uint32_t i = 0; i < raft->n_msgs; i++) {
@@ -611,66 +618,68 @@ static void seal_messages(struct raft *raft)
         const bool is_reply = msg->kind == RAFT_APPEND_REPLY || msg->kind == RAFT_VOTE_REPLY ||
                               msg->kind == RAFT_PREVOTE_REPLY;
         msg->from = raft->settings.self;
-        if (is_reply && !raft_trust_counts(trust)) msg->flags |= RAFT_NEEDS_REPAIR;
-        if (msg->kind == RAFT_APPEND_REPLY && trust == RAFT_TRUST_RETURNED)
-            msg->flags |= RAFT_REMEMBERS;
-        if (msg->after < state_after && !(is_vote && hasty)) msg->after = state_after;
+        if (is_reply && !raft_trust_counts_in_quorum(trust)) msg->flags |= RAFT_NEEDS_REPAIR;
+        if (msg->kind == RAFT_APPEND_REPLY && trust == RAFT_TRUST_REJOINED)
+            msg->flags |= RAFT_HAS_HARD_STATE;
+        if (msg->after_write_seq < state_after && !(is_vote && skips_wait))
+            msg->after_write_seq = state_after;
     }
 }
 
-static void gather_messages(struct raft *raft, struct raft_out *out)
+static void output_messages(struct raft *raft, struct raft_out *out)
 {
     for (uint32_t i = 0; i < raft->n_queue; i++)
-        *raft_emit(raft) = raft->queue[i];
+        *raft_emit_message(raft) = raft->queue[i];
     raft->n_queue = 0;
-    raft_follow_send(raft);
-    raft->held_back = false;
-    if (raft->role == RAFT_LEADER) raft_replicate_send(raft, out);
+    raft_follower_send_reply(raft);
+    raft->has_unsent_entries = false;
+    if (raft->role == RAFT_LEADER) raft_leader_send_appends(raft, out);
     raft->iteration_bytes = 0;
-    seal_messages(raft);
+    finalize_messages(raft);
     out->msgs = raft->msgs;
     out->n_msgs = raft->n_msgs;
 }
 
-static struct instant next_wake(const struct raft *raft)
+static struct instant next_timeout(const struct raft *raft)
 {
-    struct instant at = raft->deadline;
+    struct instant at = raft->election_deadline;
 
-    if (raft->quiet) return (struct instant){0};
-    if (raft->role == RAFT_LEADER && raft->held_back) return raft->now;
-    if (raft->role == RAFT_LEADER) return raft_replicate_wake(raft);
-    if (raft_elect_leads_at_once(raft)) return raft->now;
-    if (raft_follow_wake(raft).ns < at.ns) at = raft_follow_wake(raft);
-    if (raft->read_asked != raft->read_answered) {
-        const uint64_t refuse_at = raft->read_since.ns + raft_election_ns(raft);
-        const uint64_t again_at = raft->read_sent.ns + raft->settings.heartbeat_ns;
+    if (raft->is_idle) return (struct instant){0};
+    if (raft->role == RAFT_LEADER && raft->has_unsent_entries) return raft->now;
+    if (raft->role == RAFT_LEADER) return raft_leader_next_timeout(raft);
+    if (raft_may_lead_immediately(raft)) return raft->now;
+    if (raft_delayed_ack_deadline(raft).ns < at.ns) at = raft_delayed_ack_deadline(raft);
+    if (raft->read_requested != raft->read_completed) {
+        const uint64_t refuse_at = raft->read_since.ns + raft_election_timeout_ns(raft);
+        const uint64_t again_at = raft->read_sent_at.ns + raft->settings.heartbeat_ns;
         if (refuse_at < at.ns) at.ns = refuse_at;
         if (again_at < at.ns) at.ns = again_at;
     }
     return at;
 }
 
-static void tell_role(struct raft *raft, struct raft_out *out)
+static void output_role_change(struct raft *raft, struct raft_out *out)
 {
-    out->role_changed = raft->role != raft->told_role || raft->leader.v != raft->told_leader.v ||
-                        raft->state.term.v != raft->told_term.v;
-    raft->told_role = raft->role;
-    raft->told_leader = raft->leader;
-    raft->told_term = raft->state.term;
+    out->role_changed = raft->role != raft->reported_role ||
+                        raft->leader.v != raft->reported_leader.v ||
+                        raft->state.term.v != raft->reported_term.v;
+    raft->reported_role = raft->role;
+    raft->reported_leader = raft->leader;
+    raft->reported_term = raft->state.term;
 }
 
 /* Returns the number of bytes of log entries that this group may keep in memory. Applied
  * entries are only a cache that saves disk reads for lagging followers, so they should
  * not take memory that other uses need. Each group gets a fraction of the memory that is
  * free below half of the limit, which leaves the other half for any number of groups. */
-static uint64_t log_bytes_max(const struct raft *raft)
+static uint64_t log_memory_limit(const struct raft *raft)
 {
     const uint64_t left = mem_available_bytes(raft->mem), half = raft->mem->limit / 2;
-    const uint64_t share = left > half ? (left - half) / LOG_ROOM_PART : 0;
-    const uint64_t most = raft->settings.log_bytes_max;
+    const uint64_t share = left > half ? (left - half) / LOG_CACHE_MEMORY_DIVISOR : 0;
+    const uint64_t max_bytes = raft->settings.log_bytes_max;
 
-    if (share < LOG_REST_BYTES) return LOG_REST_BYTES;
-    return share < most ? share : most;
+    if (share < LOG_IDLE_BYTES) return LOG_IDLE_BYTES;
+    return share < max_bytes ? share : max_bytes;
 }
 
 void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *out)
@@ -682,35 +691,35 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft_idle_on_iteration(raft);
     /* By now the caller has sent the client replies for all entries up to the `acked`
      * index that the previous iteration reported. */
-    raft->answered = raft->acked;
-    if (raft->role == RAFT_LEADER) lead(raft);
-    log_evict(&raft->log, raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
-              log_bytes_max(raft));
-    raft_read_send(raft);
-    give_writes(raft, out);
-    gather_messages(raft, out);
+    raft->replied_index = raft->acked;
+    if (raft->role == RAFT_LEADER) advance_leader(raft);
+    raft_log_evict(&raft->log, raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
+                   log_memory_limit(raft));
+    raft_send_read_index(raft);
+    output_disk_write(raft, out);
+    output_messages(raft, out);
     /* A leader that was removed from the voters steps down only here, after this
      * iteration's messages have announced that the removal is committed [THESIS
      * 4.2.2]. */
-    if (raft->is_out) raft_elect_step_down(raft);
+    if (raft->must_step_down) raft_step_down(raft);
 
-    raft_read_give(raft, out);
+    raft_output_read_results(raft, out);
     out->commit = raft->commit;
     out->acked = raft->role == RAFT_LEADER ? raft->acked : raft->commit;
-    give_discarded(raft, out);
-    out->apart = raft->apart;
-    out->apart_from = raft->apart_from;
-    out->apart_upto = raft->apart_upto;
-    out->confirmed_round = raft->role == RAFT_LEADER ? raft->confirmed : 0;
-    out->accused = raft->accused;
-    raft->accused.v = 0;
-    tell_role(raft, out);
-    out->quiet = raft->quiet;
-    out->wake = next_wake(raft);
-    if (raft->n_discarded > 0 && !raft->discarded_given &&
-        (out->wake.ns == 0 || raft->discarded_due.ns < out->wake.ns))
-        out->wake = raft->discarded_due;
-    raft_verify(raft);
+    output_discarded(raft, out);
+    out->is_diverged = raft->is_diverged;
+    out->diverged_from = raft->diverged_from;
+    out->diverged_upto = raft->diverged_upto;
+    out->confirmed_round = raft->role == RAFT_LEADER ? raft->confirmed_round : 0;
+    out->peer_with_data_loss = raft->peer_with_data_loss;
+    raft->peer_with_data_loss.v = 0;
+    output_role_change(raft, out);
+    out->is_idle = raft->is_idle;
+    out->wake_at = next_timeout(raft);
+    if (raft->n_discarded > 0 && !raft->discarded_reported &&
+        (out->wake_at.ns == 0 || raft->discarded_deadline.ns < out->wake_at.ns))
+        out->wake_at = raft->discarded_deadline;
+    raft_check_invariants(raft);
 }
 
 /* ---- creation and destruction ---- */
@@ -724,34 +733,34 @@ struct raft *raft_new(const struct raft_settings *settings, const struct raft_st
     check(settings->append_entries_max > 0);
     check(settings->heartbeat_ns > 0);
     check(settings->heartbeat_ns < settings->election_ns);
-    check(settings->drift_ns < settings->election_ns);
+    check(settings->clock_drift_ns < settings->election_ns);
 
     raft->settings = *settings;
     raft->mem = settings->mem;
     raft->prng = prng_seed(settings->seed);
-    raft->now = raft->current_at = start->now;
+    raft->now = raft->lag_start_at = start->now;
     raft->state = start->state;
     /* If this replica may have lost data, write that fact to disk before any message
      * reports it with RAFT_NEEDS_REPAIR. */
-    raft->state_dirty = !raft_trust_counts(start->state.trust);
-    raft->told_term = start->state.term;
+    raft->state_dirty = !raft_trust_counts_in_quorum(start->state.trust);
+    raft->reported_term = start->state.term;
     raft->loaded_bytes = buf_new(raft->mem);
     raft->discarded_bytes = buf_new(raft->mem);
-    log_init(&raft->log, raft->mem, start->base, start->base_term);
+    raft_log_init(&raft->log, raft->mem, start->base, start->base_term);
     raft->commit = raft->applied = raft->durable = raft->verified = start->base;
-    /* `once` is an upper bound on the log index that this replica had applied before its
-     * restart. Assume the maximum until raft_restored() computes the bound. */
-    raft->once.v = UINT64_MAX;
-    raft_member_init(raft, &start->config);
-    raft_own_up_to_term(raft, start->base_term);
-    raft_keep_still(raft);
+    /* `applied_before_restart` is an upper bound on the log index that this replica had applied
+     * before its restart. Assume the maximum until raft_finish_restore() computes the bound. */
+    raft->applied_before_restart.v = UINT64_MAX;
+    raft_membership_init(raft, &start->config);
+    raft_restore_term(raft, start->base_term);
+    raft_wait_out_old_lease(raft);
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        raft->peers[i].gone = true; /* Peers count as disconnected until RAFT_PEER_UP. */
+        raft->peers[i].is_disconnected = true; /* Peers count as disconnected until RAFT_PEER_UP. */
     /* Start ReadIndex request numbers at a random value, so that a late reply to a
      * request sent before this server restarted matches no new request. */
-    raft->read_asked = raft->read_answered = prng_next(&raft->prng) >> 24 << 20;
-    raft_elect_reset_timer(raft);
-    if (start->founder) raft->deadline.ns = start->now.ns + settings->heartbeat_ns;
+    raft->read_requested = raft->read_completed = prng_next(&raft->prng) >> 24 << 20;
+    raft_reset_election_timer(raft);
+    if (start->is_bootstrap) raft->election_deadline.ns = start->now.ns + settings->heartbeat_ns;
     return raft;
 }
 
@@ -759,9 +768,9 @@ void raft_free(struct raft *raft)
 {
     struct mem *mem = raft->mem;
 
-    log_free(&raft->log);
+    raft_log_free(&raft->log);
     raft_restore_free(raft);
-    raft_member_free(raft);
+    raft_membership_free(raft);
     buf_free(&raft->loaded_bytes);
     buf_free(&raft->discarded_bytes);
     mem_free(mem, raft->discarded, raft->discarded_cap * sizeof *raft->discarded);
@@ -781,36 +790,36 @@ void raft_info(const struct raft *raft, struct raft_info *out)
         .role = raft->role,
         .term = raft->state.term,
         .leader = raft->leader,
-        .ready = raft_is_ready(raft) && raft->applied.v >= raft->noop_index.v,
-        .needs_repair = !raft_trust_counts(raft->state.trust),
+        .ready = raft_has_committed_in_term(raft) && raft->applied.v >= raft->noop_index.v,
+        .needs_repair = !raft_trust_counts_in_quorum(raft->state.trust),
         .transferring = raft->transfer_to.v != 0,
-        .joint = raft_member_is_joint(raft),
-        .quiet = raft->quiet,
+        .joint = raft_is_joint(raft),
+        .is_idle = raft->is_idle,
         .first = {raft->log.base.v + 1},
         .last = raft->log.last,
         .commit = raft->commit,
         .applied = raft->applied,
         .durable = raft->durable,
         .base = raft->log.base,
-        .config = *raft_member_config(raft),
-        .config_index = raft_member_config_index(raft),
-        .config_committed = raft_member_config_index(raft).v <= raft->commit.v,
+        .config = *raft_current_config(raft),
+        .config_index = raft_current_config_index(raft),
+        .config_committed = raft_current_config_index(raft).v <= raft->commit.v,
         .uncommitted_bytes = raft->uncommitted_bytes,
         .log_bytes = raft->log.bytes,
         .elections = raft->elections,
-        .refused = raft->refused,
-        .accusations = raft->accusations,
-        .leader_heard = raft->leader_heard,
+        .n_ignored = raft->n_ignored,
+        .n_data_losses_detected = raft->n_data_losses_detected,
+        .leader_contact_at = raft->leader_contact_at,
         .acked = raft->role == RAFT_LEADER ? raft->acked : raft->commit,
-        .last_term = log_term_at(&raft->log, raft->log.last),
+        .last_term = raft_log_term(&raft->log, raft->log.last),
         .rebooted = raft->state.trust == RAFT_TRUST_REBOOTED,
-        .apart = raft->apart,
-        .apart_is_uncompared = raft->apart_is_uncompared,
-        .state_durable = !raft->state_dirty && raft->state_mark <= raft->mark_durable,
+        .is_diverged = raft->is_diverged,
+        .divergence_point_unknown = raft->divergence_point_unknown,
+        .state_durable = !raft->state_dirty && raft->state_write_seq <= raft->durable_write_seq,
         .power_losses = raft->power_losses,
-        .fresh_ns = raft->fresh_ns,
+        .current_as_of_ns = raft->current_as_of_ns,
         .leader_last = raft->role == RAFT_LEADER ? raft->log.last : raft->leader_last,
-        .regained = raft->applied.v >= raft->once.v,
+        .has_reapplied_log = raft->applied.v >= raft->applied_before_restart.v,
     };
 }
 
@@ -824,53 +833,54 @@ struct server_id raft_leader(const struct raft *raft)
     return raft->leader;
 }
 
-struct log_index raft_verified(const struct raft *raft)
+struct log_index raft_verified_index(const struct raft *raft)
 {
     return raft->verified;
 }
 
-struct log_index raft_last(const struct raft *raft)
+struct log_index raft_last_index(const struct raft *raft)
 {
     return raft->log.last;
 }
 
-struct log_index raft_base(const struct raft *raft)
+struct log_index raft_base_index(const struct raft *raft)
 {
     return raft->log.base;
 }
 
-bool raft_peer(const struct raft *raft, uint32_t i, struct raft_peer *out)
+bool raft_get_peer_status(const struct raft *raft, uint32_t i, struct raft_peer_status *out)
 {
     if (raft->role != RAFT_LEADER || i >= raft->n_peers) return false;
 
     const struct raft_progress *peer = &raft->peers[i];
-    *out = (struct raft_peer){
+    *out = (struct raft_peer_status){
         .id = peer->id,
         .voter = peer->voter,
         .learner = peer->learner,
-        .active = is_active(raft, peer),
-        .probing = peer->flow == RAFT_FLOW_PROBE,
-        .snapshotting = peer->flow == RAFT_FLOW_SNAPSHOT || peer->snapshotting,
-        .needs_repair = peer->doubt != RAFT_REPAIR_NONE,
-        .filling = peer->filling || peer->match.v < peer->whole_at.v,
-        .accused = peer->doubt == RAFT_REPAIR_ACCUSED,
+        .active = is_peer_active(raft, peer),
+        .probing = peer->state == RAFT_PROGRESS_PROBE,
+        .snapshotting = peer->state == RAFT_PROGRESS_SNAPSHOT || peer->snapshotting,
+        .needs_repair = peer->repair != RAFT_REPAIR_NONE,
+        .is_catching_up = peer->is_catching_up || peer->match.v < peer->caught_up_index.v,
+        .data_loss_detected = peer->repair == RAFT_REPAIR_DETECTED,
         .match = peer->match,
         .next = peer->next,
-        .heard = peer->heard,
+        .last_contact = peer->last_contact,
     };
     return true;
 }
 
-bool raft_peer_of(const struct raft *raft, struct server_id id, struct raft_peer *out)
+bool raft_find_peer_status(const struct raft *raft, struct server_id id,
+                           struct raft_peer_status *out)
 {
-    for (uint32_t i = 0; raft_peer(raft, i, out); i++)
+    for (uint32_t i = 0; raft_get_peer_status(raft, i, out); i++)
         if (out->id.v == id.v) return true;
     return false;
 }
 
 bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_entry *out)
 {
-    const struct raft_entry *entry = log_at(&raft->log, index);
+    const struct raft_entry *entry = raft_log_entry(&raft->log, index);
 
     if (entry == NULL) return false;
     *out = *entry;
@@ -879,10 +889,10 @@ bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_
 
 struct term raft_term_at(const struct raft *raft, struct log_index index)
 {
-    return log_term_at(&raft->log, index);
+    return raft_log_term(&raft->log, index);
 }
 
-static void verify_peers(const struct raft *raft)
+static void check_progress_invariants(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
@@ -896,13 +906,13 @@ static void verify_peers(const struct raft *raft)
     }
 }
 
-static void verify_lists(const struct raft *raft)
+static void check_write_and_config_lists(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_writes; i++) {
         /* No pending disk write covers an index beyond the end of the log, and the
          * writes' sequence numbers (marks) increase (I3 in raft_state.h). */
-        check(write_at(raft, i)->upto.v <= raft->log.last.v);
-        check(i == 0 || write_at(raft, i - 1)->mark < write_at(raft, i)->mark);
+        check(pending_write_at(raft, i)->upto.v <= raft->log.last.v);
+        check(i == 0 || pending_write_at(raft, i - 1)->seq < pending_write_at(raft, i)->seq);
     }
     for (uint32_t i = 0; i < raft->n_configs; i++) {
         const struct log_index at = raft->configs[i].index;
@@ -915,9 +925,9 @@ static void verify_lists(const struct raft *raft)
     }
 }
 
-void raft_verify(const struct raft *raft)
+void raft_check_invariants(const struct raft *raft)
 {
-    const bool stands = raft->role == RAFT_CANDIDATE || raft->role == RAFT_LEADER;
+    const bool is_candidate_or_leader = raft->role == RAFT_CANDIDATE || raft->role == RAFT_LEADER;
     const enum raft_trust trust = raft->state.trust;
 
     /* Only applied entries are compacted, only committed entries are applied, and the
@@ -930,28 +940,28 @@ void raft_verify(const struct raft *raft)
     check(raft->log.base.v <= raft->durable.v);
     check(raft->durable.v <= raft->log.last.v);
     /* The last entry's term is at most the current term (I5 in raft_state.h). */
-    check(log_term_at(&raft->log, raft->log.last).v <= raft->state.term.v);
+    check(raft_log_term(&raft->log, raft->log.last).v <= raft->state.term.v);
     /* The index up to which the log is known to match the leader's is within the log (I6
      * in raft_state.h). */
     check(raft->verified.v <= raft->log.last.v);
     /* A candidate or leader has voted for itself. A candidate has lost no data that would
      * bar it from elections, and a leader is not awaiting repair after any data loss (I8
      * in raft_state.h). */
-    check(!stands || raft->state.vote.v == raft->settings.self.v);
-    check(!stands || raft_trust_elects(trust));
-    check(raft->role != RAFT_LEADER || raft_trust_counts(trust));
+    check(!is_candidate_or_leader || raft->state.vote.v == raft->settings.self.v);
+    check(!is_candidate_or_leader || raft_trust_may_vote(trust));
+    check(raft->role != RAFT_LEADER || raft_trust_counts_in_quorum(trust));
     if (raft->role == RAFT_LEADER) {
         /* The no-op entry with which this leader began has the current term, unless that
          * entry has been compacted (I4 in raft_state.h). */
-        check(log_term_at(&raft->log, raft->noop_index).v == raft->state.term.v ||
+        check(raft_log_term(&raft->log, raft->noop_index).v == raft->state.term.v ||
               raft->noop_index.v < raft->log.base.v);
-        verify_peers(raft);
+        check_progress_invariants(raft);
     }
-    raft_idle_verify(raft);
+    raft_idle_check_invariants(raft);
 #ifdef SENNIT_CHECK_SLOW
-    verify_lists(raft);
-    log_verify(&raft->log);
+    check_write_and_config_lists(raft);
+    raft_log_check_invariants(&raft->log);
 #else
-    (void)verify_lists;
+    (void)check_write_and_config_lists;
 #endif
 }

@@ -16,11 +16,11 @@
  *
  *      raft_step(raft, &message);            an event of kind RAFT_RECV
  *      raft_end_iteration(raft, now, &out);  then write, send and apply as `out` says
- *      raft_step(raft, &durable);            RAFT_DURABLE, once write out.mark is on disk
+ *      raft_step(raft, &durable);            RAFT_DURABLE, once write out.write_seq is on disk
  *
  * Marks. Each disk write has a sequence number, called its mark. A message that may be
  * sent only after a write, such as a vote or an acknowledgement, carries that mark in
- * `after`. The caller holds such messages, in order, until the write is durable. Marks
+ * `after_write_seq`. The caller holds such messages, in order, until the write is durable. Marks
  * are never reused. If completions were reported by log index instead, the late
  * completion of an overwritten entry could be mistaken for that of its replacement (the
  * ABA problem).
@@ -39,10 +39,10 @@
  *      that the follower can continue from the snapshot.
  *   3. The caller sends RAFT_SNAPSHOT messages, paced by the replies. Each message and
  *      each reply must first go through RAFT_RECV, which checks the term and the leader.
- *      The receiver accepts the bytes only if raft_snapshot_welcome() then returns true.
- *   4. If raft_gives_way() returns true, the receiver saves its uncommitted entries,
+ *      The receiver accepts the bytes only if raft_should_accept_snapshot() then returns true.
+ *   4. If raft_snapshot_discards_acked() returns true, the receiver saves its uncommitted entries,
  *      because they cannot be recovered after the switch. The receiver then switches its
- *      store to the snapshot and reports RAFT_INSTALLED.
+ *      store to the snapshot and reports RAFT_SNAPSHOT_INSTALLED.
  *   5. The sender reports success or failure with RAFT_SNAPSHOT_SENT.
  *
  * Repair. Raft assumes that a server never loses acknowledged data. Here, a replica that
@@ -51,11 +51,11 @@
  *
  * Epochs. The high bits of a term are its epoch (base/ids.h). An epoch begins only with a
  * forced failover (FORCE), in which the meta shard, the Raft group that stores cluster
- * metadata, appoints a leader without the consent of a majority. RAFT_EPOCH fences the
+ * metadata, appoints a leader without the consent of a majority. RAFT_NEW_EPOCH fences the
  * old epoch: its terms are rejected, and only a replica with an entry of the new epoch
- * can be elected. The group therefore has no leader until RAFT_DECREE appoints the first
+ * can be elected. The group therefore has no leader until RAFT_FORCED_FAILOVER appoints the first
  * leader and its configuration. That leader may lack committed entries. A replica that
- * had committed such entries has diverged (`apart`) and must be rebuilt. The diverged
+ * had committed such entries has diverged (`is_diverged`) and must be rebuilt. The diverged
  * replica discards the entries after the point where the two logs last agree. If that
  * point has been compacted away, the caller must find it.
  *
@@ -67,7 +67,7 @@
  *
  * The core returns no errors; failures arrive as events or show up as timeouts. Messages
  * from peers are untrusted: an invalid message is ignored and counted in
- * raft_info.refused. Events and payloads are borrowed for the duration of the call. Times
+ * raft_info.n_ignored. Events and payloads are borrowed for the duration of the call. Times
  * are nanoseconds since this server started, and log indexes start at 1. struct
  * raft_settings holds the limits, and raft_state.h lists the invariants I1 to I12.
  *
@@ -111,15 +111,15 @@ struct raft_rules {
      * as soon as the leader and `ack` followers have the entry. Learners count towards
      * `ack` only in a group with a single voter. With several voters, an election could
      * choose a leader that lacks an entry which only learners had received. */
-    bool early;
+    bool replies_before_commit;
     uint8_t ack; /* Number of followers to wait for, or RAFT_ACK_ALL. */
     /* If true (DURABILITY memory), an entry counts as durable once written, without
      * waiting for fsync. */
-    bool memory;
+    bool skips_fsync;
     /* The size of the commit quorum, leader included, if less than a majority; 0 means a
      * majority. An election among n voters then needs n - copies + 1 votes, so that every
      * election quorum intersects every commit quorum, as in Flexible Paxos. */
-    uint8_t copies;
+    uint8_t commit_quorum;
 };
 enum { RAFT_ACK_ALL = 255 };
 
@@ -148,7 +148,7 @@ void raft_config_encode(struct buf *out, const struct raft_config *c);
 MUST_USE bool raft_config_decode(struct bytes in, struct raft_config *out);
 /* Decodes a configuration at the cursor and advances the cursor. Returns false if the
  * configuration is invalid. */
-MUST_USE bool raft_config_get(struct cursor *in, struct raft_config *out);
+MUST_USE bool raft_config_decode_next(struct cursor *in, struct raft_config *out);
 
 /* A read-only view of a configuration. The fields are those of struct raft_config, but
  * the view only points to the id arrays and does not own them. */
@@ -161,11 +161,11 @@ struct raft_members {
 /* Returns a view of `c`, which is valid as long as `c` is. */
 struct raft_members raft_config_members(const struct raft_config *c);
 /* Copies the configuration that `m` refers to into `out`. */
-void raft_members_config(const struct raft_members *m, struct raft_config *out);
+void raft_members_to_config(const struct raft_members *m, struct raft_config *out);
 /* Returns true if `id` is a voter, in either the new or the old voter set. */
 bool raft_members_has_voter(const struct raft_members *m, struct server_id id);
 /* Returns true if `id` is a voter or a learner. */
-bool raft_members_has(const struct raft_members *m, struct server_id id);
+bool raft_members_contains(const struct raft_members *m, struct server_id id);
 
 /* The message types. RAFT_APPEND, RAFT_VOTE and RAFT_SNAPSHOT are the AppendEntries,
  * RequestVote and InstallSnapshot RPCs of the paper. */
@@ -192,19 +192,19 @@ enum raft_msg_flag {
     RAFT_NEEDS_REPAIR = 2,
     /* In an AppendEntries request: the receiver, which had lost data, has been repaired
      * and counts in quorums again. */
-    RAFT_CLEARED = 4,
+    RAFT_REPAIRED = 4,
     /* In a vote request: the leader asked for this election (leadership transfer), so
      * vote even if that leader is still active. */
     RAFT_TRANSFER = 8,
     /* In an append reply with RAFT_NEEDS_REPAIR: the sender lost entries, but not its
      * term and vote. */
-    RAFT_REMEMBERS = 8,
+    RAFT_HAS_HARD_STATE = 8,
     /* In RAFT_SNAPSHOT: the message offers a differential snapshot, and its data is only
      * the configuration. */
-    RAFT_OFFER = 8,
+    RAFT_OFFERS_DIFFERENTIAL = 8,
     /* In RAFT_SNAPSHOT: the data is a message of an accepted differential snapshot. */
     RAFT_DIFFERENTIAL = 4,
-    RAFT_DONE = 16, /* In RAFT_SNAPSHOT: this is the last chunk. */
+    RAFT_LAST_CHUNK = 16, /* In RAFT_SNAPSHOT: this is the last chunk. */
     /* In an append: the leader serves lease reads, so the receiver must not vote for
      * another server for an election timeout. The reply echoes the flag. */
     RAFT_LEASE = 32,
@@ -243,18 +243,18 @@ struct raft_msg {
     uint64_t sent_ns;
     /* In an append reply, the send time on the follower's clock. Later appends echo the
      * value, which lets the follower measure its staleness. */
-    uint64_t stamp_ns;
+    uint64_t echo_ns;
     /* In an AppendEntries request, the leader's last log index. The request also echoes
-     * in stamp_ns the send time of one of the follower's earlier replies. Once the
+     * in echo_ns the send time of one of the follower's earlier replies. Once the
      * follower has applied this index, its state is at least as recent as that time. */
     struct log_index last;
     uint32_t n_entries; /* Number of entries in an append, starting at index + 1. */
     const struct raft_entry *entries;
     /* In RAFT_SNAPSHOT, the chunk's bytes. The first chunk includes the configuration. */
     struct bytes data;
-    /* The sequence number (raft_out.mark) of a disk write that must be durable before the
+    /* The sequence number (raft_out.write_seq) of a disk write that must be durable before the
      * caller sends this message. 0 means send immediately. */
-    uint64_t after;
+    uint64_t after_write_seq;
 };
 
 /* Appends the wire encoding of a message to `out`. See docs/internals/wire-format.md. */
@@ -263,8 +263,8 @@ void raft_msg_encode(struct buf *out, const struct raft_msg *m);
  * message has exactly one entry and its payload is in a reference-counted buffer (struct
  * block), omits the payload, sets *at to the offset in `out` where the payload belongs,
  * and returns the entry. Otherwise encodes the whole message and returns NULL. */
-const struct raft_entry *raft_msg_encode_around(struct buf *out, const struct raft_msg *m,
-                                                size_t *at);
+const struct raft_entry *raft_msg_encode_zero_copy(struct buf *out, const struct raft_msg *m,
+                                                   size_t *at);
 /* Decodes a message and stores its entries in `entries`. Payloads and `data` point into
  * `in`. Returns false if the message is malformed or has more than `max` entries. */
 MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft_entry *entries,
@@ -274,30 +274,30 @@ enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEAD
 
 /* What the last comparison of the replicas' digests found (controller/comparison.c). The
  * core only stores this value, so that it survives a restart. */
-enum raft_verdict {
-    RAFT_VERDICT_NONE = 0,
-    RAFT_VERDICT_DISPUTED, /* The replicas differ, and no majority agrees. */
-    RAFT_VERDICT_DIVERGED, /* This replica differs from the majority. */
-    RAFT_VERDICT_END,
+enum raft_digest_result {
+    RAFT_DIGEST_NONE = 0,
+    RAFT_DIGEST_DISPUTED, /* The replicas differ, and no majority agrees. */
+    RAFT_DIGEST_DIVERGED, /* This replica differs from the majority. */
+    RAFT_DIGEST_END,
 };
 
 /* The persistent state of a replica, apart from its log. The state is written as one
  * record, so a crash cannot separate a vote from its term. */
-struct raft_state {
+struct raft_hard_state {
     struct term term;
     struct server_id vote; /* The server voted for in `term`, or 0. */
     enum raft_trust trust;
-    uint64_t boot; /* The machine's boot id when this record was written. */
-    enum raft_verdict verdict;
+    uint64_t boot_id; /* The machine's boot id when this record was written. */
+    enum raft_digest_result digest_result;
     /* A log index that is known to be committed and whose entry was on disk before this
      * struct was written. The header of the write-ahead log record stores the index, so
-     * raft_state_encode() omits this field from the record's body. */
+     * raft_hard_state_encode() omits this field from the record's body. */
     struct log_index commit;
 };
 /* Appends the encoding of the persistent state to `out`. */
-void raft_state_encode(struct buf *out, const struct raft_state *s);
+void raft_hard_state_encode(struct buf *out, const struct raft_hard_state *s);
 /* Decodes the persistent state. Returns false if the input is malformed. */
-MUST_USE bool raft_state_decode(struct bytes in, struct raft_state *out);
+MUST_USE bool raft_hard_state_decode(struct bytes in, struct raft_hard_state *out);
 
 /* How a leader confirms its leadership before a read: by a round of heartbeats
  * (ReadIndex), or by its lease. */
@@ -327,9 +327,9 @@ struct raft_settings {
     uint64_t idle_after_ns;
     /* Decides which follower campaigns first when the leader is lost. The value must be
      * equal on all replicas of a group and should differ between groups. */
-    uint32_t spread;
+    uint32_t campaign_order_seed;
     /* The maximum clock drift during one lease. Leases are shortened by this amount. */
-    uint64_t drift_ns;
+    uint64_t clock_drift_ns;
     uint32_t append_entries_max; /* Maximum number of entries in one append. */
     uint64_t append_bytes_max;
     /* Maximum unacknowledged appends to a nearby follower; see raft_inflight_max(). */
@@ -344,22 +344,22 @@ struct raft_settings {
     uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
     uint64_t seed;
     struct mem *mem;
-    uint64_t boot; /* The machine's boot id, which changes on reboot; 0 if unknown. */
+    uint64_t boot_id; /* The machine's boot id, which changes on reboot; 0 if unknown. */
     /* Mutants: each flag deliberately breaks one rule, so that tests can prove that they
      * detect the bug. All are false in production. */
     bool bug_commit_quorum_one_short, bug_vote_before_durable, bug_commit_old_term,
         bug_stale_read_round, bug_lease_through_transfer, bug_snapshot_drops_config,
-        bug_vote_shorter_log, bug_doubtful_counts, bug_ack_before_durable, bug_joint_one_majority,
+        bug_vote_shorter_log, bug_unrepaired_counts, bug_ack_before_durable, bug_joint_one_majority,
         bug_no_truncate, bug_vote_bare_index, bug_elect_majority, bug_ack_counts_self,
-        bug_reboot_ignored, bug_epoch_elects, bug_quiet_never_wakes, bug_cut_past_followers,
-        bug_old_epoch_accepted, bug_shown_forgotten, bug_learners_slow_elections,
+        bug_reboot_ignored, bug_epoch_elects, bug_idle_never_wakes, bug_compact_past_followers,
+        bug_old_epoch_accepted, bug_restart_serves_stale, bug_learners_slow_elections,
         bug_inflight_fixed;
 };
 
 /* The initial state for raft_new(). The log entries after index `base` are added
- * afterwards with raft_restore(). */
+ * afterwards with raft_restore_entry(). */
 struct raft_start {
-    struct raft_state state;
+    struct raft_hard_state state;
     /* The last index that the store's checkpoint or snapshot includes. All entries up to
      * this index are committed. */
     struct log_index base;
@@ -368,19 +368,19 @@ struct raft_start {
     /* True if this replica creates a new group. The replica then starts an election after
      * only one heartbeat interval, because no other replica will start the first
      * election. */
-    bool founder;
+    bool is_bootstrap;
     struct instant now;
 };
 
 enum raft_event_kind {
     RAFT_TICK = 1, /* Time has advanced to `now`; check the timers. */
     RAFT_RECV,     /* The message `msg` was received. */
-    /* All disk writes up to the sequence number `mark` (from raft_out.mark) are durable.
+    /* All disk writes up to the sequence number `write_seq` (from raft_out.write_seq) are durable.
      * Repeating the previous number reports that the disk is still making progress. */
     RAFT_DURABLE,
     /* This server dropped outgoing messages to `peer`. A leader goes back to probing that
      * peer. */
-    RAFT_UNSENT,
+    RAFT_MESSAGES_DROPPED,
     /* The connection to `peer` broke. A leader goes back to probing that peer. If the
      * peer was the leader, a follower starts a PreVote without waiting for the election
      * timeout. */
@@ -392,10 +392,10 @@ enum raft_event_kind {
     RAFT_WAKE,
     /* This group is idle, and the server `peer` has become unreachable. `peer` is the
      * leader, or a follower if this replica is the leader. */
-    RAFT_SILENT,
+    RAFT_PEER_UNREACHABLE,
     /* Proposes `config` as the new configuration. The core handles joint consensus. The
      * caller must add a new server as a learner first, and as a voter later. */
-    RAFT_CHANGE,
+    RAFT_CONFIG_CHANGE,
     /* Transfers leadership to `peer`, or to the most up-to-date voter if `peer` is 0. */
     RAFT_TRANSFER_TO,
     /* The state machine's checkpoint on disk includes all entries up to `index`, so the
@@ -409,24 +409,24 @@ enum raft_event_kind {
     /* The local state machine has switched to a snapshot received from the leader.
      * `index` and `term` identify the snapshot's last entry, and `config` is its
      * configuration. */
-    RAFT_INSTALLED,
+    RAFT_SNAPSHOT_INSTALLED,
     /* Delivers the entries requested by raft_out.load. n_entries is 0 if they are no
      * longer on disk. */
-    RAFT_LOADED,
+    RAFT_ENTRIES_LOADED,
     RAFT_APPLIED, /* The caller has applied all entries up to `index`. */
     /* A forced failover has started a new epoch (the high bits of a term). `term` is in
      * that epoch, and messages with older terms must now be rejected. */
-    RAFT_EPOCH,
+    RAFT_NEW_EPOCH,
     /* A forced failover appoints this replica as leader without an election. `term` gives
      * the new epoch (the high bits of a term), and `config` the new configuration. */
-    RAFT_DECREE,
+    RAFT_FORCED_FAILOVER,
 };
 
 struct raft_event {
     enum raft_event_kind kind;
     struct instant now;
     const struct raft_msg *msg;
-    uint64_t mark;
+    uint64_t write_seq;
     struct server_id peer;
     struct log_index index, keep;
     struct term term;
@@ -444,8 +444,8 @@ struct raft_load {
 };
 
 /* The result of a follower's ReadIndex request. The result applies to every pending read
- * for which raft_read() returned a number of at most `round`. */
-struct raft_read_done {
+ * for which raft_request_read() returned a number of at most `round`. */
+struct raft_read_result {
     uint64_t round;
     /* The read index: the pending reads may execute once this log index is applied. 0
      * means that the reads failed because no leader confirmed them. */
@@ -456,18 +456,18 @@ struct raft_read_done {
  * core. */
 struct raft_out {
     /* The disk write. The caller writes the state, then the entries, and reports
-     * RAFT_DURABLE with `mark`. */
+     * RAFT_DURABLE with `write_seq`. */
     bool write_state; /* True if `state` must be written, as one record. */
-    struct raft_state state;
+    struct raft_hard_state state;
     /* The range of entries to write, or 0 and 0 for none. Fetch them with
      * raft_entry_at(). They replace all entries on disk from append_from onward. */
     struct log_index append_from, append_upto;
     /* The sequence number of this iteration's disk write, which the caller passes back
      * with RAFT_DURABLE. 0 if there is nothing to write. */
-    uint64_t mark;
+    uint64_t write_seq;
     /* True if the caller may report this iteration's disk write as durable (RAFT_DURABLE)
      * without an fsync, because the keyspace has the option DURABILITY memory. */
-    bool lazy;
+    bool may_skip_fsync;
 
     const struct raft_msg *msgs;
     uint32_t n_msgs;
@@ -485,11 +485,11 @@ struct raft_out {
     uint32_t n_discarded;
     bool discarded_are_lost; /* No leader can commit the discarded entries any more. */
     /* On a leader, the number of the latest heartbeat round that a quorum has replied to.
-     * The caller may answer a read for which raft_read() returned at most this number,
+     * The caller may answer a read for which raft_request_read() returned at most this number,
      * provided that the term has not changed since that call. */
     uint64_t confirmed_round;
     /* On a follower, the results of ReadIndex requests. */
-    const struct raft_read_done *reads;
+    const struct raft_read_result *reads;
     uint32_t n_reads;
     bool load_wanted;
     struct raft_load load;
@@ -499,68 +499,69 @@ struct raft_out {
     bool role_changed;
     /* True if this replica has diverged: a forced failover appointed a leader that lacks
      * entries which this replica has committed. See "Epochs" at the top of this file. */
-    bool apart;
+    bool is_diverged;
     /* If a forced failover has overridden entries that this replica had committed
-     * (`apart`), the range of those entries that are no longer in memory. They are
+     * (`is_diverged`), the range of those entries that are no longer in memory. They are
      * missing from `discarded`, so the caller must read them from disk to save them. */
-    struct log_index apart_from, apart_upto;
-    bool quiet; /* True if the group is idle and needs no timer; see idle.c. */
+    struct log_index diverged_from, diverged_upto;
+    bool is_idle; /* True if the group is idle and needs no timer; see idle.c. */
     /* On a leader, a peer that was found in this iteration to have lost acknowledged
      * entries, or 0. */
-    struct server_id accused;
-    struct instant wake; /* When to send the next RAFT_TICK; 0 if none is needed. */
+    struct server_id peer_with_data_loss;
+    struct instant wake_at; /* When to send the next RAFT_TICK; 0 if none is needed. */
 };
 
 struct raft; /* One replica of a Raft group. The struct is defined in raft_state.h. */
 
 /* Creates a replica in the follower role. To recover from disk, pass the log records to
- * the raft_restore*() functions in the order in which they were written, and then call
- * raft_restored(). */
+ * the raft_restore_entry*() functions in the order in which they were written, and then call
+ * raft_finish_restore(). */
 struct raft *raft_new(const struct raft_settings *settings, const struct raft_start *start);
 /* Frees the replica and its in-memory log. */
 void raft_free(struct raft *raft);
 /* Restores a log entry found on disk at startup. The entry replaces any restored entries
  * with the same or a higher index. */
-void raft_restore(struct raft *raft, const struct raft_entry *entry);
+void raft_restore_entry(struct raft *raft, const struct raft_entry *entry);
 
 /* Restores the term and vote of a server that left the group and now rejoins. `state` is
- * what raft_promises() returned when the server left. Call this before the other restore
+ * what raft_get_hard_state() returned when the server left. Call this before the other restore
  * functions. The replica's log was deleted, so the replica counts in no quorum until a
  * leader has refilled the log. */
-void raft_return(struct raft *raft, const struct raft_state *state);
+void raft_restore_for_rejoin(struct raft *raft, const struct raft_hard_state *state);
 /* Restores a state record found on disk. A record with an older term is ignored. */
-void raft_restore_state(struct raft *raft, const struct raft_state *state);
+void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *state);
 /* At startup, restores a write-ahead log record which says that a snapshot ending at
- * (index, term) was installed. If `clears` is true, that snapshot also discarded all
+ * (index, term) was installed. If `clears_log` is true, that snapshot also discarded all
  * later entries. If the state machine's checkpoint is older than the snapshot, data was
  * lost and the replica needs repair. */
-void raft_restore_base(struct raft *raft, struct log_index index, struct term term, bool clears);
+void raft_restore_snapshot_record(struct raft *raft, struct log_index index, struct term term,
+                                  bool clears_log);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
-void raft_doubt(struct raft *raft);
+void raft_mark_needs_repair(struct raft *raft);
 /* Returns whether the replica has lost log entries and was not repaired yet. */
-bool raft_is_damaged(const struct raft *raft);
+bool raft_is_corrupt(const struct raft *raft);
 /* Lets the only voter of a group continue with the entries that it still has. */
-void raft_accept_loss(struct raft *raft);
+void raft_accept_data_loss(struct raft *raft);
 /* Finishes recovery and sets the commit index from the restored state. If this replica is
  * the group's only voter, all restored entries are committed, even if later entries were
  * lost. */
-void raft_restored(struct raft *raft);
+void raft_finish_restore(struct raft *raft);
 /* At startup, raises the commit index to `index` because the state machine's data on disk
- * already reflects the committed entry (index, term). Call this after raft_restored().
+ * already reflects the committed entry (index, term). Call this after raft_finish_restore().
  * Returns false if the log lacks that entry. The data and the log then disagree, so the
- * replica is marked as diverged (`apart`) and must be rebuilt, except in a group with a
+ * replica is marked as diverged (`is_diverged`) and must be rebuilt, except in a group with a
  * single voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term);
 
 /* Makes the next raft_end_iteration() persist the commit index. Call this before
  * shutdown. Otherwise the commit index is persisted when the log has not grown for a
  * heartbeat interval. */
-void raft_note_commit(struct raft *raft);
+void raft_persist_commit(struct raft *raft);
 
-/* Sets raft_state.verdict. The next raft_end_iteration() persists the new value. */
-void raft_set_verdict(struct raft *raft, enum raft_verdict verdict);
-/* Returns raft_state.verdict. */
-enum raft_verdict raft_verdict(const struct raft *raft);
+/* Sets raft_state.digest_result. The next raft_end_iteration() persists the new value. */
+void raft_set_digest_result(struct raft *raft, enum raft_digest_result result);
+/* Returns raft_state.digest_result. */
+enum raft_digest_result raft_digest_result(const struct raft *raft);
 
 /* Processes one event. Any resulting output comes from the next raft_end_iteration(). */
 void raft_step(struct raft *raft, const struct raft_event *event);
@@ -575,10 +576,10 @@ void raft_take_discarded(struct raft *raft, struct raft_out *out);
 /* Frees the buffers that an idle group does not need, which invalidates the last
  * raft_out. The group must be idle. Returns false if more remains to be freed; call again
  * soon in that case. */
-MUST_USE bool raft_rest(struct raft *raft);
+MUST_USE bool raft_shrink_idle(struct raft *raft);
 /* Frees the buffers that any group keeps only for reuse, which invalidates the last
  * raft_out. */
-void raft_free_buffers(struct raft *raft);
+void raft_free_spare_buffers(struct raft *raft);
 
 /* The entries that a leader withholds from a follower: none, those above
  * append_bytes_max, or nearly all (memory.c). */
@@ -588,22 +589,22 @@ typedef enum raft_pause raft_pause_fn(void *ctx, struct server_id follower);
  * leads and some follower is paused. */
 bool raft_pause_followers(struct raft *raft, raft_pause_fn *pause_of, void *ctx);
 /* Returns whether `pause_of` would relax the pause of a follower that lacks entries. */
-bool raft_may_resume(const struct raft *raft, raft_pause_fn *pause_of, void *ctx);
+bool raft_may_resume_follower(const struct raft *raft, raft_pause_fn *pause_of, void *ctx);
 
 enum raft_propose_result {
     RAFT_PROPOSED = 0,
     RAFT_NOT_LEADER,
-    RAFT_TRANSFERRING, /* The leader is transferring leadership or leaving the group. */
-    RAFT_FULL,         /* The uncommitted entries have reached uncommitted_bytes_max. */
-    RAFT_LONELY,       /* Fewer followers are reachable than the ACK option requires. */
+    RAFT_TRANSFERRING,      /* The leader is transferring leadership or leaving the group. */
+    RAFT_UNCOMMITTED_LIMIT, /* The uncommitted entries have reached uncommitted_bytes_max. */
+    RAFT_TOO_FEW_FOLLOWERS, /* Fewer followers are reachable than the ACK option requires. */
 };
 /* Returns RAFT_PROPOSED if a proposal would be accepted now, or else the reason why not.
  * The caller checks this before evaluating a command. */
 enum raft_propose_result raft_may_propose(const struct raft *raft);
 /* Returns true if this leader has had replies from a quorum within the last election
  * timeout. In that case entries are probably still being committed, so a proposal that
- * was rejected for too many uncommitted bytes (RAFT_FULL) is worth retrying. */
-bool raft_is_answered(const struct raft *raft);
+ * was rejected for too many uncommitted bytes (RAFT_UNCOMMITTED_LIMIT) is worth retrying. */
+bool raft_has_quorum_contact(const struct raft *raft);
 /* Returns the size of the leader's uncommitted entries, in bytes. */
 uint64_t raft_uncommitted_bytes(const struct raft *raft);
 /* Appends a command to the leader's log and returns its index. Returns 0 if this replica
@@ -615,7 +616,7 @@ struct log_index raft_propose(struct raft *raft, struct bytes payload, struct bl
 /* Returns true if a forced failover may consider this replica's log and appoint the
  * replica as leader. `epoch` is the number of the epoch (the high bits of a term) that
  * the failover starts. */
-bool raft_may_begin(const struct raft *raft, uint32_t epoch);
+bool raft_may_lead_new_epoch(const struct raft *raft, uint32_t epoch);
 
 /* Registers a linearizable read and returns the number that the read must wait for.
  *
@@ -626,10 +627,10 @@ bool raft_may_begin(const struct raft *raft, uint32_t epoch);
  *
  * On a follower, the number identifies a ReadIndex request whose result will appear in
  * raft_out.reads. All reads of one event loop iteration share a request. */
-uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant now);
+uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct instant now);
 /* Returns true if this replica is the leader and is not about to give up leadership, so
  * that a ReadIndex heartbeat round started now can be expected to complete. */
-bool raft_may_read(const struct raft *raft);
+bool raft_may_confirm_reads(const struct raft *raft);
 /* Returns true if this replica holds a valid leader lease at `now`. Check again after
  * reading the data, because the lease may expire during the read. */
 bool raft_lease_valid(const struct raft *raft, struct instant now);
@@ -640,23 +641,23 @@ struct raft_info {
     struct server_id leader; /* The current leader, or 0 if unknown. */
     /* True on a leader that has committed and applied an entry of its own term. */
     bool ready;
-    bool needs_repair, transferring, joint, quiet;
+    bool needs_repair, transferring, joint, is_idle;
     struct log_index first, last, commit, applied, durable, base;
     /* The configuration in effect, which is the latest one in the log. The view is valid
      * until the log next changes. */
     struct raft_members config;
     struct log_index config_index;
     bool config_committed;
-    uint64_t uncommitted_bytes, log_bytes, elections, refused;
+    uint64_t uncommitted_bytes, log_bytes, elections, n_ignored;
     /* Number of times that this leader found a peer to have lost acknowledged entries. */
-    uint64_t accusations;
-    struct instant leader_heard; /* When the last message from the leader arrived. */
+    uint64_t n_data_losses_detected;
+    struct instant leader_contact_at; /* When the last message from the leader arrived. */
     struct log_index acked;
     struct term last_term; /* The term of the entry at `last`. */
-    bool rebooted, apart;
-    /* The replica has diverged (`apart`), but it is unknown from which index. The core has
+    bool rebooted, is_diverged;
+    /* The replica has diverged (`is_diverged`), but it is unknown from which index. The core has
      * reported no entry as discarded. */
-    bool apart_is_uncompared;
+    bool divergence_point_unknown;
     bool state_durable; /* True if the current term and vote are on disk. */
     /* Number of elections that this replica won although too many voters had lost
      * unsynced entries in a power loss to form a normal quorum. Such an election needs
@@ -665,12 +666,12 @@ struct raft_info {
     uint64_t power_losses;
     /* On a follower, the applied state includes every write that was acknowledged before
      * this time. 0 means unknown. */
-    uint64_t fresh_ns;
+    uint64_t current_as_of_ns;
     /* The highest log index that the leader has reported. */
     struct log_index leader_last;
     /* True once this replica has reapplied every entry that it may have applied before
      * its last restart, so that local reads do not go back in time. */
-    bool regained;
+    bool has_reapplied_log;
 };
 /* Fills `out` with the replica's current status. */
 void raft_info(const struct raft *raft, struct raft_info *out);
@@ -680,68 +681,71 @@ struct term raft_term(const struct raft *raft);
 /* Returns the current leader, or 0 if the leader is unknown. */
 struct server_id raft_leader(const struct raft *raft);
 /* Returns the index of the last log entry. */
-struct log_index raft_last(const struct raft *raft);
+struct log_index raft_last_index(const struct raft *raft);
 /* Returns the log's base: the index just before its first entry. */
-struct log_index raft_base(const struct raft *raft);
+struct log_index raft_base_index(const struct raft *raft);
 /* Returns the index up to which this follower's log is known to match the current
  * leader's log. */
-struct log_index raft_verified(const struct raft *raft);
+struct log_index raft_verified_index(const struct raft *raft);
 /* Copies the term and vote to `out`, so that a replica that leaves the group can pass
- * them to raft_return() if it rejoins. Returns false if the term and vote cannot be
+ * them to raft_restore_for_rejoin() if it rejoins. Returns false if the term and vote cannot be
  * relied on, because the replica may have lost state or has diverged after a forced
  * failover. */
-MUST_USE bool raft_promises(const struct raft *raft, struct raft_state *out);
+MUST_USE bool raft_get_hard_state(const struct raft *raft, struct raft_hard_state *out);
 
 /* A leader's view of one other member of the group. */
-struct raft_peer {
+struct raft_peer_status {
     struct server_id id;
     bool voter, learner, active, probing, snapshotting, needs_repair;
     /* True for a new member that does not yet have all entries that were acknowledged
      * before the member joined. */
-    bool filling;
+    bool is_catching_up;
     /* True if the leader found that the peer lost acknowledged entries, and the peer has
      * not yet confirmed that it needs repair. */
-    bool accused;
+    bool data_loss_detected;
     struct log_index match, next;
-    struct instant heard;
+    struct instant last_contact;
 };
 /* Fills `out` with the leader's view of peer number `i`. Returns false if `i` is past the
  * last peer or this replica is not the leader. */
-bool raft_peer(const struct raft *raft, uint32_t i, struct raft_peer *out);
-/* Looks up a peer like raft_peer(), but by server id. */
-bool raft_peer_of(const struct raft *raft, struct server_id id, struct raft_peer *out);
+bool raft_get_peer_status(const struct raft *raft, uint32_t i, struct raft_peer_status *out);
+/* Looks up a peer like raft_get_peer_status(), but by server id. */
+bool raft_find_peer_status(const struct raft *raft, struct server_id id,
+                           struct raft_peer_status *out);
 
 /* Fills `out` with the entry at `index`. Returns false if the entry is not in memory.
  * Entries that are committed but not yet applied are always in memory. */
 bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_entry *out);
 /* Returns true if the caller should accept the data of this RAFT_SNAPSHOT message. The
  * message must just have been passed to raft_step(). */
-bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg);
+bool raft_should_accept_snapshot(const struct raft *raft, const struct raft_msg *msg);
 /* Returns true if installing the snapshot (index, term) would discard uncommitted entries
  * that a client may have seen acknowledged. That can happen in MODE primary, which
  * replies before commit, and after a forced failover. The caller must save those entries
  * first. */
-bool raft_gives_way(const struct raft *raft, struct log_index index, struct term term);
+bool raft_snapshot_discards_acked(const struct raft *raft, struct log_index index,
+                                  struct term term);
 /* Returns true if any configuration still in the log allows replies before commit (MODE
  * primary). Uncommitted entries may then have been acknowledged to clients. */
-bool raft_answers_early(const struct raft *raft);
+bool raft_replies_before_commit(const struct raft *raft);
 /* Returns true if client replies wait for no follower (ACK async), under the latest
  * committed configuration and all later ones. */
-bool raft_answers_at_once(const struct raft *raft);
+bool raft_is_ack_async(const struct raft *raft);
 /* Asks a leader to commit without delay, up to and including its next entry. Under ACK
  * async, followers' acknowledgements and the leader's commit notifications are normally
  * delayed and batched, because no client waits for them. Call this function when a
  * request does wait for the commit. Has no effect under other values of the ACK
  * option. */
-void raft_hurry(struct raft *raft);
+void raft_expedite_commit(struct raft *raft);
 /* Reports that server `busy` was alive during the last `ns`, but could not send or read
  * messages. Moves the timers that wait for that server by `ns`. If `busy` is this server,
  * moves the timers that wait for any server. Timers only become later, so the caller need
  * not end an iteration. */
-void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns, struct instant now);
+void raft_postpone_timers(struct raft *raft, struct server_id busy, uint64_t ns,
+                          struct instant now);
 /* Returns the log index of the latest committed configuration if that configuration
  * includes this replica, or else 0. */
-struct log_index raft_placed_at(const struct raft *raft);
+struct log_index raft_committed_membership_index(const struct raft *raft);
 /* Returns the term of the entry at `index`, or 0 if `index` is outside base .. last. */
 struct term raft_term_at(const struct raft *raft, struct log_index index);
 /* Copies the configuration in effect at `index` to `out`, for storing with a checkpoint.
@@ -749,4 +753,4 @@ struct term raft_term_at(const struct raft *raft, struct log_index index);
 bool raft_config_at(const struct raft *raft, struct log_index index, struct raft_config *out);
 
 /* Checks the invariants listed in raft_state.h and aborts if one is violated. */
-void raft_verify(const struct raft *raft);
+void raft_check_invariants(const struct raft *raft);

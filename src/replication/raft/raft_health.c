@@ -6,52 +6,58 @@
 #include "replication/raft/timing.h"
 
 /* Returns the time from the later of `a` and `b` until `now`. */
-static uint64_t since_later(struct instant now, uint64_t a, uint64_t b)
+static uint64_t elapsed_since_later_ns(struct instant now, uint64_t a, uint64_t b)
 {
     const uint64_t later = a > b ? a : b;
 
     return now.ns > later ? now.ns - later : 0;
 }
 
-static void list_impaired(const struct raft *raft, struct raft_health *out)
+static void list_impaired_voters(const struct raft *raft, struct raft_health *out)
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
-        if (peer->voter && (peer->doubt != RAFT_REPAIR_NONE || peer->flow == RAFT_FLOW_SNAPSHOT))
+        if (peer->voter &&
+            (peer->repair != RAFT_REPAIR_NONE || peer->state == RAFT_PROGRESS_SNAPSHOT))
             out->impaired[out->n_impaired++] = peer->id;
     }
 }
 
 /* Fills in the times of a replica that is neither the leader nor idle. */
-static void measure_follower(const struct raft *raft, struct instant now, struct raft_health *out)
+static void measure_follower_lag(const struct raft *raft, struct instant now,
+                                 struct raft_health *out)
 {
-    const uint64_t age_ns = since_later(now, raft->fresh_ns, raft->current_at.ns);
+    const uint64_t age_ns = elapsed_since_later_ns(now, raft->current_as_of_ns,
+                                                   raft->lag_start_at.ns);
 
     if (raft->leader.v == 0)
-        out->leaderless_ns = since_later(now, raft->leader_heard.ns, raft->current_at.ns);
-    /* `fresh_ns` trails by a round trip and a heartbeat interval even if nothing is written. */
-    const bool is_current = raft->leader.v != 0 && age_ns < raft_election_ns(raft) &&
+        out->leaderless_ns = elapsed_since_later_ns(now, raft->leader_contact_at.ns,
+                                                    raft->lag_start_at.ns);
+    /* `current_as_of_ns` trails by a round trip and a heartbeat interval even if nothing is
+     * written. */
+    const bool is_current = raft->leader.v != 0 && age_ns < raft_election_timeout_ns(raft) &&
                             raft->applied.v >= raft->leader_last.v;
     if (!is_current) out->lag_ns = age_ns;
 }
 
 void raft_health(const struct raft *raft, struct instant now, struct raft_health *out)
 {
-    const uint64_t stuck_ns = RAFT_STUCK_TIMEOUTS * raft->settings.election_ns;
+    const uint64_t stuck_ns = RAFT_DISK_STALL_TIMEOUTS * raft->settings.election_ns;
 
-    out->config = raft_member_config(raft);
+    out->config = raft_current_config(raft);
     out->leader = raft->leader;
-    out->had_leader = raft->leader.v != 0 || raft->leader_heard.ns != 0 || raft->led_since.ns != 0;
+    out->had_leader = raft->leader.v != 0 || raft->leader_contact_at.ns != 0 ||
+                      raft->leader_since.ns != 0;
     out->leaderless_ns = out->lag_ns = 0;
-    out->needs_repair = !raft_trust_counts(raft->state.trust);
+    out->needs_repair = !raft_trust_counts_in_quorum(raft->state.trust);
     out->disk_stuck = raft->n_writes > 0 &&
-                      now.ns >= raft->writes[raft->writes_head].at.ns + stuck_ns;
+                      now.ns >= raft->writes[raft->writes_head].progress_at.ns + stuck_ns;
     out->n_impaired = 0;
     /* An idle group is up to date, and none of its reachable members is impaired (I11 and
      * I12 in raft_state.h). */
-    if (raft->quiet) return;
+    if (raft->is_idle) return;
     if (raft->role == RAFT_LEADER)
-        list_impaired(raft, out);
+        list_impaired_voters(raft, out);
     else
-        measure_follower(raft, now, out);
+        measure_follower_lag(raft, now, out);
 }

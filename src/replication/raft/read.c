@@ -33,32 +33,33 @@ enum { READS_SPREAD_MS = 25 };
  * returns false. */
 static bool transfer_is_over(const struct raft *raft)
 {
-    if (raft->transfer_to.v != 0 || raft->lease_void) return false;
+    if (raft->transfer_to.v != 0 || raft->lease_disabled) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (raft->peers[i].round_heard < raft->peers[i].lease_barrier) return false;
+        if (raft->peers[i].round_acked < raft->peers[i].lease_barrier_round) return false;
     return true;
 }
 
 bool raft_lease_valid(const struct raft *raft, struct instant now)
 {
-    if (raft->role != RAFT_LEADER || !raft_is_ready(raft)) return false;
-    if (raft_member_reads_alone(raft)) return true;
+    if (raft->role != RAFT_LEADER || !raft_has_committed_in_term(raft)) return false;
+    if (raft_can_read_without_quorum(raft)) return true;
     if (!transfer_is_over(raft) && !raft->settings.bug_lease_through_transfer) return false;
 
-    const uint64_t from_ns = raft_member_quorum(raft, RAFT_COUNT_LEASE);
-    return from_ns > 0 && now.ns + raft->settings.drift_ns < from_ns + raft->settings.election_ns;
+    const uint64_t from_ns = raft_quorum_value(raft, RAFT_QUORUM_LEASE);
+    return from_ns > 0 &&
+           now.ns + raft->settings.clock_drift_ns < from_ns + raft->settings.election_ns;
 }
 
-bool raft_may_read(const struct raft *raft)
+bool raft_may_confirm_reads(const struct raft *raft)
 {
     if (raft->settings.bug_lease_through_transfer) return raft->role == RAFT_LEADER;
-    return raft->role == RAFT_LEADER && !raft->transfer_ready && !raft_member_is_leaving(raft);
+    return raft->role == RAFT_LEADER && !raft->transfer_ready && !raft_is_removed_voter(raft);
 }
 
 static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
 {
-    if (raft_is_ready(raft) && raft_member_reads_alone(raft)) return 0;
-    raft_idle_busy(raft);
+    if (raft_has_committed_in_term(raft) && raft_can_read_without_quorum(raft)) return 0;
+    raft_idle_record_activity(raft);
     if (mode == RAFT_READ_LEASE) {
         if (raft_lease_valid(raft, raft->now)) return 0;
         /* There is no valid lease, so this read uses ReadIndex. To obtain a lease for
@@ -68,7 +69,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
     if (raft->settings.bug_stale_read_round && raft->round > 0) return raft->round;
     raft_idle_wake(raft);
     raft->round_wanted = true;
-    if (raft_may_read(raft)) raft->read_round = raft->round + 1;
+    if (raft_may_confirm_reads(raft)) raft->read_round = raft->round + 1;
     return raft->round + 1;
 }
 
@@ -78,14 +79,14 @@ static uint64_t read_at_follower(struct raft *raft)
      * state when our ReadIndex request arrives. */
     raft_idle_wake(raft);
     if (!raft->read_to_send) {
-        if (raft->read_asked == raft->read_answered) raft->read_since = raft->now;
-        raft->read_asked++;
+        if (raft->read_requested == raft->read_completed) raft->read_since = raft->now;
+        raft->read_requested++;
         raft->read_to_send = true;
     }
-    return raft->read_asked;
+    return raft->read_requested;
 }
 
-uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant now)
+uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct instant now)
 {
     if (now.ns > raft->now.ns) raft->now = now;
     return raft->role == RAFT_LEADER ? read_at_leader(raft, mode) : read_at_follower(raft);
@@ -95,35 +96,35 @@ uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant n
  * reply to the higher number also answers the lower one, but has to wait for a later round.
  * The oldest request is never postponed like that. If the voters are distant, several
  * requests are kept, spread over the round trip, so that none is postponed by much. */
-static bool replaces_newest(const struct raft *raft, const struct raft_progress *peer)
+static bool should_replace_newest_read(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->n_reads == 0) return false;
     if (peer->reads[peer->n_reads - 1].round == raft->round + 1) return true;
     if (peer->n_reads == 1) return false;
     const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * NS_PER_MS, 1) /
                                 (RAFT_READS_MAX - 1);
-    return peer->n_reads == RAFT_READS_MAX || raft->now.ns < peer->read_added.ns + spacing_ns;
+    return peer->n_reads == RAFT_READS_MAX || raft->now.ns < peer->read_added_at.ns + spacing_ns;
 }
 
-void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_read_index(struct raft *raft, const struct raft_msg *msg)
 {
-    struct raft_progress *peer = raft_member_find(raft, msg->from);
+    struct raft_progress *peer = raft_find_progress(raft, msg->from);
 
     if (raft->role != RAFT_LEADER) {
-        raft_enqueue(raft, &(struct raft_msg){
-                               .kind = RAFT_READ_INDEX_REPLY,
-                               .flags = RAFT_REJECT,
-                               .to = msg->from,
-                               .term = raft->state.term,
-                               .round = msg->round,
-                           });
+        raft_enqueue_message(raft, &(struct raft_msg){
+                                       .kind = RAFT_READ_INDEX_REPLY,
+                                       .flags = RAFT_REJECT,
+                                       .to = msg->from,
+                                       .term = raft->state.term,
+                                       .round = msg->round,
+                                   });
         return;
     }
     if (peer == NULL) return;
-    raft_idle_busy(raft);
-    if (!replaces_newest(raft, peer)) {
+    raft_idle_record_activity(raft);
+    if (!should_replace_newest_read(raft, peer)) {
         peer->reads[peer->n_reads++].number = 0;
-        peer->read_added = raft->now;
+        peer->read_added_at = raft->now;
     }
     struct raft_read_request *newest = &peer->reads[peer->n_reads - 1];
     if (msg->round > newest->number) newest->number = msg->round;
@@ -131,54 +132,54 @@ void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
     raft->round_wanted = true;
 }
 
-static void answer(struct raft *raft, struct raft_progress *peer)
+static void send_read_index_reply(struct raft *raft, struct raft_progress *peer)
 {
-    raft_enqueue(raft, &(struct raft_msg){
-                           .kind = RAFT_READ_INDEX_REPLY,
-                           .to = peer->id,
-                           .term = raft->state.term,
-                           .index = raft->commit,
-                           .log_term = log_term_at(&raft->log, raft->commit),
-                           .round = peer->reads[0].number,
-                       });
+    raft_enqueue_message(raft, &(struct raft_msg){
+                                   .kind = RAFT_READ_INDEX_REPLY,
+                                   .to = peer->id,
+                                   .term = raft->state.term,
+                                   .index = raft->commit,
+                                   .log_term = raft_log_term(&raft->log, raft->commit),
+                                   .round = peer->reads[0].number,
+                               });
     peer->n_reads--;
     memmove(peer->reads, peer->reads + 1, peer->n_reads * sizeof *peer->reads);
 }
 
-void raft_read_confirm(struct raft *raft)
+void raft_confirm_reads(struct raft *raft)
 {
-    if (!raft_is_ready(raft)) return;
+    if (!raft_has_committed_in_term(raft)) return;
 
-    const uint64_t round = raft_member_quorum(raft, RAFT_COUNT_ROUND);
-    if (round > raft->confirmed) raft->confirmed = round;
+    const uint64_t round = raft_quorum_value(raft, RAFT_QUORUM_ROUND);
+    if (round > raft->confirmed_round) raft->confirmed_round = round;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        while (peer->n_reads > 0 && peer->reads[0].round <= raft->confirmed)
-            answer(raft, peer);
+        while (peer->n_reads > 0 && peer->reads[0].round <= raft->confirmed_round)
+            send_read_index_reply(raft, peer);
     }
 }
 
 /* ---- on a follower ---- */
 
-void raft_read_refuse(struct raft *raft)
+void raft_fail_pending_reads(struct raft *raft)
 {
-    if (raft->read_asked == raft->read_answered) return;
+    if (raft->read_requested == raft->read_completed) return;
 
-    raft->read_refused = raft->read_asked;
-    raft->read_answered = raft->read_asked;
+    raft->read_failed = raft->read_requested;
+    raft->read_completed = raft->read_requested;
     raft->read_to_send = false;
 }
 
-void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_read_index_reply(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || msg->from.v != raft->leader.v) return;
-    if (msg->round <= raft->read_answered || msg->round > raft->read_asked) return;
+    if (msg->round <= raft->read_completed || msg->round > raft->read_requested) return;
     if (msg->flags & RAFT_REJECT) {
-        raft_read_refuse(raft);
+        raft_fail_pending_reads(raft);
         return;
     }
-    raft->read_done = (struct raft_read_done){msg->round, msg->index};
-    raft->read_answered = msg->round;
+    raft->read_result = (struct raft_read_result){msg->round, msg->index};
+    raft->read_completed = msg->round;
     raft->read_since = raft->now;
     /* The read index is the leader's commit index, so advance ours, but only over entries
      * that are known to match the leader's log. */
@@ -189,27 +190,28 @@ void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg)
 /* Sends this follower's ReadIndex request. A request also covers all lower request
  * numbers, so the next request makes up for a lost one. If no new read arrives, the
  * latest request is resent every heartbeat interval. */
-void raft_read_send(struct raft *raft)
+void raft_send_read_index(struct raft *raft)
 {
-    if (raft->read_asked == raft->read_answered) return;
+    if (raft->read_requested == raft->read_completed) return;
     if (raft->role != RAFT_FOLLOWER || raft->leader.v == 0 ||
-        raft->now.ns >= raft->read_since.ns + raft_election_ns(raft)) {
-        raft_read_refuse(raft);
+        raft->now.ns >= raft->read_since.ns + raft_election_timeout_ns(raft)) {
+        raft_fail_pending_reads(raft);
         return;
     }
-    if (!raft->read_to_send && raft->now.ns < raft->read_sent.ns + raft->settings.heartbeat_ns)
+    if (!raft->read_to_send && raft->now.ns < raft->read_sent_at.ns + raft->settings.heartbeat_ns)
         return;
     raft->read_to_send = false;
-    raft->read_sent = raft->now;
-    raft_enqueue(raft, &(struct raft_msg){
-                           .kind = RAFT_READ_INDEX,
-                           .to = raft->leader,
-                           .term = raft->state.term,
-                           .round = raft->read_asked,
-                       });
+    raft->read_sent_at = raft->now;
+    raft_enqueue_message(raft, &(struct raft_msg){
+                                   .kind = RAFT_READ_INDEX,
+                                   .to = raft->leader,
+                                   .term = raft->state.term,
+                                   .round = raft->read_requested,
+                               });
 }
 
-static void give(struct raft *raft, struct raft_out *out, struct raft_read_done done)
+static void output_read_result(struct raft *raft, struct raft_out *out,
+                               struct raft_read_result done)
 {
     raft->reads_out[out->n_reads++] = done;
     out->reads = raft->reads_out;
@@ -218,14 +220,14 @@ static void give(struct raft *raft, struct raft_out *out, struct raft_read_done 
 /* Adds this iteration's ReadIndex results to `out` in ascending order of request number.
  * The order matters, because each result applies to all pending reads up to its
  * number. */
-void raft_read_give(struct raft *raft, struct raft_out *out)
+void raft_output_read_results(struct raft *raft, struct raft_out *out)
 {
-    const struct raft_read_done done = raft->read_done;
-    const uint64_t refused = raft->read_refused;
+    const struct raft_read_result done = raft->read_result;
+    const uint64_t refused = raft->read_failed;
 
-    if (done.round != 0 && done.round < refused) give(raft, out, done);
-    if (refused != 0) give(raft, out, (struct raft_read_done){refused, {0}});
-    if (done.round != 0 && done.round > refused) give(raft, out, done);
-    raft->read_done = (struct raft_read_done){0};
-    raft->read_refused = 0;
+    if (done.round != 0 && done.round < refused) output_read_result(raft, out, done);
+    if (refused != 0) output_read_result(raft, out, (struct raft_read_result){refused, {0}});
+    if (done.round != 0 && done.round > refused) output_read_result(raft, out, done);
+    raft->read_result = (struct raft_read_result){0};
+    raft->read_failed = 0;
 }

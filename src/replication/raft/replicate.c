@@ -2,7 +2,7 @@
 /* The leader's side of Raft: log replication, commitment [RAFT 5.3, 5.4.2] and leadership
  * transfer [THESIS 3.10].
  *
- * For each follower, the leader is in one of three states (enum raft_flow):
+ * For each follower, the leader is in one of three states (enum raft_progress_state):
  *
  *                append accepted               next entry was compacted
  *       PROBE ───────────────────► PIPELINE ───────────────────────────► SNAPSHOT
@@ -22,7 +22,7 @@
 /* Under ACK all, writes start to wait for a new member once the member is at most this
  * many entries behind. The member receives the remaining entries quickly, so client
  * replies are delayed only briefly. */
-enum { NEARLY_WHOLE_ENTRIES = 1000 };
+enum { NEARLY_CAUGHT_UP_ENTRIES = 1000 };
 
 static uint64_t min_u64(uint64_t a, uint64_t b)
 {
@@ -34,53 +34,53 @@ static uint64_t max_u64(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-static void window_clear(struct raft_progress *peer)
+static void inflight_clear(struct raft_progress *peer)
 {
     peer->inflight_head = peer->inflight_count = 0;
     peer->inflight_bytes = 0;
-    peer->large.v = 0;
+    peer->large_index.v = 0;
 }
 
 /* Returns true if an append of this size is "large", meaning a single entry above
  * append_bytes_max. The transport sends a large append in fragments, and smaller messages
  * can overtake the fragments. */
-static bool is_large(const struct raft *raft, uint64_t bytes)
+static bool is_large_append(const struct raft *raft, uint64_t bytes)
 {
     return bytes > raft->settings.append_bytes_max;
 }
 
 /* Returns how many bytes of entries the connection to the peer takes now. 0 means that
  * earlier appends are still queued, and that an empty append would overtake them. */
-static uint64_t send_space(const struct raft *raft, const struct raft_progress *peer)
+static uint64_t send_buffer_space(const struct raft *raft, const struct raft_progress *peer)
 {
     return backpressure_allowed_bytes(&raft->settings.backpressure, peer->id);
 }
 
-static bool large_is_under_way(const struct raft_progress *peer)
+static bool is_large_append_in_flight(const struct raft_progress *peer)
 {
-    return peer->large.v > peer->match.v;
+    return peer->large_index.v > peer->match.v;
 }
 
-static uint32_t window_max(const struct raft *raft, const struct raft_progress *peer)
+static uint32_t inflight_limit(const struct raft *raft, const struct raft_progress *peer)
 {
     return raft_inflight_max(raft, rtt_estimate_ns(raft->settings.rtts, peer->id));
 }
 
-static bool window_has_room(const struct raft *raft, const struct raft_progress *peer)
+static bool inflight_has_space(const struct raft *raft, const struct raft_progress *peer)
 {
     return (peer->inflight_count < raft->settings.inflight_max ||
-            peer->inflight_count < window_max(raft, peer)) &&
+            peer->inflight_count < inflight_limit(raft, peer)) &&
            (peer->inflight_count == 0 || peer->inflight_bytes < raft->settings.inflight_bytes_max);
 }
 
 /* Doubles the capacity of the inflight window, up to its limit. Windows start small
  * because most groups rarely have much to send. */
-static void window_grow(struct raft *raft, struct raft_progress *peer)
+static void inflight_grow(struct raft *raft, struct raft_progress *peer)
 {
     const uint32_t before = peer->inflight_cap;
-    const uint32_t most = window_max(raft, peer);
-    const uint32_t cap = before == 0 ? (most < 4 ? most : 4)
-                                     : (2 * before < most ? 2 * before : most);
+    const uint32_t limit = inflight_limit(raft, peer);
+    const uint32_t cap = before == 0 ? (limit < 4 ? limit : 4)
+                                     : (2 * before < limit ? 2 * before : limit);
     struct raft_inflight *ring = mem_alloc(raft->mem, cap * sizeof *ring);
 
     for (uint32_t i = 0; i < peer->inflight_count; i++)
@@ -91,10 +91,10 @@ static void window_grow(struct raft *raft, struct raft_progress *peer)
     peer->inflight_head = 0;
 }
 
-static void window_add(struct raft *raft, struct raft_progress *peer, struct log_index last,
-                       uint64_t bytes)
+static void inflight_add(struct raft *raft, struct raft_progress *peer, struct log_index last,
+                         uint64_t bytes)
 {
-    if (peer->inflight_count == peer->inflight_cap) window_grow(raft, peer);
+    if (peer->inflight_count == peer->inflight_cap) inflight_grow(raft, peer);
 
     const uint32_t at = (peer->inflight_head + peer->inflight_count) % peer->inflight_cap;
     peer->inflight[at] = (struct raft_inflight){last, bytes};
@@ -104,7 +104,7 @@ static void window_add(struct raft *raft, struct raft_progress *peer, struct log
 
 /* Removes the appends up to the match index from the inflight window. An acknowledgement
  * covers all earlier appends too. */
-static void window_free(struct raft_progress *peer)
+static void inflight_release_acked(struct raft_progress *peer)
 {
     while (peer->inflight_count > 0 &&
            peer->inflight[peer->inflight_head].last.v <= peer->match.v) {
@@ -114,20 +114,20 @@ static void window_free(struct raft_progress *peer)
     }
 }
 
-static void set_flow(struct raft_progress *peer, enum raft_flow flow)
+static void set_progress_state(struct raft_progress *peer, enum raft_progress_state state)
 {
-    peer->flow = flow;
+    peer->state = state;
     peer->probe_sent = false;
-    window_clear(peer);
+    inflight_clear(peer);
 }
 
-void raft_replicate_probe(struct raft_progress *peer, uint64_t next)
+void raft_progress_become_probe(struct raft_progress *peer, uint64_t next)
 {
-    set_flow(peer, RAFT_FLOW_PROBE);
+    set_progress_state(peer, RAFT_PROGRESS_PROBE);
     peer->next.v = max_u64(next, peer->match.v + 1);
 }
 
-void raft_replicate_reset_peer(struct raft *raft, struct raft_progress *peer)
+void raft_progress_reset(struct raft *raft, struct raft_progress *peer)
 {
     const struct raft_progress old = *peer;
 
@@ -136,49 +136,51 @@ void raft_replicate_reset_peer(struct raft *raft, struct raft_progress *peer)
         .id = old.id,
         .voter = old.voter,
         .learner = old.learner,
-        .gone = old.gone,
+        .is_disconnected = old.is_disconnected,
         .inflight = old.inflight,
         .inflight_cap = old.inflight_cap,
         .next = {raft->log.last.v + 1},
         /* Treat the peer as if it had just replied, so that it has a full election
          * timeout before it counts as unreachable. */
-        .heard = raft->now,
+        .last_contact = raft->now,
     };
 }
 
-void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
+void raft_become_leader(struct raft *raft, enum raft_trust_event cause)
 {
     raft->role = RAFT_LEADER;
     raft->leader = raft->settings.self;
     raft->leader_lost = false;
-    raft->led_since = raft->now;
-    raft_idle_busy(raft);
-    raft->lease_void = raft->lease_used = false;
-    raft->confirmed = raft->read_round = raft->round;
+    raft->leader_since = raft->now;
+    raft_idle_record_activity(raft);
+    raft->lease_disabled = raft->lease_used = false;
+    raft->confirmed_round = raft->read_round = raft->round;
     raft->round_wanted = true;
-    raft->uncommitted_bytes = raft->uncommitted_blocks = 0;
-    raft->counted = raft->acked = raft->commit;
-    raft->power_losses += raft->state.trust == RAFT_TRUST_REBOOTED && raft_member_is_unsure(raft);
-    raft_trust_move(raft, by);
+    raft->uncommitted_bytes = raft->uncommitted_block_bytes = 0;
+    raft->accounted_index = raft->acked = raft->commit;
+    raft->power_losses += raft->state.trust == RAFT_TRUST_REBOOTED &&
+                          raft_won_only_by_unanimity(raft);
+    raft_trust_apply_event(raft, cause);
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        raft_replicate_reset_peer(raft, &raft->peers[i]);
+        raft_progress_reset(raft, &raft->peers[i]);
     for (uint64_t at = raft->commit.v + 1; at <= raft->log.last.v; at++) {
-        const struct raft_entry *entry = log_at(&raft->log, (struct log_index){at});
+        const struct raft_entry *entry = raft_log_entry(&raft->log, (struct log_index){at});
         if (entry == NULL) continue;
-        raft->uncommitted_bytes += log_cost(entry->payload);
-        if (entry->block != NULL) raft->uncommitted_blocks += entry->payload.len;
+        raft->uncommitted_bytes += raft_log_entry_bytes(entry->payload);
+        if (entry->block != NULL) raft->uncommitted_block_bytes += entry->payload.len;
     }
-    raft->noop_index = raft_append(raft, RAFT_NOOP, raft->state.term, (struct bytes){NULL, 0},
-                                   NULL);
+    raft->noop_index = raft_append_entry(raft, RAFT_NOOP, raft->state.term, (struct bytes){NULL, 0},
+                                         NULL);
 }
 
 /* ---- replies from followers ---- */
 
-static void on_refused(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
+static void on_append_rejected(struct raft *raft, struct raft_progress *peer,
+                               const struct raft_msg *msg)
 {
-    if (peer->flow == RAFT_FLOW_SNAPSHOT) return;
-    if (peer->flow == RAFT_FLOW_PROBE && msg->index.v + 1 != peer->next.v) return;
-    if (peer->flow == RAFT_FLOW_PIPELINE && msg->index.v <= peer->match.v) return;
+    if (peer->state == RAFT_PROGRESS_SNAPSHOT) return;
+    if (peer->state == RAFT_PROGRESS_PROBE && msg->index.v + 1 != peer->next.v) return;
+    if (peer->state == RAFT_PROGRESS_PIPELINE && msg->index.v <= peer->match.v) return;
 
     /* The rejection contains a hint: the index (msg->commit) and term (msg->log_term) of
      * the follower's last entry that could match our log. Our entries with a higher term
@@ -187,91 +189,93 @@ static void on_refused(struct raft *raft, struct raft_progress *peer, const stru
      * 5.3]. */
     const uint64_t refused = msg->index.v > 0 ? msg->index.v - 1 : 0;
     const struct log_index hint = {min_u64(msg->commit.v, refused)};
-    const struct log_index meet = log_find_term(&raft->log, hint, msg->log_term);
-    raft_replicate_probe(peer, (hint.v < raft->log.base.v ? hint.v : meet.v) + 1);
+    const struct log_index last_match = raft_log_find_conflict_by_term(&raft->log, hint,
+                                                                       msg->log_term);
+    raft_progress_become_probe(peer, (hint.v < raft->log.base.v ? hint.v : last_match.v) + 1);
 }
 
-static void on_accepted(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
+static void on_append_accepted(struct raft *raft, struct raft_progress *peer,
+                               const struct raft_msg *msg)
 {
     if (msg->index.v > raft->log.last.v) {
-        raft->refused++;
+        raft->n_ignored++;
         return;
     }
     if (msg->index.v > peer->match.v) {
         peer->match = msg->index;
-        peer->matched = raft->now;
+        peer->match_advanced_at = raft->now;
     }
-    if (peer->filling && peer->doubt == RAFT_REPAIR_NONE &&
-        peer->match.v + rtt_window(NEARLY_WHOLE_ENTRIES, RAFT_APPENDS_PER_SECOND,
+    if (peer->is_catching_up && peer->repair == RAFT_REPAIR_NONE &&
+        peer->match.v + rtt_window(NEARLY_CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                    rtt_estimate_ns(raft->settings.rtts, peer->id)) >=
             raft->log.last.v) {
-        peer->filling = false;
-        peer->whole_at = raft->log.last;
+        peer->is_catching_up = false;
+        peer->caught_up_index = raft->log.last;
     }
     peer->next.v = max_u64(peer->next.v, peer->match.v + 1);
-    window_free(peer);
-    switch (peer->flow) {
-    case RAFT_FLOW_PIPELINE: break;
-    case RAFT_FLOW_SNAPSHOT:
+    inflight_release_acked(peer);
+    switch (peer->state) {
+    case RAFT_PROGRESS_PIPELINE: break;
+    case RAFT_PROGRESS_SNAPSHOT:
         if (peer->match.v < raft->log.base.v) return;
-        set_flow(peer, RAFT_FLOW_PIPELINE);
+        set_progress_state(peer, RAFT_PROGRESS_PIPELINE);
         peer->next.v = peer->match.v + 1;
         break;
-    case RAFT_FLOW_PROBE:
+    case RAFT_PROGRESS_PROBE:
         if (peer->match.v < raft->log.base.v) return;
-        set_flow(peer, RAFT_FLOW_PIPELINE);
+        set_progress_state(peer, RAFT_PROGRESS_PIPELINE);
         peer->next.v = peer->match.v + 1;
         break;
     }
 }
 
-void raft_replicate_on_reply(struct raft *raft, const struct raft_msg *msg)
+void raft_handle_append_reply(struct raft *raft, const struct raft_msg *msg)
 {
-    struct raft_progress *peer = raft_member_find(raft, msg->from);
+    struct raft_progress *peer = raft_find_progress(raft, msg->from);
 
     if (peer == NULL || raft->role != RAFT_LEADER) return;
     if (msg->round > raft->round || msg->sent_ns > raft->now.ns) {
-        raft->refused++;
+        raft->n_ignored++;
         return;
     }
-    raft_trust_judge(raft, peer, msg);
-    peer->gone = false;
-    peer->heard = raft->now;
-    if (msg->stamp_ns != 0) peer->stamp_ns = msg->stamp_ns;
-    peer->round_heard = max_u64(peer->round_heard, msg->round);
-    if (msg->flags & RAFT_LEASE) peer->lease_ns = max_u64(peer->lease_ns, msg->sent_ns);
+    raft_repair_on_reply(raft, peer, msg);
+    peer->is_disconnected = false;
+    peer->last_contact = raft->now;
+    if (msg->echo_ns != 0) peer->echo_ns = msg->echo_ns;
+    peer->round_acked = max_u64(peer->round_acked, msg->round);
+    if (msg->flags & RAFT_LEASE) peer->lease_start_ns = max_u64(peer->lease_start_ns, msg->sent_ns);
     if (msg->kind != RAFT_APPEND_REPLY) return;
     if (msg->flags & RAFT_REJECT)
-        on_refused(raft, peer, msg);
+        on_append_rejected(raft, peer, msg);
     else
-        on_accepted(raft, peer, msg);
+        on_append_accepted(raft, peer, msg);
 }
 
-void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id)
+void raft_leader_on_peer_lost(struct raft *raft, struct server_id id)
 {
-    struct raft_progress *peer = raft_member_find(raft, id);
+    struct raft_progress *peer = raft_find_progress(raft, id);
 
     if (peer == NULL || raft->role != RAFT_LEADER) return;
-    raft_trust_on_peer_lost(raft, peer);
-    if (peer->flow == RAFT_FLOW_PIPELINE) raft_replicate_probe(peer, peer->match.v + 1);
+    raft_repair_on_peer_lost(raft, peer);
+    if (peer->state == RAFT_PROGRESS_PIPELINE) raft_progress_become_probe(peer, peer->match.v + 1);
     peer->n_reads = 0;
-    /* stamp_ns is a time on the peer's clock, which our messages echo. The peer may have
+    /* echo_ns is a time on the peer's clock, which our messages echo. The peer may have
      * restarted, which resets that clock, so stop echoing the old value. */
-    peer->stamp_ns = 0;
+    peer->echo_ns = 0;
 }
 
 /* ---- snapshots, and entries loaded from disk ---- */
 
-static void want_snapshot(struct raft_progress *peer)
+static void request_snapshot(struct raft_progress *peer)
 {
-    if (peer->flow != RAFT_FLOW_SNAPSHOT) set_flow(peer, RAFT_FLOW_SNAPSHOT);
+    if (peer->state != RAFT_PROGRESS_SNAPSHOT) set_progress_state(peer, RAFT_PROGRESS_SNAPSHOT);
     if (peer->snapshotting) return;
     peer->snapshot_wanted = true;
 }
 
-void raft_replicate_on_snapshot_ready(struct raft *raft, const struct raft_event *event)
+void raft_leader_on_snapshot_ready(struct raft *raft, const struct raft_event *event)
 {
-    struct raft_progress *peer = raft_member_find(raft, event->peer);
+    struct raft_progress *peer = raft_find_progress(raft, event->peer);
 
     if (peer == NULL || raft->role != RAFT_LEADER || !peer->snapshotting) return;
     peer->snapshot_ready = true;
@@ -281,22 +285,22 @@ void raft_replicate_on_snapshot_ready(struct raft *raft, const struct raft_event
 /* Handles the end of a snapshot transfer to a follower. After a successful transfer, the
  * leader probes the follower's log starting at the snapshot's index. After a failed
  * transfer, the next attempt waits for one heartbeat interval. */
-void raft_replicate_on_snapshot_sent(struct raft *raft, const struct raft_event *event)
+void raft_leader_on_snapshot_sent(struct raft *raft, const struct raft_event *event)
 {
-    struct raft_progress *peer = raft_member_find(raft, event->peer);
+    struct raft_progress *peer = raft_find_progress(raft, event->peer);
 
     if (peer == NULL || raft->role != RAFT_LEADER || !peer->snapshotting) return;
-    if (peer->flow == RAFT_FLOW_SNAPSHOT) {
+    if (peer->state == RAFT_PROGRESS_SNAPSHOT) {
         const bool arrived = event->ok && peer->snapshot_ready &&
                              peer->snapshot_index.v <= raft->log.last.v;
-        raft_replicate_probe(peer, arrived ? peer->snapshot_index.v + 1 : peer->match.v + 1);
-        if (!arrived) peer->snapshot_after.ns = raft->now.ns + raft->settings.heartbeat_ns;
+        raft_progress_become_probe(peer, arrived ? peer->snapshot_index.v + 1 : peer->match.v + 1);
+        if (!arrived) peer->snapshot_retry_at.ns = raft->now.ns + raft->settings.heartbeat_ns;
     }
     peer->snapshotting = peer->snapshot_ready = false;
     raft->n_snapshotting--;
 }
 
-static void keep_loaded(struct raft *raft, const struct raft_entry *entries, uint32_t n)
+static void copy_loaded_entries(struct raft *raft, const struct raft_entry *entries, uint32_t n)
 {
     block_unref(raft->loaded_block);
     raft->loaded_block = NULL;
@@ -319,18 +323,18 @@ static void keep_loaded(struct raft *raft, const struct raft_entry *entries, uin
     raft->n_loaded = n;
 }
 
-void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
+void raft_leader_on_entries_loaded(struct raft *raft, const struct raft_event *event)
 {
-    const struct raft_load asked = raft->load;
+    const struct raft_load requested = raft->load;
     uint32_t n = 0;
 
-    if (!raft->load_out) return;
-    raft->load_out = false;
+    if (!raft->is_loading) return;
+    raft->is_loading = false;
     if (raft->role != RAFT_LEADER) return;
     while (n < event->n_entries) {
         const struct raft_entry *e = &event->entries[n];
-        if (e->index.v != asked.from.v + n || e->index.v > asked.upto.v ||
-            e->term.v != log_term_at(&raft->log, e->index).v)
+        if (e->index.v != requested.from.v + n || e->index.v > requested.upto.v ||
+            e->term.v != raft_log_term(&raft->log, e->index).v)
             break;
         n++;
     }
@@ -338,8 +342,8 @@ void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
     /* The entries that a lagging follower needs are no longer on disk, or their terms on
      * disk differ from those in our log. The follower needs a snapshot instead. */
     if (n == 0) {
-        struct raft_progress *peer = raft_member_find(raft, raft->load_peer);
-        if (peer != NULL && peer->next.v < raft->log.mem_first.v) want_snapshot(peer);
+        struct raft_progress *peer = raft_find_progress(raft, raft->load_peer);
+        if (peer != NULL && peer->next.v < raft->log.first_in_memory.v) request_snapshot(peer);
         return;
     }
     if (raft->loaded_cap < n) {
@@ -347,28 +351,28 @@ void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
                                   n * sizeof *raft->loaded);
         raft->loaded_cap = n;
     }
-    keep_loaded(raft, event->entries, n);
+    copy_loaded_entries(raft, event->entries, n);
 }
 
-static void ask_load(struct raft *raft, const struct raft_progress *peer)
+static void request_entries_from_disk(struct raft *raft, const struct raft_progress *peer)
 {
-    if (raft->load_out || raft->load_asked) return;
+    if (raft->is_loading || raft->load_wanted) return;
 
     raft->load = (struct raft_load){
         .from = peer->next,
-        .upto = {raft->log.mem_first.v - 1},
+        .upto = {raft->log.first_in_memory.v - 1},
         .bytes_max = raft->settings.append_bytes_max,
     };
     raft->load_peer = peer->id;
-    raft->load_asked = true;
+    raft->load_wanted = true;
 }
 
 /* Returns the consecutive entries starting at `from` that are in memory or were loaded
  * from disk, and sets *n to their number. Returns NULL if there are none. */
-static const struct raft_entry *sendable(const struct raft *raft, struct log_index from,
-                                         uint64_t *n)
+static const struct raft_entry *sendable_entries(const struct raft *raft, struct log_index from,
+                                                 uint64_t *n)
 {
-    if (from.v >= raft->log.mem_first.v) return log_slice(&raft->log, from, n);
+    if (from.v >= raft->log.first_in_memory.v) return raft_log_slice(&raft->log, from, n);
     if (raft->n_loaded > 0 && from.v >= raft->loaded[0].index.v &&
         from.v < raft->loaded[0].index.v + raft->n_loaded) {
         const uint64_t at = from.v - raft->loaded[0].index.v;
@@ -387,46 +391,46 @@ static void emit_append(struct raft *raft, struct raft_progress *peer, struct lo
     uint8_t flags = 0;
 
     if (raft->lease_used) flags |= RAFT_LEASE;
-    if (peer->doubt == RAFT_REPAIR_CLEARING) flags |= RAFT_CLEARED;
-    if (peer->doubt == RAFT_REPAIR_ACCUSED) flags |= RAFT_NEEDS_REPAIR;
-    if (raft->quiet) flags |= RAFT_IDLE;
-    *raft_emit(raft) = (struct raft_msg){
+    if (peer->repair == RAFT_REPAIR_FINISHING) flags |= RAFT_REPAIRED;
+    if (peer->repair == RAFT_REPAIR_DETECTED) flags |= RAFT_NEEDS_REPAIR;
+    if (raft->is_idle) flags |= RAFT_IDLE;
+    *raft_emit_message(raft) = (struct raft_msg){
         .kind = RAFT_APPEND,
         .flags = flags,
         .to = peer->id,
         .term = raft->state.term,
         .index = prev,
-        .log_term = log_term_at(&raft->log, prev),
+        .log_term = raft_log_term(&raft->log, prev),
         .commit = raft->commit,
         .round = raft->round,
         .sent_ns = raft->now.ns,
-        .stamp_ns = peer->stamp_ns,
-        .last = peer->stamp_ns != 0 ? raft->log.last : (struct log_index){0},
+        .echo_ns = peer->echo_ns,
+        .last = peer->echo_ns != 0 ? raft->log.last : (struct log_index){0},
         .n_entries = n,
         .entries = n > 0 ? entries : NULL,
     };
-    peer->sent = raft->now;
+    peer->append_sent_at = raft->now;
     peer->round_sent = raft->round;
-    peer->told.v = max_u64(peer->told.v, min_u64(raft->commit.v, prev.v + n));
+    peer->sent_commit.v = max_u64(peer->sent_commit.v, min_u64(raft->commit.v, prev.v + n));
     peer->send_now = false;
     if (n == 0) return;
-    if (raft->now.ns >= peer->appended.ns + RAFT_STREAM_GAP_NS)
+    if (raft->now.ns >= peer->entries_sent_at.ns + RAFT_STREAM_GAP_NS)
         peer->n_streamed = 0;
     else if (peer->n_streamed < RAFT_STREAM_APPENDS)
         peer->n_streamed++;
-    peer->appended = raft->now;
+    peer->entries_sent_at = raft->now;
 }
 
 /* Returns how many of the `n` entries fit in one append, and sets *bytes to their size.
  * The first entry is always taken, whatever its size. */
-static uint32_t take(const struct raft *raft, const struct raft_entry *entries, uint64_t n,
-                     uint64_t *bytes)
+static uint32_t count_entries_for_append(const struct raft *raft, const struct raft_entry *entries,
+                                         uint64_t n, uint64_t *bytes)
 {
     uint32_t taken = 0;
 
     *bytes = 0;
     while (taken < n && taken < raft->settings.append_entries_max) {
-        const uint64_t cost = log_cost(entries[taken].payload);
+        const uint64_t cost = raft_log_entry_bytes(entries[taken].payload);
         if (taken > 0 && *bytes + cost > raft->settings.append_bytes_max) break;
         *bytes += cost;
         taken++;
@@ -443,23 +447,25 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
 {
     const struct log_index prev = {peer->next.v - 1};
     uint64_t n, bytes = 0;
-    const struct raft_entry *entries = sendable(raft, peer->next, &n);
-    uint32_t taken = entries != NULL ? take(raft, entries, n, &bytes) : 0;
+    const struct raft_entry *entries = sendable_entries(raft, peer->next, &n);
+    uint32_t taken = entries != NULL ? count_entries_for_append(raft, entries, n, &bytes) : 0;
     const bool is_early = peer->probe_sent && rtt_estimate_ns(raft->settings.rtts, peer->id) >
                                                   raft->settings.heartbeat_ns;
 
-    if (is_early || is_large(raft, bytes) || send_space(raft, peer) == 0 ||
-        !raft_pause_allows(raft, peer, taken, bytes))
+    if (is_early || is_large_append(raft, bytes) || send_buffer_space(raft, peer) == 0 ||
+        !raft_pause_allows_append(raft, peer, taken, bytes))
         taken = 0;
     emit_append(raft, peer, prev, entries, taken);
     peer->probe_sent = true;
 }
 
 /* Sets the time at which a large append of this size counts as lost. */
-static void await_large(const struct raft *raft, struct raft_progress *peer, uint64_t bytes)
+static void reset_large_append_timer(const struct raft *raft, struct raft_progress *peer,
+                                     uint64_t bytes)
 {
-    peer->large_lost.ns = raft->now.ns + RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
-                          RAFT_LOST_NS_PER_BYTE * bytes;
+    peer->large_resend_at.ns = raft->now.ns +
+                               RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
+                               RAFT_LOST_NS_PER_BYTE * bytes;
 }
 
 /* A small append must not overtake a large one, which the transport sends in fragments. With
@@ -468,43 +474,43 @@ static void await_large(const struct raft *raft, struct raft_progress *peer, uin
 static void send_pipelined(struct raft *raft, struct raft_progress *peer)
 {
     const bool has_backpressure = raft->settings.backpressure.allowed_bytes != NULL;
-    bool follows_large = !has_backpressure && large_is_under_way(peer);
-    uint64_t space = peer->next.v <= raft->log.last.v ? send_space(raft, peer) : 0;
+    bool follows_large = !has_backpressure && is_large_append_in_flight(peer);
+    uint64_t space = peer->next.v <= raft->log.last.v ? send_buffer_space(raft, peer) : 0;
 
     if (space == 0) return;
-    while (peer->next.v <= raft->log.last.v && window_has_room(raft, peer)) {
+    while (peer->next.v <= raft->log.last.v && inflight_has_space(raft, peer)) {
         uint64_t n, bytes;
-        const struct raft_entry *entries = sendable(raft, peer->next, &n);
+        const struct raft_entry *entries = sendable_entries(raft, peer->next, &n);
         if (entries == NULL || n == 0) {
-            if (peer->pause == RAFT_PAUSE_NONE) ask_load(raft, peer);
+            if (peer->pause == RAFT_PAUSE_NONE) request_entries_from_disk(raft, peer);
             return;
         }
         if (raft->iteration_bytes > RAFT_ITERATION_BYTES || space == 0) {
-            raft->held_back = true;
+            raft->has_unsent_entries = true;
             return;
         }
         const struct log_index prev = {peer->next.v - 1};
-        const uint32_t taken = take(raft, entries, n, &bytes);
-        if (follows_large && !is_large(raft, bytes)) {
-            raft->held_back |= has_backpressure;
+        const uint32_t taken = count_entries_for_append(raft, entries, n, &bytes);
+        if (follows_large && !is_large_append(raft, bytes)) {
+            raft->has_unsent_entries |= has_backpressure;
             return;
         }
-        if (!raft_pause_allows(raft, peer, taken, bytes)) return;
+        if (!raft_pause_allows_append(raft, peer, taken, bytes)) return;
         if (entries[0].block == NULL) raft->iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;
         space -= min_u64(space, bytes);
-        window_add(raft, peer, (struct log_index){peer->next.v - 1}, bytes);
-        if (!is_large(raft, bytes)) continue;
+        inflight_add(raft, peer, (struct log_index){peer->next.v - 1}, bytes);
+        if (!is_large_append(raft, bytes)) continue;
         follows_large = true;
-        peer->large.v = peer->next.v - 1;
-        await_large(raft, peer, bytes);
+        peer->large_index.v = peer->next.v - 1;
+        reset_large_append_timer(raft, peer, bytes);
     }
 }
 
-static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progress *peer)
+static uint64_t next_heartbeat_ns(const struct raft *raft, const struct raft_progress *peer)
 {
-    return peer->sent.ns + raft->settings.heartbeat_ns;
+    return peer->append_sent_at.ns + raft->settings.heartbeat_ns;
 }
 
 /* Returns when the leader must send `peer` an empty AppendEntries request to announce a
@@ -518,70 +524,72 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
  *
  * The exception in MODE primary is a keyspace with the option ACK async. Reads on its
  * followers already include uncommitted entries, so the leader waits as usual, unless a
- * request is waiting for the commit (raft_hurry()). */
-static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
+ * request is waiting for the commit (raft_expedite_commit()). */
+static uint64_t next_commit_notify_ns(const struct raft *raft, const struct raft_progress *peer)
 {
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
 
-    if (peer->flow != RAFT_FLOW_PIPELINE || peer->told.v >= known) return UINT64_MAX;
-    const bool is_async = raft_answers_at_once(raft);
-    if (!raft_member_rules(raft)->early || (is_async && peer->told.v >= raft->hurried.v))
-        return peer->sent.ns + raft->settings.heartbeat_ns / RAFT_NOTIFY_PARTS;
-    if (peer->n_streamed < RAFT_STREAM_APPENDS) return peer->sent.ns;
-    return peer->sent.ns + (is_async ? RAFT_HURRIED_WAIT_NS : RAFT_STREAM_WAIT_NS);
+    if (peer->state != RAFT_PROGRESS_PIPELINE || peer->sent_commit.v >= known) return UINT64_MAX;
+    const bool is_async = raft_is_ack_async(raft);
+    if (!raft_current_rules(raft)->replies_before_commit ||
+        (is_async && peer->sent_commit.v >= raft->expedited_index.v))
+        return peer->append_sent_at.ns + raft->settings.heartbeat_ns / RAFT_COMMIT_NOTIFY_DIVISOR;
+    if (peer->n_streamed < RAFT_STREAM_APPENDS) return peer->append_sent_at.ns;
+    return peer->append_sent_at.ns + (is_async ? RAFT_EXPEDITED_WAIT_NS : RAFT_STREAM_WAIT_NS);
 }
 
-void raft_hurry(struct raft *raft)
+void raft_expedite_commit(struct raft *raft)
 {
-    if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_answers_at_once(raft)) return;
-    raft->hurried.v = raft->log.last.v + 1;
-    if (!raft->quiet) raft->round_wanted = true;
+    if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_is_ack_async(raft)) return;
+    raft->expedited_index.v = raft->log.last.v + 1;
+    if (!raft->is_idle) raft->round_wanted = true;
 }
 
 /* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
  * entry sent, so the follower rejects the heartbeat if an append was lost. While entries
  * are queued, or a large entry or a snapshot is in flight, the heartbeat would overtake that transfer and be
  * rejected although nothing was lost, so the match index is used instead. */
-static void send_empty(struct raft *raft, struct raft_progress *peer)
+static void send_heartbeat(struct raft *raft, struct raft_progress *peer)
 {
     struct log_index prev = {peer->next.v - 1};
 
-    if (peer->flow == RAFT_FLOW_PIPELINE &&
-        (large_is_under_way(peer) || (peer->inflight_count > 0 && send_space(raft, peer) == 0)))
+    if (peer->state == RAFT_PROGRESS_PIPELINE &&
+        (is_large_append_in_flight(peer) ||
+         (peer->inflight_count > 0 && send_buffer_space(raft, peer) == 0)))
         prev.v = max_u64(peer->match.v, raft->log.base.v);
-    if (peer->flow == RAFT_FLOW_SNAPSHOT) prev.v = max_u64(peer->match.v, raft->log.base.v);
+    if (peer->state == RAFT_PROGRESS_SNAPSHOT) prev.v = max_u64(peer->match.v, raft->log.base.v);
     emit_append(raft, peer, prev, NULL, 0);
 }
 
-static void send_to(struct raft *raft, struct raft_progress *peer)
+static void replicate_to_peer(struct raft *raft, struct raft_progress *peer)
 {
-    const bool beat = raft->now.ns >= heartbeat_due(raft, peer);
+    const bool is_heartbeat_due = raft->now.ns >= next_heartbeat_ns(raft, peer);
     const uint64_t sent_before = raft->n_msgs;
 
-    if (peer->flow != RAFT_FLOW_SNAPSHOT && peer->next.v <= raft->log.base.v)
-        set_flow(peer, RAFT_FLOW_SNAPSHOT);
-    raft_trust_clear(raft, peer);
+    if (peer->state != RAFT_PROGRESS_SNAPSHOT && peer->next.v <= raft->log.base.v)
+        set_progress_state(peer, RAFT_PROGRESS_SNAPSHOT);
+    raft_repair_try_finish(raft, peer);
 
-    if (large_is_under_way(peer) && send_space(raft, peer) == 0)
-        await_large(raft, peer, peer->inflight_bytes);
-    if (large_is_under_way(peer) && raft->now.ns >= peer->large_lost.ns)
-        raft_replicate_probe(peer, peer->match.v + 1);
+    if (is_large_append_in_flight(peer) && send_buffer_space(raft, peer) == 0)
+        reset_large_append_timer(raft, peer, peer->inflight_bytes);
+    if (is_large_append_in_flight(peer) && raft->now.ns >= peer->large_resend_at.ns)
+        raft_progress_become_probe(peer, peer->match.v + 1);
 
-    switch (peer->flow) {
-    case RAFT_FLOW_PROBE:
-        if (!peer->probe_sent || beat) send_probe(raft, peer);
+    switch (peer->state) {
+    case RAFT_PROGRESS_PROBE:
+        if (!peer->probe_sent || is_heartbeat_due) send_probe(raft, peer);
         break;
-    case RAFT_FLOW_PIPELINE: send_pipelined(raft, peer); break;
-    case RAFT_FLOW_SNAPSHOT:
-        if (raft_peer_responds(raft, peer) && raft->now.ns >= peer->snapshot_after.ns)
-            want_snapshot(peer);
+    case RAFT_PROGRESS_PIPELINE: send_pipelined(raft, peer); break;
+    case RAFT_PROGRESS_SNAPSHOT:
+        if (raft_peer_recently_active(raft, peer) && raft->now.ns >= peer->snapshot_retry_at.ns)
+            request_snapshot(peer);
         break;
     }
     if (raft->n_msgs > sent_before) return;
-    if (beat || peer->send_now || raft->now.ns >= notify_due(raft, peer) ||
+    if (is_heartbeat_due || peer->send_now || raft->now.ns >= next_commit_notify_ns(raft, peer) ||
         (raft->round > peer->round_sent &&
-         (peer->voter || raft_member_config(raft)->n_voters == 1)))
-        send_empty(raft, peer);
+         (peer->voter || raft_current_config(raft)->n_voters == 1)))
+        send_heartbeat(raft, peer);
 }
 
 /* Makes the group idle and sends a final heartbeat, with RAFT_IDLE, to each reachable
@@ -589,21 +597,21 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
  * heartbeat that covers all its idle groups. */
 static void become_idle(struct raft *raft)
 {
-    raft->quiet = true;
+    raft->is_idle = true;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (raft_idle_tells(raft, &raft->peers[i])) send_empty(raft, &raft->peers[i]);
+        if (raft_idle_should_notify(raft, &raft->peers[i])) send_heartbeat(raft, &raft->peers[i]);
 }
 
-void raft_replicate_send(struct raft *raft, struct raft_out *out)
+void raft_leader_send_appends(struct raft *raft, struct raft_out *out)
 {
-    if (raft->quiet) return;
-    if (raft_idle_is_due(raft)) {
+    if (raft->is_idle) return;
+    if (raft_should_become_idle(raft)) {
         become_idle(raft);
         return;
     }
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        send_to(raft, peer);
+        replicate_to_peer(raft, peer);
         if (!peer->snapshot_wanted || raft->n_snapshotting == RAFT_SNAPSHOTS_MAX)
             /* Skip a peer that needs no snapshot. If RAFT_SNAPSHOTS_MAX transfers are
              * running, the peer waits until one of them has ended. */
@@ -614,9 +622,9 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
         peer->snapshot_ready = false;
         out->snapshots_wanted[out->n_snapshots_wanted++] = peer->id;
     }
-    if (raft->load_asked) {
-        raft->load_asked = false;
-        raft->load_out = true;
+    if (raft->load_wanted) {
+        raft->load_wanted = false;
+        raft->is_loading = true;
         out->load_wanted = true;
         out->load = raft->load;
     }
@@ -627,75 +635,78 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
 /* Only an entry of the leader's current term is committed by counting replicas; earlier
  * entries are committed indirectly [RAFT 5.4.2]. An entry of an older term can still be
  * overwritten even if stored on a majority, as Figure 8 of the paper shows. */
-void raft_replicate_commit(struct raft *raft)
+void raft_maybe_commit(struct raft *raft)
 {
-    struct log_index upto = {raft_member_quorum(raft, RAFT_COUNT_MATCH)};
+    struct log_index upto = {raft_quorum_value(raft, RAFT_QUORUM_MATCH)};
 
     if (upto.v > raft->log.last.v) upto = raft->log.last;
     if (upto.v <= raft->commit.v) return;
-    if (log_term_at(&raft->log, upto).v != raft->state.term.v &&
+    if (raft_log_term(&raft->log, upto).v != raft->state.term.v &&
         !raft->settings.bug_commit_old_term)
         return;
     raft->commit = upto;
     /* A replica with a corrupt log does not know how far it had applied before its restart
-     * (`once`). It cannot have applied more than a leader has committed in its own term. */
-    if (upto.v < raft->once.v) raft->once = upto;
-    while (raft->counted.v < upto.v) {
-        raft->counted.v++;
-        const struct raft_entry *entry = log_at(&raft->log, raft->counted);
+     * (`applied_before_restart`). It cannot have applied more than a leader has committed in its
+     * own term. */
+    if (upto.v < raft->applied_before_restart.v) raft->applied_before_restart = upto;
+    while (raft->accounted_index.v < upto.v) {
+        raft->accounted_index.v++;
+        const struct raft_entry *entry = raft_log_entry(&raft->log, raft->accounted_index);
         if (entry == NULL) continue;
-        const uint64_t cost = log_cost(entry->payload);
+        const uint64_t cost = raft_log_entry_bytes(entry->payload);
         const uint64_t block = entry->block != NULL ? entry->payload.len : 0;
         raft->uncommitted_bytes -= min_u64(cost, raft->uncommitted_bytes);
-        raft->uncommitted_blocks -= min_u64(block, raft->uncommitted_blocks);
+        raft->uncommitted_block_bytes -= min_u64(block, raft->uncommitted_block_bytes);
     }
 }
 
 /* ---- timers ---- */
 
 /* Returns when the leader must step down unless a quorum replies again (CheckQuorum). */
-static uint64_t contact_until(const struct raft *raft)
+static uint64_t check_quorum_deadline(const struct raft *raft)
 {
-    const uint64_t heard = raft_member_quorum(raft, RAFT_COUNT_HEARD);
+    const uint64_t contact_ns = raft_quorum_value(raft, RAFT_QUORUM_CONTACT);
 
-    return max_u64(heard, raft->led_since.ns) + raft_election_ns(raft);
+    return max_u64(contact_ns, raft->leader_since.ns) + raft_election_timeout_ns(raft);
 }
 
-bool raft_is_answered(const struct raft *raft)
+bool raft_has_quorum_contact(const struct raft *raft)
 {
-    return raft->now.ns < contact_until(raft);
+    return raft->now.ns < check_quorum_deadline(raft);
 }
 
 /* Returns when the leader must step down unless its disk makes progress. A leader with a
  * stuck disk cannot persist entries, but its heartbeats would prevent the election of
  * another leader. A sole voter never steps down, since no other replica could take
  * over. */
-static uint64_t disk_until(const struct raft *raft)
+static uint64_t disk_stall_deadline(const struct raft *raft)
 {
-    if (raft->n_writes == 0 || raft_member_is_alone(raft)) return UINT64_MAX;
-    return raft->writes[raft->writes_head].at.ns + RAFT_STUCK_TIMEOUTS * raft->settings.election_ns;
+    if (raft->n_writes == 0 || raft_is_sole_voter(raft)) return UINT64_MAX;
+    return raft->writes[raft->writes_head].progress_at.ns +
+           RAFT_DISK_STALL_TIMEOUTS * raft->settings.election_ns;
 }
 
-void raft_replicate_on_tick(struct raft *raft)
+void raft_leader_on_tick(struct raft *raft)
 {
-    if (raft->now.ns >= contact_until(raft) || raft->now.ns >= disk_until(raft)) {
-        raft_elect_step_down(raft);
+    if (raft->now.ns >= check_quorum_deadline(raft) || raft->now.ns >= disk_stall_deadline(raft)) {
+        raft_step_down(raft);
         return;
     }
-    if (raft->transfer_to.v != 0 && raft->now.ns >= raft->transfer_until.ns)
-        raft_replicate_transfer_end(raft);
+    if (raft->transfer_to.v != 0 && raft->now.ns >= raft->transfer_deadline.ns)
+        raft_end_leader_transfer(raft);
 }
 
-struct instant raft_replicate_wake(const struct raft *raft)
+struct instant raft_leader_next_timeout(const struct raft *raft)
 {
-    uint64_t at = min_u64(contact_until(raft), disk_until(raft));
+    uint64_t at = min_u64(check_quorum_deadline(raft), disk_stall_deadline(raft));
 
-    if (raft->transfer_to.v != 0) at = min_u64(at, raft->transfer_until.ns);
-    if (raft->go_by.ns > raft->now.ns)
-        at = min_u64(at, raft->answered.v < raft->acked.v ? raft->now.ns : raft->go_by.ns);
+    if (raft->transfer_to.v != 0) at = min_u64(at, raft->transfer_deadline.ns);
+    if (raft->step_down_deadline.ns > raft->now.ns)
+        at = min_u64(at, raft->replied_index.v < raft->acked.v ? raft->now.ns
+                                                               : raft->step_down_deadline.ns);
     for (uint32_t i = 0; i < raft->n_peers; i++) {
-        at = min_u64(at, heartbeat_due(raft, &raft->peers[i]));
-        at = min_u64(at, notify_due(raft, &raft->peers[i]));
+        at = min_u64(at, next_heartbeat_ns(raft, &raft->peers[i]));
+        at = min_u64(at, next_commit_notify_ns(raft, &raft->peers[i]));
     }
     return (struct instant){at};
 }
@@ -705,16 +716,16 @@ struct instant raft_replicate_wake(const struct raft *raft)
 static bool is_better_successor(const struct raft *raft, const struct raft_progress *a,
                                 const struct raft_progress *b)
 {
-    const bool b_is_unfit = raft_elect_is_unfit(raft, b->id);
+    const bool b_is_unfit = raft_is_unfit_leader(raft, b->id);
 
-    return raft_elect_is_unfit(raft, a->id) != b_is_unfit ? b_is_unfit : a->match.v > b->match.v;
+    return raft_is_unfit_leader(raft, a->id) != b_is_unfit ? b_is_unfit : a->match.v > b->match.v;
 }
 
 /* Returns the active, healthy voter with the highest match index, or 0 if none exists. An
  * unfit voter is chosen last. */
 static struct server_id most_up_to_date_voter(const struct raft *raft)
 {
-    const struct raft_members *c = raft_member_config(raft);
+    const struct raft_members *c = raft_current_config(raft);
     const struct raft_progress *best = NULL;
 
     for (uint32_t i = 0; i < raft->n_peers; i++) {
@@ -722,7 +733,8 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
         bool voter = false;
         for (uint16_t v = 0; v < c->n_voters; v++)
             voter = voter || c->voters[v].v == peer->id.v;
-        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !raft_peer_responds(raft, peer)) continue;
+        if (!voter || peer->repair != RAFT_REPAIR_NONE || !raft_peer_recently_active(raft, peer))
+            continue;
         if (best == NULL || is_better_successor(raft, peer, best)) best = peer;
     }
     return best != NULL ? best->id : (struct server_id){0};
@@ -731,9 +743,9 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
 /* Starts a leadership transfer to server `id`, which must be a voter in the new
  * configuration. A repeated request for the same target has no effect, and a request for
  * another target replaces the current transfer. */
-void raft_replicate_transfer(struct raft *raft, struct server_id id)
+void raft_start_leader_transfer(struct raft *raft, struct server_id id)
 {
-    const struct raft_members *c = raft_member_config(raft);
+    const struct raft_members *c = raft_current_config(raft);
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
@@ -745,10 +757,10 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
         voter = voter || c->voters[i].v == id.v;
     if (!voter || id.v == raft->settings.self.v || id.v == raft->transfer_to.v) return;
 
-    raft_idle_busy(raft);
-    raft_replicate_transfer_end(raft);
+    raft_idle_record_activity(raft);
+    raft_end_leader_transfer(raft);
     raft->transfer_to = id;
-    raft->transfer_until.ns = raft->now.ns + raft_election_ns(raft);
+    raft->transfer_deadline.ns = raft->now.ns + raft_election_timeout_ns(raft);
 }
 
 /* Ends or abandons the leadership transfer. If TimeoutNow was already sent, the target
@@ -757,30 +769,30 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
  * heartbeat round. After that reply the TimeoutNow is harmless, because a follower
  * ignores a TimeoutNow older than the latest round received. If the target has left the
  * group, no reply will come, so leases are disabled for the rest of the term. */
-void raft_replicate_transfer_end(struct raft *raft)
+void raft_end_leader_transfer(struct raft *raft)
 {
-    struct raft_progress *peer = raft_member_find(raft, raft->transfer_to);
+    struct raft_progress *peer = raft_find_progress(raft, raft->transfer_to);
 
     if (raft->transfer_to.v != 0 && raft->transfer_sent) {
         if (peer != NULL)
-            peer->lease_barrier = raft->round + 1;
+            peer->lease_barrier_round = raft->round + 1;
         else
-            raft->lease_void = true;
+            raft->lease_disabled = true;
         raft->round_wanted = true;
     }
     raft->transfer_to.v = 0;
-    raft->transfer_ready = raft->transfer_sent = raft->is_out = false;
-    raft->go_by.ns = 0;
+    raft->transfer_ready = raft->transfer_sent = raft->must_step_down = false;
+    raft->step_down_deadline.ns = 0;
 }
 
 static void send_timeout_now(struct raft *raft, struct server_id id)
 {
-    raft_enqueue(raft, &(struct raft_msg){
-                           .kind = RAFT_TIMEOUT_NOW,
-                           .to = id,
-                           .term = raft->state.term,
-                           .round = raft->round,
-                       });
+    raft_enqueue_message(raft, &(struct raft_msg){
+                                   .kind = RAFT_TIMEOUT_NOW,
+                                   .to = id,
+                                   .term = raft->state.term,
+                                   .round = raft->round,
+                               });
 }
 
 /* Returns true if a leader that is transferring leadership, or is being removed from the
@@ -793,30 +805,31 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
  * follower that writes must wait for (the keyspace's ACK option) is stuck. */
 static bool may_step_down(struct raft *raft)
 {
-    if (raft->go_by.ns == 0) raft->go_by.ns = raft->now.ns + raft_election_ns(raft) / 2;
-    return raft->now.ns >= raft->go_by.ns ||
-           (raft->applied.v == raft->log.last.v && raft->answered.v == raft->log.last.v &&
-            raft->confirmed >= raft->read_round);
+    if (raft->step_down_deadline.ns == 0)
+        raft->step_down_deadline.ns = raft->now.ns + raft_election_timeout_ns(raft) / 2;
+    return raft->now.ns >= raft->step_down_deadline.ns ||
+           (raft->applied.v == raft->log.last.v && raft->replied_index.v == raft->log.last.v &&
+            raft->confirmed_round >= raft->read_round);
 }
 
-void raft_replicate_hand_over(struct raft *raft)
+void raft_advance_leader_transfer(struct raft *raft)
 {
-    if (raft_member_is_leaving(raft) && raft->commit.v == raft->log.last.v) {
-        raft->is_out = may_step_down(raft);
+    if (raft_is_removed_voter(raft) && raft->commit.v == raft->log.last.v) {
+        raft->must_step_down = may_step_down(raft);
         const struct server_id best = most_up_to_date_voter(raft);
         /* Let the best remaining voter campaign without waiting for its election
          * timeout. */
-        if (raft->is_out && best.v != 0) send_timeout_now(raft, best);
+        if (raft->must_step_down && best.v != 0) send_timeout_now(raft, best);
         return;
     }
     if (raft->transfer_to.v == 0 || raft->transfer_sent) return;
 
-    const struct raft_progress *peer = raft_member_find(raft, raft->transfer_to);
-    if (peer == NULL || !raft_members_has_voter(raft_member_config(raft), peer->id)) {
-        raft_replicate_transfer_end(raft);
+    const struct raft_progress *peer = raft_find_progress(raft, raft->transfer_to);
+    if (peer == NULL || !raft_members_has_voter(raft_current_config(raft), peer->id)) {
+        raft_end_leader_transfer(raft);
         return;
     }
-    raft->transfer_ready = peer->match.v == raft->log.last.v && peer->doubt == RAFT_REPAIR_NONE &&
+    raft->transfer_ready = peer->match.v == raft->log.last.v && peer->repair == RAFT_REPAIR_NONE &&
                            raft->commit.v == raft->log.last.v;
     if (!raft->transfer_ready || !may_step_down(raft)) return;
     send_timeout_now(raft, peer->id);

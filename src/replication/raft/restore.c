@@ -6,144 +6,145 @@
 
 /* A restarted replica does not remember whether it promised a leader not to vote during
  * that leader's lease. The replica therefore assumes the longest possible promise. */
-void raft_keep_still(struct raft *raft)
+void raft_wait_out_old_lease(struct raft *raft)
 {
     /* In term 0 there has been no leader, so this replica cannot have granted a read
      * lease and may vote immediately. */
     if (raft->state.term.v == 0) return;
-    raft->promised_until = raft->now.ns + raft->settings.election_ns;
-    /* Campaign soon after `promised_until`, when any lease from before the restart has
+    raft->no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
+    /* Campaign soon after `no_vote_until_ns`, when any lease from before the restart has
      * expired, instead of waiting for a full election timeout. The group may have had no
      * quorum, and so no leader, without this replica. */
-    raft_elect_on_leader_lost(raft);
+    raft_election_on_leader_lost(raft);
 }
 
 /* Raises the current term to `term`, which was found in the log. If the log has a higher
  * term than the persisted state, the record with that term's vote may have been lost.
  * Recording a vote for this replica itself rules out a second vote in that term. */
-void raft_own_up_to_term(struct raft *raft, struct term term)
+void raft_restore_term(struct raft *raft, struct term term)
 {
     if (term.v <= raft->state.term.v) return;
     raft->state.term = term;
     raft->state.vote = raft->settings.self;
     raft->state_dirty = true;
-    raft_keep_still(raft);
+    raft_wait_out_old_lease(raft);
 }
 
 /* Marks this replica as having lost log entries. The loss is also remembered in
- * raft->found, because recovery may afterwards replay a record of the persistent state
- * (struct raft_state). That record was written before the loss and must not mark the
+ * raft->detected_loss, because recovery may afterwards replay a record of the persistent state
+ * (struct raft_hard_state). That record was written before the loss and must not mark the
  * replica as healthy again. */
-void raft_doubt(struct raft *raft)
+void raft_mark_needs_repair(struct raft *raft)
 {
-    raft->found = RAFT_TRUST_ON_DAMAGE;
-    raft_trust_move(raft, raft->found);
+    raft->detected_loss = RAFT_TRUST_ON_CORRUPTION;
+    raft_trust_apply_event(raft, raft->detected_loss);
 }
 
-bool raft_is_damaged(const struct raft *raft)
+bool raft_is_corrupt(const struct raft *raft)
 {
-    return raft->state.trust == RAFT_TRUST_DAMAGED;
+    return raft->state.trust == RAFT_TRUST_CORRUPT;
 }
 
-void raft_accept_loss(struct raft *raft)
+void raft_accept_data_loss(struct raft *raft)
 {
-    raft->found = 0;
-    raft->once = raft->commit;
-    raft_trust_move(raft, RAFT_TRUST_ON_CLEARED);
+    raft->detected_loss = 0;
+    raft->applied_before_restart = raft->commit;
+    raft_trust_apply_event(raft, RAFT_TRUST_ON_REPAIRED);
 }
 
 /* A replica that rejoins the group starts with an empty log, and may not vote or campaign
  * until a leader has refilled that log. Otherwise the replica could install an old
  * snapshot that lists this replica as the only voter, and elect itself. */
-void raft_return(struct raft *raft, const struct raft_state *state)
+void raft_restore_for_rejoin(struct raft *raft, const struct raft_hard_state *state)
 {
-    raft->found = RAFT_TRUST_ON_RETURN;
+    raft->detected_loss = RAFT_TRUST_ON_REJOIN;
     raft->state.term = state->term;
     raft->state.vote = state->vote;
-    raft_trust_move(raft, raft->found);
-    raft_keep_still(raft);
+    raft_trust_apply_event(raft, raft->detected_loss);
+    raft_wait_out_old_lease(raft);
 }
 
-bool raft_promises(const struct raft *raft, struct raft_state *out)
+bool raft_get_hard_state(const struct raft *raft, struct raft_hard_state *out)
 {
-    *out = (struct raft_state){.term = raft->state.term, .vote = raft->state.vote};
-    return !raft->apart && raft_trust_recalls(raft->state.trust);
+    *out = (struct raft_hard_state){.term = raft->state.term, .vote = raft->state.vote};
+    return !raft->is_diverged && raft_trust_has_hard_state(raft->state.trust);
 }
 
-void raft_set_verdict(struct raft *raft, enum raft_verdict verdict)
+void raft_set_digest_result(struct raft *raft, enum raft_digest_result result)
 {
-    if (raft->state.verdict == verdict) return;
+    if (raft->state.digest_result == result) return;
     raft_idle_wake(raft);
-    raft->state.verdict = verdict;
+    raft->state.digest_result = result;
     raft->state_dirty = true;
 }
 
-enum raft_verdict raft_verdict(const struct raft *raft)
+enum raft_digest_result raft_digest_result(const struct raft *raft)
 {
-    return raft->state.verdict;
+    return raft->state.digest_result;
 }
 
-void raft_restore_state(struct raft *raft, const struct raft_state *state)
+void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *state)
 {
     if (state->term.v < raft->state.term.v) return;
     raft->state = *state;
-    raft_keep_still(raft);
-    if (raft->found != 0) raft_trust_move(raft, raft->found);
+    raft_wait_out_old_lease(raft);
+    if (raft->detected_loss != 0) raft_trust_apply_event(raft, raft->detected_loss);
 }
 
 /* Records the term of a replayed entry that the state machine's checkpoint already
  * includes (index at most log.base). With these terms, a leader can serve a lagging
  * follower from the log on disk, and a follower can find where its log diverges after a
  * forced failover. */
-static void restore_below(struct raft *raft, struct log_index index, struct term term)
+static void restore_compacted_term(struct raft *raft, struct log_index index, struct term term)
 {
-    struct log *before = raft->before;
+    struct raft_log *older = raft->older_terms;
 
-    if (before == NULL) {
-        raft->before = before = mem_alloc(raft->mem, sizeof *before);
-        log_init(before, raft->mem, index, term);
-    } else if (index.v <= before->base.v || index.v > before->last.v + 1) {
-        log_reset(before, index, term);
+    if (older == NULL) {
+        raft->older_terms = older = mem_alloc(raft->mem, sizeof *older);
+        raft_log_init(older, raft->mem, index, term);
+    } else if (index.v <= older->base.v || index.v > older->last.v + 1) {
+        raft_log_reset(older, index, term);
     } else {
-        log_truncate(before, (struct log_index){index.v - 1});
-        log_pass(before, term);
+        raft_log_truncate(older, (struct log_index){index.v - 1});
+        raft_log_append_term_only(older, term);
     }
 }
 
 void raft_restore_free(struct raft *raft)
 {
-    if (raft->before == NULL) return;
-    log_free(raft->before);
-    mem_free(raft->mem, raft->before, sizeof *raft->before);
-    raft->before = NULL;
+    if (raft->older_terms == NULL) return;
+    raft_log_free(raft->older_terms);
+    mem_free(raft->mem, raft->older_terms, sizeof *raft->older_terms);
+    raft->older_terms = NULL;
 }
 
 /* Extends the log backward with the terms of the entries that the state machine's
- * checkpoint already includes, which restore_below() collected during replay. The terms
+ * checkpoint already includes, which restore_compacted_term() collected during replay. The terms
  * are used only if they end exactly at the checkpoint's index (log.base) and term. */
-static void reach_back(struct raft *raft)
+static void prepend_compacted_terms(struct raft *raft)
 {
-    struct log *before = raft->before, *log = &raft->log;
+    struct raft_log *older = raft->older_terms, *log = &raft->log;
 
-    if (before != NULL && before->last.v == log->base.v &&
-        log_term_at(before, log->base).v == log->base_term.v)
-        log_reach_back(log, before);
+    if (older != NULL && older->last.v == log->base.v &&
+        raft_log_term(older, log->base).v == log->base_term.v)
+        raft_log_prepend_terms(log, older);
     raft_restore_free(raft);
 }
 
-void raft_restore_base(struct raft *raft, struct log_index index, struct term term, bool clears)
+void raft_restore_snapshot_record(struct raft *raft, struct log_index index, struct term term,
+                                  bool clears_log)
 {
-    raft_own_up_to_term(raft, term);
+    raft_restore_term(raft, term);
     /* The log records a snapshot that is newer than the state machine's checkpoint on
      * disk (log.base), so the snapshot's data was lost. */
     if (index.v > raft->log.base.v) {
-        raft_doubt(raft);
+        raft_mark_needs_repair(raft);
         return;
     }
-    if (!clears) return;
-    raft->other_history = false;
-    if (raft->before != NULL) log_reset(raft->before, index, term);
-    raft_truncate(raft, raft->log.base);
+    if (!clears_log) return;
+    raft->is_replay_conflicting = false;
+    if (raft->older_terms != NULL) raft_log_reset(raft->older_terms, index, term);
+    raft_truncate_log(raft, raft->log.base);
 }
 
 /* Restores one log entry at startup. log.base is the last index that the store's
@@ -157,36 +158,36 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
  *     different term at the base or by terms older than the base's. Such entries are
  *     skipped.
  *   - A gap in the indexes or an invalid configuration means that data was lost. */
-void raft_restore(struct raft *raft, const struct raft_entry *entry)
+void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
 {
     struct raft_config config;
-    const bool sound = entry->kind != RAFT_CONFIG || raft_config_decode(entry->payload, &config);
+    const bool is_valid = entry->kind != RAFT_CONFIG || raft_config_decode(entry->payload, &config);
 
     if (entry->index.v <= raft->log.base.v) {
-        restore_below(raft, entry->index, entry->term);
-        raft_truncate(raft, raft->log.base);
-        raft->other_history = entry->index.v == raft->log.base.v &&
-                              entry->term.v != raft->log.base_term.v;
+        restore_compacted_term(raft, entry->index, entry->term);
+        raft_truncate_log(raft, raft->log.base);
+        raft->is_replay_conflicting = entry->index.v == raft->log.base.v &&
+                                      entry->term.v != raft->log.base_term.v;
         return;
     }
-    if (raft->other_history || entry->term.v < raft->log.base_term.v) return;
+    if (raft->is_replay_conflicting || entry->term.v < raft->log.base_term.v) return;
     /* Entries that replace those after a gap must get a higher term. */
-    raft_own_up_to_term(raft, entry->term);
-    if (entry->index.v > raft->log.last.v + 1 || !sound) {
-        raft_doubt(raft);
+    raft_restore_term(raft, entry->term);
+    if (entry->index.v > raft->log.last.v + 1 || !is_valid) {
+        raft_mark_needs_repair(raft);
         return;
     }
-    raft_truncate(raft, (struct log_index){entry->index.v - 1});
-    raft_append(raft, entry->kind, entry->term, entry->payload, entry->block);
+    raft_truncate_log(raft, (struct log_index){entry->index.v - 1});
+    raft_append_entry(raft, entry->kind, entry->term, entry->payload, entry->block);
     raft->durable = raft->log.last;
-    raft->unwritten.v = 0;
+    raft->first_unwritten.v = 0;
 }
 
-static bool was_held_in_memory(const struct raft *raft)
+static bool uses_memory_durability(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_configs; i++) {
         const struct raft_members *c = &raft->configs[i].config;
-        if (c->rules.memory || (c->n_old > 0 && c->old_rules.memory)) return true;
+        if (c->rules.skips_fsync || (c->n_old > 0 && c->old_rules.skips_fsync)) return true;
     }
     return false;
 }
@@ -195,59 +196,59 @@ static bool was_held_in_memory(const struct raft *raft)
  * reboot. If the group uses DURABILITY memory, the reboot may have lost unsynced entries,
  * so the replica is marked RAFT_TRUST_REBOOTED. The DURABILITY setting is read from the
  * configuration entries in the log, which are always synced. */
-static void note_boot(struct raft *raft)
+static void detect_reboot(struct raft *raft)
 {
-    struct raft_state *state = &raft->state;
+    struct raft_hard_state *state = &raft->state;
 
-    if (state->boot != 0 && state->boot == raft->settings.boot) return;
+    if (state->boot_id != 0 && state->boot_id == raft->settings.boot_id) return;
     if (state->term.v != 0) {
-        if (was_held_in_memory(raft) && !raft->settings.bug_reboot_ignored)
-            raft_trust_move(raft, RAFT_TRUST_ON_POWER_CUT);
+        if (uses_memory_durability(raft) && !raft->settings.bug_reboot_ignored)
+            raft_trust_apply_event(raft, RAFT_TRUST_ON_REBOOT);
         raft->state_dirty = true;
     }
-    state->boot = raft->settings.boot;
+    state->boot_id = raft->settings.boot_id;
 }
 
 bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term)
 {
     if (index.v <= raft->commit.v) return true;
-    if (index.v <= raft->log.last.v && log_term_at(&raft->log, index).v == term.v) {
+    if (index.v <= raft->log.last.v && raft_log_term(&raft->log, index).v == term.v) {
         raft->commit = index;
         return true;
     }
-    raft->apart = !raft_member_is_alone(raft);
+    raft->is_diverged = !raft_is_sole_voter(raft);
     return false;
 }
 
 /* Restores the persisted commit index, so that the entries up to that index can be
- * applied and read without contacting a leader. Also sets `once`, an upper bound on the
- * index that was applied before the restart. Any command after the persisted commit index
- * may have been committed and applied too, so the bound is the last command in the log.
- * If the log has lost entries, the bound is unknown. */
-static void restore_noted(struct raft *raft)
+ * applied and read without contacting a leader. Also sets `applied_before_restart`, an upper bound
+ * on the index that was applied before the restart. Any command after the persisted commit index
+ * may have been committed and applied too, so the bound is the last command in the log. If the log
+ * has lost entries, the bound is unknown. */
+static void restore_commit_index(struct raft *raft)
 {
     struct log_index at = raft->log.last;
 
-    if (!raft_trust_elects(raft->state.trust)) {
-        raft->once.v = UINT64_MAX;
+    if (!raft_trust_may_vote(raft->state.trust)) {
+        raft->applied_before_restart.v = UINT64_MAX;
         return;
     }
     if (raft->state.commit.v > at.v) raft->state.commit = at;
     if (raft->state.commit.v > raft->commit.v) raft->commit = raft->state.commit;
-    while (at.v > raft->commit.v && log_at(&raft->log, at)->kind != RAFT_COMMAND)
+    while (at.v > raft->commit.v && raft_log_entry(&raft->log, at)->kind != RAFT_COMMAND)
         at.v--;
-    raft->once = raft->settings.bug_shown_forgotten ? raft->applied : at;
+    raft->applied_before_restart = raft->settings.bug_restart_serves_stale ? raft->applied : at;
 }
 
 /* Finishes recovery. If this replica is the only voter, every durable entry is committed.
  * This holds only once the configuration that made this replica the only voter is itself
  * committed. Until then another leader may still be executing that membership change; see
- * raft_elect_leads_at_once(). */
-void raft_restored(struct raft *raft)
+ * raft_may_lead_immediately(). */
+void raft_finish_restore(struct raft *raft)
 {
-    note_boot(raft);
-    reach_back(raft);
-    restore_noted(raft);
-    if (!raft_member_is_alone(raft) || raft_member_config_index(raft).v > raft->commit.v) return;
+    detect_reboot(raft);
+    prepend_compacted_terms(raft);
+    restore_commit_index(raft);
+    if (!raft_is_sole_voter(raft) || raft_current_config_index(raft).v > raft->commit.v) return;
     if (raft->commit.v < raft->log.last.v) raft->commit = raft->log.last;
 }

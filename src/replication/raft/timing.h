@@ -26,7 +26,7 @@ static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t 
 }
 
 /* Returns the election timeout, without its random part. */
-static inline uint64_t raft_election_ns(const struct raft *raft)
+static inline uint64_t raft_election_timeout_ns(const struct raft *raft)
 {
     return raft_voters_timeout_ns(raft, raft->settings.election_ns, RAFT_ELECTION_ROUND_TRIPS);
 }
@@ -40,10 +40,11 @@ static inline uint64_t raft_peer_timeout_ns(const struct raft *raft,
 }
 
 /* Returns whether `peer` has replied to the leader within its timeout. */
-static inline bool raft_peer_responds(const struct raft *raft, const struct raft_progress *peer)
+static inline bool raft_peer_recently_active(const struct raft *raft,
+                                             const struct raft_progress *peer)
 {
-    return raft->now.ns < peer->heard.ns + raft->settings.election_ns ||
-           raft->now.ns < peer->heard.ns + raft_peer_timeout_ns(raft, peer);
+    return raft->now.ns < peer->last_contact.ns + raft->settings.election_ns ||
+           raft->now.ns < peer->last_contact.ns + raft_peer_timeout_ns(raft, peer);
 }
 
 /* Returns the maximum number of unacknowledged appends to a follower at distance

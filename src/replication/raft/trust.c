@@ -1,63 +1,63 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the detection and repair of Raft replicas that have lost data; see trust.h.
  * This file has all transitions of a replica's own record of data loss (enum raft_trust),
- * and of the leader's record for each peer (enum raft_doubt). */
+ * and of the leader's record for each peer (enum raft_repair_state). */
 #include "replication/raft/trust.h"
 
 #include "replication/raft/raft_state.h"
 
 enum {
-    WHOLE = RAFT_TRUST_WHOLE,
+    INTACT = RAFT_TRUST_INTACT,
     REBOOTED = RAFT_TRUST_REBOOTED,
-    RETURNED = RAFT_TRUST_RETURNED,
-    DAMAGED = RAFT_TRUST_DAMAGED,
+    REJOINED = RAFT_TRUST_REJOINED,
+    CORRUPT = RAFT_TRUST_CORRUPT,
     NEVER = RAFT_TRUST_END,
 };
 
 /* The transition table of enum raft_trust, indexed by event and current state.
- * RAFT_TRUST_ON_ACCUSED (the leader reports a data loss) does not change a replica that
+ * RAFT_TRUST_ON_LOSS_DETECTED (the leader reports a data loss) does not change a replica that
  * already reports that it needs repair. NEVER marks impossible transitions: a replica
  * that may not become a candidate cannot be elected. */
 /* clang-format off */
-static const uint8_t next[RAFT_TRUST_EVENT_END][RAFT_TRUST_END] = {
+static const uint8_t transitions[RAFT_TRUST_EVENT_END][RAFT_TRUST_END] = {
     /* current state:            WHOLE     REBOOTED  RETURNED  DAMAGED */
-    [RAFT_TRUST_ON_DAMAGE]    = {DAMAGED,  DAMAGED,  DAMAGED,  DAMAGED},
-    [RAFT_TRUST_ON_POWER_CUT] = {REBOOTED, REBOOTED, RETURNED, DAMAGED},
-    [RAFT_TRUST_ON_RETURN]    = {RETURNED, RETURNED, RETURNED, DAMAGED},
-    [RAFT_TRUST_ON_ACCUSED]   = {DAMAGED,  REBOOTED, RETURNED, DAMAGED},
-    [RAFT_TRUST_ON_CLEARED]   = {WHOLE,    WHOLE,    WHOLE,    WHOLE},
-    [RAFT_TRUST_ON_ELECTED]   = {WHOLE,    WHOLE,    NEVER,    NEVER},
-    [RAFT_TRUST_ON_DECREED]   = {WHOLE,    WHOLE,    WHOLE,    WHOLE},
+    [RAFT_TRUST_ON_CORRUPTION]    = {CORRUPT,  CORRUPT,  CORRUPT,  CORRUPT},
+    [RAFT_TRUST_ON_REBOOT] = {REBOOTED, REBOOTED, REJOINED, CORRUPT},
+    [RAFT_TRUST_ON_REJOIN]    = {REJOINED, REJOINED, REJOINED, CORRUPT},
+    [RAFT_TRUST_ON_LOSS_DETECTED]   = {CORRUPT,  REBOOTED, REJOINED, CORRUPT},
+    [RAFT_TRUST_ON_REPAIRED]   = {INTACT,    INTACT,    INTACT,    INTACT},
+    [RAFT_TRUST_ON_ELECTED]   = {INTACT,    INTACT,    NEVER,    NEVER},
+    [RAFT_TRUST_ON_FORCED_FAILOVER]   = {INTACT,    INTACT,    INTACT,    INTACT},
 };
 /* clang-format on */
 
-enum raft_trust raft_trust_after(enum raft_trust trust, enum raft_trust_event event)
+enum raft_trust raft_trust_next_state(enum raft_trust trust, enum raft_trust_event event)
 {
     check(trust < RAFT_TRUST_END);
     check(event > 0);
     check(event < RAFT_TRUST_EVENT_END);
-    check(next[event][trust] != NEVER);
-    return (enum raft_trust)next[event][trust];
+    check(transitions[event][trust] != NEVER);
+    return (enum raft_trust)transitions[event][trust];
 }
 
-bool raft_trust_elects(enum raft_trust trust)
+bool raft_trust_may_vote(enum raft_trust trust)
 {
-    return trust == RAFT_TRUST_WHOLE || trust == RAFT_TRUST_REBOOTED;
+    return trust == RAFT_TRUST_INTACT || trust == RAFT_TRUST_REBOOTED;
 }
 
-bool raft_trust_counts(enum raft_trust trust)
+bool raft_trust_counts_in_quorum(enum raft_trust trust)
 {
-    return trust == RAFT_TRUST_WHOLE;
+    return trust == RAFT_TRUST_INTACT;
 }
 
-bool raft_trust_recalls(enum raft_trust trust)
+bool raft_trust_has_hard_state(enum raft_trust trust)
 {
-    return trust == RAFT_TRUST_WHOLE || trust == RAFT_TRUST_RETURNED;
+    return trust == RAFT_TRUST_INTACT || trust == RAFT_TRUST_REJOINED;
 }
 
-void raft_trust_move(struct raft *raft, enum raft_trust_event event)
+void raft_trust_apply_event(struct raft *raft, enum raft_trust_event event)
 {
-    const enum raft_trust trust = raft_trust_after(raft->state.trust, event);
+    const enum raft_trust trust = raft_trust_next_state(raft->state.trust, event);
 
     if (trust == raft->state.trust) return;
     raft->state.trust = trust;
@@ -72,14 +72,16 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
  * because the peer's earlier acknowledgements are no longer reliable. Also records the
  * two goals of the repair: the log index that the peer must reach, and the heartbeat
  * round that the other voters must reply to. */
-static void begin_repair(struct raft *raft, struct raft_progress *peer, enum raft_doubt doubt)
+static void begin_repair(struct raft *raft, struct raft_progress *peer,
+                         enum raft_repair_state state)
 {
-    peer->doubt = doubt;
-    if (!raft->settings.bug_doubtful_counts) peer->match.v = 0;
-    peer->doubt_last = raft->log.last;
-    peer->doubt_round = raft->round + 1;
+    peer->repair = state;
+    if (!raft->settings.bug_unrepaired_counts) peer->match.v = 0;
+    peer->repair_target_index = raft->log.last;
+    peer->repair_round = raft->round + 1;
     raft->round_wanted = true;
-    if (peer->flow != RAFT_FLOW_SNAPSHOT) raft_replicate_probe(peer, raft->log.last.v + 1);
+    if (peer->state != RAFT_PROGRESS_SNAPSHOT)
+        raft_progress_become_probe(peer, raft->log.last.v + 1);
 }
 
 /* Returns true if `msg` proves that the peer has lost acknowledged entries.
@@ -89,55 +91,55 @@ static void begin_repair(struct raft *raft, struct raft_progress *peer, enum raf
  * send a hint below `match`. Such a rejection is proof only if the append was sent after
  * the acknowledgement arrived. The rejection of an earlier append may simply have been
  * delayed. */
-static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *msg)
+static bool reply_proves_data_loss(const struct raft_progress *peer, const struct raft_msg *msg)
 {
     if (msg->kind != RAFT_APPEND_REPLY || !(msg->flags & RAFT_REJECT)) return false;
-    if (peer->match.v == 0 || msg->sent_ns <= peer->matched.ns) return false;
+    if (peer->match.v == 0 || msg->sent_ns <= peer->match_advanced_at.ns) return false;
     return msg->index.v <= peer->match.v || msg->commit.v < peer->match.v;
 }
 
 /* Starts the repair of a peer that has not noticed its own data loss, and informs the
  * peer immediately. The peer must persist the fact, so that the peer stops voting and
  * reports its state to later leaders. */
-static void accuse(struct raft *raft, struct raft_progress *peer)
+static void on_data_loss_detected(struct raft *raft, struct raft_progress *peer)
 {
-    begin_repair(raft, peer, RAFT_REPAIR_ACCUSED);
+    begin_repair(raft, peer, RAFT_REPAIR_DETECTED);
     peer->send_now = true;
-    raft->accused = peer->id;
-    raft->accusations++;
+    raft->peer_with_data_loss = peer->id;
+    raft->n_data_losses_detected++;
 }
 
 /* Updates the repair state of `peer` from its reply `msg`. A reply without
  * RAFT_NEEDS_REPAIR ends the repair only if the reply accepts a request that carried
- * RAFT_CLEARED (repair complete). Any other reply without the flag may predate the data
+ * RAFT_REPAIRED (repair complete). Any other reply without the flag may predate the data
  * loss, or come from a peer that has not yet learned of the loss. */
-void raft_trust_judge(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
+void raft_repair_on_reply(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
 {
-    const bool loss = shows_loss(peer, msg);
+    const bool loss = reply_proves_data_loss(peer, msg);
 
     if (msg->flags & RAFT_NEEDS_REPAIR) {
         /* If the peer has lost entries again during its repair, the repair starts
          * over. */
-        if (peer->doubt == RAFT_REPAIR_NONE || loss) begin_repair(raft, peer, RAFT_REPAIR_TOLD);
-        if (peer->doubt == RAFT_REPAIR_ACCUSED) peer->doubt = RAFT_REPAIR_TOLD;
-        peer->remembers = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_REMEMBERS);
-    } else if (loss && peer->doubt == RAFT_REPAIR_NONE) {
-        accuse(raft, peer);
-    } else if (peer->doubt == RAFT_REPAIR_CLEARING && msg->kind == RAFT_APPEND_REPLY &&
-               !(msg->flags & RAFT_REJECT) && msg->sent_ns >= peer->cleared.ns) {
-        peer->doubt = RAFT_REPAIR_NONE;
+        if (peer->repair == RAFT_REPAIR_NONE || loss) begin_repair(raft, peer, RAFT_REPAIR_RUNNING);
+        if (peer->repair == RAFT_REPAIR_DETECTED) peer->repair = RAFT_REPAIR_RUNNING;
+        peer->has_hard_state = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_HAS_HARD_STATE);
+    } else if (loss && peer->repair == RAFT_REPAIR_NONE) {
+        on_data_loss_detected(raft, peer);
+    } else if (peer->repair == RAFT_REPAIR_FINISHING && msg->kind == RAFT_APPEND_REPLY &&
+               !(msg->flags & RAFT_REJECT) && msg->sent_ns >= peer->repaired_at.ns) {
+        peer->repair = RAFT_REPAIR_NONE;
     }
 }
 
 /* Messages to `peer` were lost, so the peer may have restarted and lost more data. An
  * unfinished repair therefore starts over. Otherwise replies from before the restart
  * could make the leader consider the restarted peer repaired. */
-void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
+void raft_repair_on_peer_lost(struct raft *raft, struct raft_progress *peer)
 {
-    const enum raft_doubt again = peer->doubt == RAFT_REPAIR_CLEARING ? RAFT_REPAIR_TOLD
-                                                                      : peer->doubt;
+    const enum raft_repair_state state = peer->repair == RAFT_REPAIR_FINISHING ? RAFT_REPAIR_RUNNING
+                                                                               : peer->repair;
 
-    if (again != RAFT_REPAIR_NONE) begin_repair(raft, peer, again);
+    if (state != RAFT_REPAIR_NONE) begin_repair(raft, peer, state);
 }
 
 /* Returns true if `peer` may vote and count for commits again. The peer may have lost
@@ -152,19 +154,19 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
  * does. The round is unnecessary if the peer still has its term and vote. */
 static bool repair_is_complete(const struct raft *raft, const struct raft_progress *peer)
 {
-    if (peer->match.v < peer->doubt_last.v) return false;
-    if (peer->remembers) return true;
+    if (peer->match.v < peer->repair_target_index.v) return false;
+    if (peer->has_hard_state) return true;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *other = &raft->peers[i];
-        if (other != peer && other->voter && other->round_heard < peer->doubt_round) return false;
+        if (other != peer && other->voter && other->round_acked < peer->repair_round) return false;
     }
     return true;
 }
 
-void raft_trust_clear(struct raft *raft, struct raft_progress *peer)
+void raft_repair_try_finish(struct raft *raft, struct raft_progress *peer)
 {
-    if (peer->doubt != RAFT_REPAIR_TOLD || !repair_is_complete(raft, peer)) return;
-    peer->doubt = RAFT_REPAIR_CLEARING;
+    if (peer->repair != RAFT_REPAIR_RUNNING || !repair_is_complete(raft, peer)) return;
+    peer->repair = RAFT_REPAIR_FINISHING;
     peer->send_now = true;
-    peer->cleared = raft->now;
+    peer->repaired_at = raft->now;
 }

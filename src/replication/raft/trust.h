@@ -22,7 +22,7 @@
  * The replica becomes WHOLE again when cleared by the leader, or when the replica itself
  * becomes leader. trust.c has the transition table.
  *
- * Repair. The leader clears a replica, with RAFT_CLEARED in an append, when two
+ * Repair. The leader clears a replica, with RAFT_REPAIRED in an append, when two
  * conditions hold. First, the replica has the leader's log up to the index that was last
  * when the leader learned of the loss. Second, every other voter has replied in the
  * leader's term since then. After that, no forgotten acknowledgement or vote can affect
@@ -50,39 +50,39 @@
 #include <stdbool.h>
 
 enum raft_trust {
-    RAFT_TRUST_WHOLE = 0,
+    RAFT_TRUST_INTACT = 0,
     RAFT_TRUST_REBOOTED,
-    RAFT_TRUST_RETURNED,
-    RAFT_TRUST_DAMAGED,
+    RAFT_TRUST_REJOINED,
+    RAFT_TRUST_CORRUPT,
     RAFT_TRUST_END,
 };
 
 enum raft_trust_event {
     /* The next three events are detected during recovery at startup. */
     /* Log entries, or the record with the term and vote, are missing from disk. */
-    RAFT_TRUST_ON_DAMAGE = 1,
+    RAFT_TRUST_ON_CORRUPTION = 1,
     /* The machine has rebooted, so log entries that were not synced may be lost. */
-    RAFT_TRUST_ON_POWER_CUT,
-    RAFT_TRUST_ON_RETURN, /* The server rejoins a group after having left. */
+    RAFT_TRUST_ON_REBOOT,
+    RAFT_TRUST_ON_REJOIN, /* The server rejoins a group after having left. */
     /* The leader reports the next two events with flags in an AppendEntries request. */
     /* The leader found that this replica has lost acknowledged entries. */
-    RAFT_TRUST_ON_ACCUSED,
-    RAFT_TRUST_ON_CLEARED,
+    RAFT_TRUST_ON_LOSS_DETECTED,
+    RAFT_TRUST_ON_REPAIRED,
     /* With the next two events the replica becomes leader: by election, or by a forced
      * failover. */
     RAFT_TRUST_ON_ELECTED,
     /* A forced failover appointed the replica, regardless of any lost data. */
-    RAFT_TRUST_ON_DECREED,
+    RAFT_TRUST_ON_FORCED_FAILOVER,
     RAFT_TRUST_EVENT_END,
 };
 
 /* Returns the state that a replica in state `trust` enters after `event`. */
-enum raft_trust raft_trust_after(enum raft_trust trust, enum raft_trust_event event);
+enum raft_trust raft_trust_next_state(enum raft_trust trust, enum raft_trust_event event);
 /* Returns true if a replica whose record of data loss is `trust` may vote and become a
  * candidate. */
-bool raft_trust_elects(enum raft_trust trust);
+bool raft_trust_may_vote(enum raft_trust trust);
 /* Returns true if a replica whose record of data loss is `trust` counts in quorums. */
-bool raft_trust_counts(enum raft_trust trust);
+bool raft_trust_counts_in_quorum(enum raft_trust trust);
 /* Returns true if a replica whose record of data loss is `trust` saves its term and vote
  * on leaving the group, for use in case it rejoins. */
-bool raft_trust_recalls(enum raft_trust trust);
+bool raft_trust_has_hard_state(enum raft_trust trust);

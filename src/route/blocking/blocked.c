@@ -470,7 +470,8 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
         s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first_key; i < call->first_key + call->n_keys; i++)
-        if (call->args[i].len > KEY_MAX || meta_route(&s->meta, c->database, call->args[i]) == NULL)
+        if (call->args[i].len > KEY_MAX ||
+            meta_shard_for_key(&s->meta, c->database, call->args[i]) == NULL)
             return 0;
     return call->n_keys;
 }
@@ -495,7 +496,8 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
     else
         forward_put_command(&leg->command, narrow, blocking_single_key_args(call, nth, narrow));
     hmap_put(&s->route->blocked.legs, leg->ticket, leg);
-    leg_join(s, leg, meta_route(&s->meta, c->database, call->args[call->first_key + nth])->group);
+    leg_join(s, leg,
+             meta_shard_for_key(&s->meta, c->database, call->args[call->first_key + nth])->group);
 }
 
 /* Returns a command with `n_legs` parts that times out at `end_ns`. */
@@ -556,7 +558,7 @@ bool blocked_command(struct server *s, struct client_ctx *c, const struct comman
     if (n_legs == 0) return false;
     calls_target_first_key(s, c, command, args, n_args);
     if (!call.is_pop) cross_slot_count(s, c->database, command, args, n_args);
-    if (s->meta.cluster.feature < META_FEATURE_TYPES) {
+    if (s->meta.cluster.feature_level < META_FEATURE_COLLECTIONS) {
         /* The cluster's feature level (protocol version) does not allow the data types of
          * blocking commands yet. Refuse the command here instead of forwarding it: the
          * leader may already know a newer feature level, and would then reply null
@@ -669,7 +671,7 @@ static void route_anew(struct server *s, const struct blocked_shard *shard)
 {
     for (struct dlist_link *at = shard->legs.first; at != NULL; at = at->next) {
         struct leg *leg = CONTAINER_OF(at, struct leg, link);
-        if (leg->routed >= s->meta.version_others) continue;
+        if (leg->routed >= s->meta.version_non_shard) continue;
         if (leg->of->out != NULL) withdraw(s, leg->of->out);
         leg_wake(s, leg, LEG_LOOKS);
     }
@@ -692,8 +694,8 @@ void blocked_follow_metadata(struct server *s)
 {
     struct blocked_room *room = &s->route->blocked;
 
-    if (room->keyspaces == s->meta.version_others) return;
-    room->keyspaces = s->meta.version_others;
+    if (room->keyspaces == s->meta.version_non_shard) return;
+    room->keyspaces = s->meta.version_non_shard;
     for (struct dlist_link *at = room->shards.first; at != NULL; at = at->next)
         route_anew(s, CONTAINER_OF(at, struct blocked_shard, link));
 }

@@ -52,7 +52,7 @@ struct blocked_room {
     struct dlist due;
     /* The blocking commands, ordered by the time at which they time out. */
     struct heap ends;
-    /* The value of meta.version_others when the blocked commands were last checked for
+    /* The value of meta.version_non_shard when the blocked commands were last checked for
      * keys that have moved to another shard. A different value triggers the next
      * check. */
     uint64_t keyspaces;

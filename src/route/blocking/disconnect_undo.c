@@ -22,9 +22,9 @@ static struct request *write_of(struct server *s, struct group_id group, const s
     r->writes = true;
     /* The key may have moved since the pop or the lock, so have the request routed again. */
     r->routed = 0;
-    const struct meta_keyspace *successor = meta_keyspace(&s->meta,
-                                                          meta_reshard_successor(&s->meta, group));
-    if (successor != NULL) r->database = meta_database_of(&s->meta, successor);
+    const struct meta_keyspace *successor = meta_keyspace(
+        &s->meta, meta_reshard_successor_keyspace(&s->meta, group));
+    if (successor != NULL) r->database = meta_keyspace_database(&s->meta, successor);
     return r;
 }
 

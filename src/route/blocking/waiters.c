@@ -255,7 +255,7 @@ static void queues_free(struct server *s, struct queues *all)
 {
     while (all->leases.first != NULL)
         lease_free(s, CONTAINER_OF(all->leases.first, struct server_lease, link));
-    if (all->gs->shard != NULL) shard_await(all->gs->shard, NULL, NULL);
+    if (all->gs->shard != NULL) shard_set_staged_callback(all->gs->shard, NULL, NULL);
     all->gs->route->queues = NULL;
     hmap_free(&all->keys);
     hmap_free(&all->by_demand);
@@ -282,7 +282,7 @@ static struct queues *queues_of(struct server *s, struct group_state *gs)
                            .keys = hmap_new(s->mem),
                            .by_demand = hmap_new(s->mem)};
     dlist_append(&s->route->waiters.shards, &all->link);
-    shard_await(gs->shard, on_staged, all);
+    shard_set_staged_callback(gs->shard, on_staged, all);
     return all;
 }
 
@@ -383,7 +383,8 @@ static void call_first(struct server *s, const struct queue *q, uint64_t supply,
 static struct blocking_context look_at(const struct server *s, const struct group_state *gs,
                                        bool waited)
 {
-    return (struct blocking_context){shard_view(gs->shard, s->wall), s->mem, s->wall, waited};
+    return (struct blocking_context){shard_uncommitted_view(gs->shard, s->wall), s->mem, s->wall,
+                                     waited};
 }
 
 bool waiters_serve(struct server *s)
@@ -416,7 +417,7 @@ bool waiters_may_pass(const struct server *s, const struct group_state *gs,
 {
     const struct queues *all = gs->route->queues;
 
-    if (b->type == ITEM_STREAM || shard_is_site(gs->shard) || shard_is_acceptor(gs->shard))
+    if (b->type == ITEM_STREAM || shard_is_leaderless(gs->shard) || shard_is_acceptor(gs->shard))
         return false;
     const struct blocking_context look = look_at(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
@@ -461,7 +462,8 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
     enum turn turn = TURN_EMPTY;
 
     *nth = 0;
-    if ((t->call.command->flags & CF_WRITE) && shard_has_done(t->gs->shard, t->request.dedup))
+    if ((t->call.command->flags & CF_WRITE) &&
+        shard_has_request_id(t->gs->shard, t->request.request_id))
         return TURN_NOW;
     for (; *nth < t->call.n_keys; ++*nth) {
         const struct wait_condition d = blocking_wait_condition(&t->call, *nth);
@@ -491,8 +493,8 @@ static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth
 
     q.args = &args;
     q.n_args = &n_args;
-    const enum shard_refusal refusal = shard_run(t->gs->shard, &q, &t->reply, t->condition);
-    if (refusal == SHARD_TAKEN) waiter_free(s, t->waiter);
+    const enum shard_refusal refusal = shard_run_request(t->gs->shard, &q, &t->reply, t->condition);
+    if (refusal == SHARD_ACCEPTED) waiter_free(s, t->waiter);
     return refusal;
 }
 
@@ -517,10 +519,10 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->call);
     dlist_remove(&s->route->waiters.called, &w->called);
     w->parked = due && !(t->flags & TRY_LOOKS) ? t->request.ticket : 0;
-    if (w->parked != 0) return SHARD_CLAIMED;
+    if (w->parked != 0) return SHARD_KEYS_LOCKED;
     if (due) expect_back(s, w);
     put_result(s, t, due ? TRY_COME : TRY_SLEEP);
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
 /* Evaluates a blocking stream read once, and then queues it. For XREADGROUP the
@@ -531,9 +533,9 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 {
     struct buf *out = t->reply.out;
 
-    t->request.dedup.len = 0;
+    t->request.request_id.len = 0;
     enum shard_refusal refusal = take(s, t, 0);
-    if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
+    if (refusal != SHARD_ACCEPTED || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
     /* XREADGROUP may have created its consumer. That is idempotent, so the request is
@@ -560,25 +562,25 @@ static enum shard_refusal stand_confirmed(struct server *s, struct attempt *t)
 {
     enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request, t->condition);
 
-    if (refusal != SHARD_TAKEN) return refusal;
+    if (refusal != SHARD_ACCEPTED) return refusal;
     refusal = stand(s, t, false);
-    if (refusal != SHARD_TAKEN) shard_condition_end(t->gs->shard, t->condition);
+    if (refusal != SHARD_ACCEPTED) shard_release_reply_condition(t->gs->shard, t->condition);
     return refusal;
 }
 
 static enum shard_refusal try_command(struct server *s, struct attempt *t)
 {
     struct shard *shard = t->gs->shard;
-    const enum shard_refusal refusal = shard_may_run(shard, &t->request);
+    const enum shard_refusal refusal = shard_check_can_run(shard, &t->request);
     const bool in_paxos = shard_is_acceptor(shard);
     uint32_t nth;
 
-    if (refusal != SHARD_TAKEN) return refusal;
-    const enum error_code o = in_paxos ? shard_may_block(shard, &t->request, t->call.type)
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    const enum error_code o = in_paxos ? shard_check_can_block(shard, &t->request, t->call.type)
                                        : shard_mirror_refusal(shard, &t->request);
     if (o != ERROR_NONE) {
         shard_reply_error(shard, &t->reply, o, NULL);
-        return SHARD_TAKEN;
+        return SHARD_ACCEPTED;
     }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
     const enum turn turn = turn_of(s, t, &nth);
@@ -621,12 +623,12 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
                              struct pending_reply *a, struct shard_reply_condition *condition)
 {
     struct attempt t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
-    enum shard_refusal refusal = SHARD_TAKEN;
+    enum shard_refusal refusal = SHARD_ACCEPTED;
     struct decoded d;
 
     if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
         reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
-    } else if (shard_is_site(gs->shard) && !shard_is_acceptor(gs->shard)) {
+    } else if (shard_is_leaderless(gs->shard) && !shard_is_acceptor(gs->shard)) {
         shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n == 0) {
         t.lease = lease_renew(s, gs, r);
@@ -638,10 +640,11 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
         t.lease = lease_renew(s, gs, r);
         t.request = shard_request_of(s, &command, r);
         t.request.position = position;
-        t.request.lent = NULL;
-        t.request.dedup = f.dedup_id;
-        t.request.asked = f.dedup_id.len > 0 ? hash64_seed(whole, r->resp) : 0;
-        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t) : SHARD_CLOSED;
+        t.request.borrowed_block = NULL;
+        t.request.request_id = f.dedup_id;
+        t.request.txn_fingerprint = f.dedup_id.len > 0 ? hash64_seed(whole, r->resp) : 0;
+        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t)
+                                                              : SHARD_PREFIX_CLOSED;
     }
     decoded_free(s, &d);
     return refusal;

@@ -67,7 +67,7 @@ struct waiters {
 };
 
 /* Evaluates a FORWARD_BLOCK request, which carries a blocking command or renews a
- * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_TAKEN, or
+ * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or
  * returns the reason why the shard refuses the request. */
 enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,

@@ -233,8 +233,8 @@ void calls_target_first_key(struct server *s, const struct client_ctx *c,
                             uint32_t n_args)
 {
     const uint32_t at = command_next_key(command, 0, args, n_args);
-    const struct meta_keyspace *k = meta_keyspace_of(&s->meta, c->database,
-                                                     at != 0 ? args[at] : BYTES_OF(""));
+    const struct meta_keyspace *k = meta_keyspace_for_key(&s->meta, c->database,
+                                                          at != 0 ? args[at] : BYTES_OF(""));
 
     if (k != NULL) calls_target(&s->route->calls, k->id, (command->flags & CF_WRITE) != 0, false);
 }

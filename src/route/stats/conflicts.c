@@ -213,14 +213,15 @@ static bool read_args(struct server *s, struct client_ctx *a, const struct bytes
     *only = NULL;
     *count = COUNT;
     if (n_args % 2 == 0) {
-        *only = meta_keyspace_named(&s->meta, args[i++]);
+        *only = meta_keyspace_by_name(&s->meta, args[i++]);
         if (*only == NULL) {
             client_ctx_error_code(s, a, ERROR_NOKEYSPACE);
             return false;
         }
         if ((*only)->policy.mode != MODE_MULTI) {
             char text[ERROR_FORMAT_MAX];
-            client_ctx_error(s, a, keyspace_error(ERROR_NEEDS_MULTI, "conflicts", *only, text));
+            client_ctx_error(s, a,
+                             keyspace_error_format(ERROR_NEEDS_MULTI, "conflicts", *only, text));
             return false;
         }
     }

@@ -66,7 +66,7 @@ void cross_slot_count(struct server *s, uint8_t database, const struct command *
     const uint32_t slot = key_slot(args[first]);
     while (at != 0 && key_slot(args[at]) == slot)
         at = command_next_key(command, at, args, n_args);
-    const struct meta_keyspace *k = meta_keyspace_of(&s->meta, database, args[first]);
+    const struct meta_keyspace *k = meta_keyspace_for_key(&s->meta, database, args[first]);
     if (k == NULL) return;
     if (at != 0) keyspace_stats_edit(s, k->id)->cross_slot_requests++;
     if (k->id == KEYSPACE_DEFAULT)

@@ -64,7 +64,7 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
     const uint32_t level = peer_feature(s, part->server);
     const bool is_older = (g->ask == REPORT_GET_STATUS && level < REPORT_STATUS_FEATURE) ||
                           (g->ask == REPORT_GET_ACTIVITY &&
-                           s->meta.cluster.feature < META_FEATURE_WARNINGS);
+                           s->meta.cluster.feature_level < META_FEATURE_WARNINGS);
     const struct report ask = {.kind = is_older ? REPORT_GET_REPLICAS : g->ask,
                                .id = g->id,
                                .keyspace = g->keyspace,

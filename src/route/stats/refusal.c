@@ -17,19 +17,19 @@ static const struct {
 } refusals[] = {
     {SHARD_NOT_READY, "the leader was just elected and is not ready yet",
      "it leads since just now, and is not ready yet", "wait a few seconds, then check again"},
-    {SHARD_LONELY, "fewer followers are reachable than ACK requires",
+    {SHARD_TOO_FEW_REPLICAS, "fewer followers are reachable than ACK requires",
      "fewer followers answer than ACK asks for",
      "start the missing servers, or lower ACK: sennit keyspace alter --help"},
-    {SHARD_FULL, "too many writes are waiting for a majority or for a slow disk",
+    {SHARD_BACKLOG_FULL, "too many writes are waiting for a majority or for a slow disk",
      "too many writes wait for a majority, or for a slow disk",
      "check the disks and the network of the shard's servers; writes resume "
      "automatically"},
-    {SHARD_FULL, REFUSAL_DISK_HUNG, REFUSAL_DISK_HUNG,
+    {SHARD_BACKLOG_FULL, REFUSAL_DISK_HUNG, REFUSAL_DISK_HUNG,
      "check the disk of that server; writes resume automatically"},
-    {SHARD_FULL, REFUSAL_QUORUM_FULL, REFUSAL_QUORUM_FULL,
+    {SHARD_BACKLOG_FULL, REFUSAL_QUORUM_FULL, REFUSAL_QUORUM_FULL,
      "free some space on the servers for which SHARD LIST shows a problem; writes resume "
      "automatically"},
-    {SHARD_NO_ROOM, "its disk has no free space; writes are refused",
+    {SHARD_DISK_FULL, "its disk has no free space; writes are refused",
      "its disk has no room; writes are refused",
      "free some space on that server: its log shows whether the disk, a quota or a limit "
      "is exhausted; writes resume automatically"},
@@ -39,10 +39,10 @@ static const struct {
      "larger --memory keeps it after a restart"},
     {SHARD_OVER_LIMIT, OVER_LIMIT, OVER_LIMIT,
      "delete keys, or change MAXMEMORY or EVICT: sennit keyspace alter --help"},
-    {SHARD_CLOCK_OFF, "its clock is off, and the keyspace uses last-writer-wins",
+    {SHARD_CLOCK_SKEWED, "its clock is off, and the keyspace uses last-writer-wins",
      "its clock is off, and the latest write is kept",
      "correct the clock of that machine; writes resume automatically"},
-    {SHARD_DAMAGED, "its log is damaged, and no other server can repair it",
+    {SHARD_LOG_CORRUPT, "its log is damaged, and no other server can repair it",
      "its log is damaged, and no other server can repair it",
      "sennit recover --help explains how to continue with the data before the corrupt "
      "entry"},
@@ -85,5 +85,5 @@ enum shard_refusal refusal_of_text(struct bytes text)
 {
     const size_t i = row_of(text);
 
-    return i < REFUSALS ? refusals[i].refusal : SHARD_TAKEN;
+    return i < REFUSALS ? refusals[i].refusal : SHARD_ACCEPTED;
 }

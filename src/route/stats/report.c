@@ -45,7 +45,7 @@ struct digests {
 
 static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
 {
-    return keyspace == REPORT_ALL ? !meta_is_former(shard) : shard->keyspace == keyspace;
+    return keyspace == REPORT_ALL ? !meta_is_former_shard(shard) : shard->keyspace == keyspace;
 }
 
 /* Returns whether the group has a local replica that is not being removed. */
@@ -139,28 +139,28 @@ static const char *refusal_here(const struct server *s, const struct group_state
         .pressure = s->route->throttle.pressure & PRESSURE_FULL,
         .log_full = s->wal_full,
         .log_behind = !wal_has_space(s->wal),
-        .clock_off = clocks_off(s, s->identity.server),
+        .is_clock_skewed = clocks_off(s, s->identity.server),
     };
-    const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
+    const enum shard_refusal refusal = shard_check_can_write(gs->shard, &write);
 
     if (disk_state_of(s, s->identity.server) == DISK_HUNG) return REFUSAL_DISK_HUNG;
-    if (refusal == SHARD_TAKEN && gs->route->disks.quorum_is_full) return REFUSAL_QUORUM_FULL;
+    if (refusal == SHARD_ACCEPTED && gs->route->disks.quorum_is_full) return REFUSAL_QUORUM_FULL;
     if (refusal == SHARD_THROTTLED && write.log_behind)
-        return refusal_report_text(SHARD_FULL, s->meta.cluster.feature);
-    if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
-    if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
+        return refusal_report_text(SHARD_BACKLOG_FULL, s->meta.cluster.feature_level);
+    if (refusal == SHARD_LOG_CORRUPT && s->meta.n_servers > 1) return NULL;
+    if (refusal == SHARD_NOT_READY && shard_is_leaderless(gs->shard))
         return "the replica has just started and is not ready yet";
     const bool is_full = s->wal_full != 0 || disk_state_of(s, s->identity.server) == DISK_FULL;
     const bool yields = refusal == SHARD_NOT_LEADER || gs->route->disks.has_better_replicas;
-    return refusal_report_text(yields && is_full ? SHARD_NO_ROOM : refusal,
-                               s->meta.cluster.feature);
+    return refusal_report_text(yields && is_full ? SHARD_DISK_FULL : refusal,
+                               s->meta.cluster.feature_level);
 }
 
 static struct report_row replica_here(const struct server *s, const struct group_state *gs)
 {
-    const char *refusal = refusal_here(s, gs), *problem = shard_problem(gs->shard);
-    const struct raft_info info = shard_status(gs->shard);
-    const bool is_site = shard_is_site(gs->shard);
+    const char *refusal = refusal_here(s, gs), *problem = shard_describe_problem(gs->shard);
+    const struct raft_info info = shard_raft_status(gs->shard);
+    const bool is_site = shard_is_leaderless(gs->shard);
     if (shard_integrity(gs->shard) >= INTEGRITY_HALTED) refusal = NULL;
     if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
         clocks_off(s, s->identity.server))
@@ -173,7 +173,8 @@ static struct report_row replica_here(const struct server *s, const struct group
         .leader = info.leader,
         .term = info.term,
         /* See U3 in controller/users.h. */
-        .applied = gs->group.v == META_GROUP ? s->users->enforced_index : shard_applied(gs->shard),
+        .applied = gs->group.v == META_GROUP ? s->users->enforced_index
+                                             : shard_applied_index(gs->shard),
         .commit = info.commit,
         .keys = store_key_count(shard_store(gs->shard)),
         .problem = bytes_of_str(refusal != NULL   ? refusal
@@ -187,7 +188,7 @@ static void add_usage(const struct server *s, const struct meta_shard *shard,
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
 
-    row->has_usage = k != NULL && policy_limits_data(&k->policy);
+    row->has_usage = k != NULL && policy_has_memory_options(&k->policy);
     if (!row->has_usage) return;
     row->usage = (struct report_usage){
         .data_bytes = shard_data_size(gs->shard).bytes,
@@ -207,40 +208,41 @@ static void add_mirror(const struct server *s, const struct meta_shard *shard,
 static void put_site(const struct server *s, const struct group_state *gs, uint64_t count_most,
                      struct buf *out)
 {
-    const struct shard_site_info info = shard_site_info(gs->shard, s->wall, count_most);
-    struct causal_site other;
+    const struct shard_site_stats info = shard_get_site_stats(gs->shard, s->wall, count_most);
+    struct causal_peer_status other;
 
     report_put_site(out, &(struct report_site){
-                             .n_tombstones = info.to_forget,
-                             .oldest_tombstone_ms = info.to_forget_ms,
+                             .n_tombstones = info.n_tombstones,
+                             .oldest_tombstone_ms = info.oldest_tombstone_ms,
                              .waits_for = info.waits_for,
                              .conflicts = info.conflicts,
-                             .recent_conflicts = info.conflicts_lately,
+                             .recent_conflicts = info.recent_conflicts,
                          });
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &other); i++)
         report_put_peer_progress(
-            out, &(struct report_peer_progress){
-                     .to = other.id,
-                     .missing_writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
-                     .lag_ms = other.behind_ns / NS_PER_MS,
-                     .sent_bytes = other.bytes_sent,
-                 });
+            out,
+            &(struct report_peer_progress){
+                .to = other.id,
+                .missing_writes = other.last_contact.ns == 0 ? REPORT_UNKNOWN : other.n_to_send,
+                .lag_ms = other.lag_ns / NS_PER_MS,
+                .sent_bytes = other.bytes_sent,
+            });
 }
 
 struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs)
 {
-    const struct paxos_info info = shard_agreement(gs->shard, s->now);
+    const struct paxos_info info = shard_paxos_info(gs->shard, s->now);
 
     return (struct report_acceptor){
-        .slots_owned = info.owned,
-        .slots_acquired = info.counts.taken,
+        .slots_owned = info.slots_owned,
+        .slots_acquired = info.counts.slots_acquired,
         .ballot_conflicts = info.counts.ballot_conflicts,
         .ballot_conflicts_recent = info.ballot_conflicts_recent,
         .writes = info.counts.writes,
-        .round_trips = info.counts.trips,
+        .round_trips = info.counts.round_trips,
         .reads = info.counts.reads,
-        .read_retries = info.counts.again,
-        .n_waiting = info.waits + request_queues_waiting(gs),
+        .read_retries = info.counts.read_retries,
+        .n_waiting = info.n_waiting + request_queues_waiting(gs),
     };
 }
 
@@ -296,7 +298,7 @@ void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
 
 static void digest_want(struct server *s, struct group_state *gs)
 {
-    shard_want_digest(gs->shard);
+    shard_request_digest(gs->shard);
     group_state_touch(s, gs);
 }
 
@@ -312,7 +314,7 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
     for (uint32_t i = 0; i < here.n; i++) {
         struct group_state *gs = here.at[i];
         d->all[d->n++] = (struct digest_one){.group = gs->group,
-                                             .wanted = shard_applied(gs->shard)};
+                                             .wanted = shard_applied_index(gs->shard)};
         digest_want(s, gs);
     }
     buf_free(&here.memory);
@@ -328,7 +330,7 @@ static bool digest_look(struct server *s, struct digest_one *one)
     struct store_digest d;
 
     if (one->known || gs == NULL) return true;
-    if (!shard_digest(gs->shard, &d)) return false;
+    if (!shard_get_digest(gs->shard, &d)) return false;
     one->known = d.index.v >= one->wanted.v;
     one->row = (struct report_row){
         .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};

@@ -88,7 +88,7 @@ const char *refusal_text(enum shard_refusal refusal);
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 /* Returns advice for the operator on the refusal that `text` describes. */
 const char *refusal_help(struct bytes text);
-/* Returns the refusal that `text` describes, or SHARD_TAKEN if the text is unknown. */
+/* Returns the refusal that `text` describes, or SHARD_ACCEPTED if the text is unknown. */
 enum shard_refusal refusal_of_text(struct bytes text);
 
 /* ---- gather.c ---- */

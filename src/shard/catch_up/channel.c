@@ -4,35 +4,35 @@
 
 #include "base/check.h"
 
-struct channel_message {
+struct duplex_message {
     uint8_t is_last;
     uint64_t received, limit, gap_pass, progress, pass, offset;
     struct bytes data;
 };
 
-struct channel channel_new(struct mem *mem, bool is_initiator)
+struct duplex duplex_new(struct mem *mem, bool is_initiator)
 {
-    return (struct channel){.is_initiator = is_initiator,
-                            .must_send = true,
-                            .out.buf = buf_new(mem),
-                            .send_limit = CHANNEL_WINDOW_MIN,
-                            .pass = 1,
-                            .in.buf = buf_new(mem),
-                            .receive_limit = CHANNEL_WINDOW_MIN};
+    return (struct duplex){.is_initiator = is_initiator,
+                           .must_send = true,
+                           .out.buf = buf_new(mem),
+                           .send_limit = DUPLEX_WINDOW_MIN,
+                           .pass = 1,
+                           .in.buf = buf_new(mem),
+                           .receive_limit = DUPLEX_WINDOW_MIN};
 }
 
-void channel_free(struct channel *c)
+void duplex_free(struct duplex *c)
 {
     buf_free(&c->out.buf);
     buf_free(&c->in.buf);
 }
 
-static uint64_t out_end(const struct channel *c)
+static uint64_t out_end_offset(const struct duplex *c)
 {
     return c->acked + byte_queue_len(&c->out);
 }
 
-static bool decode(struct bytes message, struct channel_message *m)
+static bool decode_message(struct bytes message, struct duplex_message *m)
 {
     struct cursor in = cursor_of(message);
 
@@ -40,19 +40,19 @@ static bool decode(struct bytes message, struct channel_message *m)
            get_varint(&in, &m->limit) && get_varint(&in, &m->gap_pass) &&
            get_varint(&in, &m->progress) && get_varint(&in, &m->pass) &&
            get_varint(&in, &m->offset) && get_blob(&in, &m->data) && cursor_remaining(&in) == 0 &&
-           m->pass > 0 && m->data.len <= CHANNEL_DATA_MAX;
+           m->pass > 0 && m->data.len <= DUPLEX_DATA_MAX;
 }
 
 /* Returns whether a correct peer could have sent the message. */
-static bool is_possible(const struct channel *c, const struct channel_message *m)
+static bool is_valid_message(const struct duplex *c, const struct duplex_message *m)
 {
-    if (m->received > out_end(c) || m->gap_pass > c->pass) return false;
+    if (m->received > out_end_offset(c) || m->gap_pass > c->pass) return false;
     if (m->offset > c->receive_limit || m->data.len > c->receive_limit - m->offset) return false;
     const uint64_t end = m->offset + m->data.len;
     return !(c->in_ended && end > c->received) && !(m->is_last && end < c->received);
 }
 
-static void take_acknowledgement(struct channel *c, const struct channel_message *m)
+static void on_acknowledgement(struct duplex *c, const struct duplex_message *m)
 {
     if (m->limit > c->send_limit) c->send_limit = m->limit;
     if (m->progress > c->peer_progress) c->peer_progress = m->progress;
@@ -68,7 +68,7 @@ static void take_acknowledgement(struct channel *c, const struct channel_message
     c->end_sent = false;
 }
 
-static void take_data(struct channel *c, const struct channel_message *m)
+static void on_data(struct duplex *c, const struct duplex_message *m)
 {
     const uint64_t end = m->offset + m->data.len;
 
@@ -86,47 +86,47 @@ static void take_data(struct channel *c, const struct channel_message *m)
     if (m->is_last) c->in_ended = true;
 }
 
-bool channel_receive(struct channel *c, struct bytes message)
+bool duplex_receive(struct duplex *c, struct bytes message)
 {
-    struct channel_message m;
+    struct duplex_message m;
 
-    if (!decode(message, &m) || !is_possible(c, &m)) return false;
-    take_acknowledgement(c, &m);
-    take_data(c, &m);
+    if (!decode_message(message, &m) || !is_valid_message(c, &m)) return false;
+    on_acknowledgement(c, &m);
+    on_data(c, &m);
     if (!c->is_initiator) c->must_send = true;
     return true;
 }
 
-void channel_consume(struct channel *c, size_t len, uint64_t window)
+void duplex_consume(struct duplex *c, size_t len, uint64_t window)
 {
     byte_queue_remove(&c->in, len);
     byte_queue_compact(&c->in);
 
     const uint64_t limit = c->received - byte_queue_len(&c->in) + window;
     /* Raise the limit in large steps, to save messages. */
-    if (limit < c->receive_limit + CHANNEL_WINDOW_MIN / 4) return;
+    if (limit < c->receive_limit + DUPLEX_WINDOW_MIN / 4) return;
     c->receive_limit = limit;
     c->must_send = true;
 }
 
-uint64_t channel_sendable(const struct channel *c)
+uint64_t duplex_sendable_bytes(const struct duplex *c)
 {
-    const uint64_t end = out_end(c) < c->send_limit ? out_end(c) : c->send_limit;
+    const uint64_t end = out_end_offset(c) < c->send_limit ? out_end_offset(c) : c->send_limit;
 
     return end > c->sent ? end - c->sent : 0;
 }
 
-bool channel_is_due(const struct channel *c)
+bool duplex_must_send(const struct duplex *c)
 {
-    return c->must_send || (c->out_ended && !c->end_sent && c->sent == out_end(c));
+    return c->must_send || (c->out_ended && !c->end_sent && c->sent == out_end_offset(c));
 }
 
-void channel_put_message(struct channel *c, size_t len, struct buf *out)
+void duplex_encode_message(struct duplex *c, size_t len, struct buf *out)
 {
     const uint8_t *unacked = byte_queue_bytes(&c->out).at;
 
-    check(len <= channel_sendable(c));
-    c->end_sent = c->out_ended && c->sent + len == out_end(c);
+    check(len <= duplex_sendable_bytes(c));
+    c->end_sent = c->out_ended && c->sent + len == out_end_offset(c);
     buf_put_u8(out, c->end_sent);
     buf_put_varint(out, c->received);
     buf_put_varint(out, c->receive_limit);

@@ -18,11 +18,11 @@
 
 enum {
     /* Each side may send this much before it has received a limit. */
-    CHANNEL_WINDOW_MIN = 1 << 20,
-    CHANNEL_DATA_MAX = 1 << 20, /* Maximum stream bytes in one message. */
+    DUPLEX_WINDOW_MIN = 1 << 20,
+    DUPLEX_DATA_MAX = 1 << 20, /* Maximum stream bytes in one message. */
 };
 
-struct channel {
+struct duplex {
     bool is_initiator;
     bool must_send; /* A message is due, even without data. */
 
@@ -42,17 +42,17 @@ struct channel {
 };
 
 /* Returns a channel with empty streams. */
-struct channel channel_new(struct mem *mem, bool is_initiator);
+struct duplex duplex_new(struct mem *mem, bool is_initiator);
 /* Frees the channel's buffers. */
-void channel_free(struct channel *c);
+void duplex_free(struct duplex *c);
 /* Processes a message. Returns false and changes nothing if the message is malformed. */
-MUST_USE bool channel_receive(struct channel *c, struct bytes message);
+MUST_USE bool duplex_receive(struct duplex *c, struct bytes message);
 /* Removes `len` bytes from the incoming stream, and lets the peer send up to `window`
  * bytes beyond them. */
-void channel_consume(struct channel *c, size_t len, uint64_t window);
+void duplex_consume(struct duplex *c, size_t len, uint64_t window);
 /* Returns the number of stream bytes that may be sent now. */
-uint64_t channel_sendable(const struct channel *c);
+uint64_t duplex_sendable_bytes(const struct duplex *c);
 /* Returns whether a message is due even if it cannot carry data. */
-bool channel_is_due(const struct channel *c);
-/* Appends a message with the next `len` bytes, at most channel_sendable(). */
-void channel_put_message(struct channel *c, size_t len, struct buf *out);
+bool duplex_must_send(const struct duplex *c);
+/* Appends a message with the next `len` bytes, at most duplex_sendable_bytes(). */
+void duplex_encode_message(struct duplex *c, size_t len, struct buf *out);

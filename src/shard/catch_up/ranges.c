@@ -8,14 +8,14 @@
 enum {
     VARINT_BYTES_MAX = 10,
     UNIT_BYTES = 1024,
-    LONGEST_RANGE = RANGE_BYTES_MAX + VARINT_BYTES_MAX + RANGE_FRAGMENT_BYTES,
+    LONGEST_RANGE_BYTES = RANGE_BYTES_MAX + VARINT_BYTES_MAX + RANGE_FRAGMENT_BYTES,
     /* The first byte of a summary has a shift count and this flag. */
     SUMMARY_HAS_NTH = 64,
     SUMMARY_BYTES_MAX = 1 + 2 * VARINT_BYTES_MAX + 4,
     /* An edit ends when its literal or copied bytes reach these sizes. */
     LITERAL_BYTES = 64 << 10,
     COPY_BYTES = 256 << 10,
-    EDIT_BYTES_MAX = LITERAL_BYTES + 2 * LONGEST_RANGE + 3 * VARINT_BYTES_MAX + 8,
+    EDIT_BYTES_MAX = LITERAL_BYTES + 2 * LONGEST_RANGE_BYTES + 3 * VARINT_BYTES_MAX + 8,
 };
 
 static bool is_before(struct range_position a, struct range_position b)
@@ -72,7 +72,7 @@ static bool read_range(struct fragment_scan *scan, uint32_t range_bytes, struct 
 
 /* Returns a position after the range that was just read, and not after the next fragment.
  * The place with the most trailing zero bits has the shortest encoding. */
-static struct range_position range_end(struct fragment_scan *scan)
+static struct range_position choose_range_end(struct fragment_scan *scan)
 {
     const uint64_t last = scan->at.place;
 
@@ -83,8 +83,8 @@ static struct range_position range_end(struct fragment_scan *scan)
 
 /* ---- summaries ---- */
 
-static void put_summary(struct buf *out, struct range_position previous, struct range_position end,
-                        uint32_t hash)
+static void encode_summary(struct buf *out, struct range_position previous,
+                           struct range_position end, uint32_t hash)
 {
     const int shift = end.place == 0 ? 0 : __builtin_ctzll(end.place);
 
@@ -94,10 +94,11 @@ static void put_summary(struct buf *out, struct range_position previous, struct 
     buf_put_u32(out, hash);
 }
 
-enum parsed { PARSED, INCOMPLETE, MALFORMED };
+enum parse_result { PARSED, INCOMPLETE, MALFORMED };
 
 /* Reads the summary after the range that ends at *end. Changes nothing on failure. */
-static enum parsed get_summary(struct cursor *in, struct range_position *end, uint32_t *hash)
+static enum parse_result parse_summary(struct cursor *in, struct range_position *end,
+                                       uint32_t *hash)
 {
     struct cursor c = *in;
     struct range_position next = {0};
@@ -134,21 +135,21 @@ uint64_t range_summarize(struct range_summarizer *z, uint64_t units, struct buf 
     while (!z->is_done && z->scan.work - before < units) {
         z->is_done = !read_range(&z->scan, z->range_bytes, &z->range);
         if (z->is_done) break;
-        const struct range_position end = range_end(&z->scan);
-        put_summary(out, z->end, end, range_hash(&z->range, z->seed));
+        const struct range_position end = choose_range_end(&z->scan);
+        encode_summary(out, z->end, end, range_hash(&z->range, z->seed));
         z->end = end;
     }
     return z->scan.work - before;
 }
 
-bool range_check_summaries(struct cursor *in, bool is_all, struct range_position *end)
+bool range_check_summaries(struct cursor *in, bool is_complete, struct range_position *end)
 {
-    enum parsed result = PARSED;
+    enum parse_result result = PARSED;
     uint32_t hash;
 
     while (result == PARSED)
-        result = get_summary(in, end, &hash);
-    return result == INCOMPLETE && !(is_all && cursor_remaining(in) > 0);
+        result = parse_summary(in, end, &hash);
+    return result == INCOMPLETE && !(is_complete && cursor_remaining(in) > 0);
 }
 
 /* ---- encoding edits ---- */
@@ -168,7 +169,7 @@ void range_encoder_free(struct range_encoder *e)
     buf_free(&e->literal);
 }
 
-static void put_edit(struct range_encoder *e, struct buf *out)
+static void flush_edit(struct range_encoder *e, struct buf *out)
 {
     e->checksum = hash64_seed(buf_bytes(&e->literal), e->checksum);
     buf_put_varint(out, e->skip);
@@ -179,7 +180,7 @@ static void put_edit(struct range_encoder *e, struct buf *out)
     e->literal.len = 0;
 }
 
-static void make_literal(struct range_encoder *e)
+static void move_range_to_literal(struct range_encoder *e)
 {
     buf_put(&e->literal, e->range.at, e->range.len);
     e->range.len = 0;
@@ -187,7 +188,7 @@ static void make_literal(struct range_encoder *e)
 
 /* Compares the fragments in the current range with the receiver's summary. Differing
  * ranges are skipped only before a copy, so an unrelated receiver scans only once. */
-static void end_range(struct range_encoder *e, struct buf *out)
+static void compare_range(struct range_encoder *e, struct buf *out)
 {
     const bool is_same = e->range.len > 0 && !e->bug_resent &&
                          (range_hash(&e->range, e->seed) == e->hash || e->bug_same);
@@ -195,11 +196,11 @@ static void end_range(struct range_encoder *e, struct buf *out)
     e->state = RANGE_AWAITED;
     e->scan.work++;
     if (!is_same) {
-        make_literal(e);
+        move_range_to_literal(e);
         e->differing++;
         return;
     }
-    if (e->literal.len > 0 || (e->differing > 0 && e->copy > 0)) put_edit(e, out);
+    if (e->literal.len > 0 || (e->differing > 0 && e->copy > 0)) flush_edit(e, out);
     e->skip += e->differing;
     e->differing = 0;
     e->copy++;
@@ -209,59 +210,59 @@ static void end_range(struct range_encoder *e, struct buf *out)
 }
 
 /* Moves one fragment into the current range, or ends that range or the whole stream. */
-static void encode_next(struct range_encoder *e, struct buf *out)
+static void encode_next_fragment(struct range_encoder *e, struct buf *out)
 {
     const bool has_more = has_fragment(&e->scan);
 
     if (has_more && (e->state == RANGE_NONE_LEFT || is_before(e->scan.at, e->end))) {
         read_fragment(&e->scan, e->state == RANGE_COMPARED ? &e->range : &e->literal);
-        if (e->range.len <= LONGEST_RANGE) return;
-        make_literal(e);
+        if (e->range.len <= LONGEST_RANGE_BYTES) return;
+        move_range_to_literal(e);
         e->state = RANGE_DIFFERS;
     } else if (has_more || e->range.len > 0) {
-        end_range(e, out);
+        compare_range(e, out);
     } else {
-        put_edit(e, out);
+        flush_edit(e, out);
         e->is_done = true;
     }
 }
 
 static void omit_record(struct range_encoder *e)
 {
-    e->omit = has_fragment(&e->scan) ? e->omit - 1 : 0;
+    e->n_to_omit = has_fragment(&e->scan) ? e->n_to_omit - 1 : 0;
     e->scan.has_record = false;
     e->scan.work += 1 + e->scan.rest.len / UNIT_BYTES;
 }
 
-uint64_t range_encode(struct range_encoder *e, struct cursor *summaries, bool is_all,
-                      uint64_t units, struct buf *out)
+uint64_t range_encode_edits(struct range_encoder *e, struct cursor *summaries, bool is_complete,
+                            uint64_t units, struct buf *out)
 {
     const uint64_t before = e->scan.work;
 
     while (!e->is_done && e->scan.work - before < units) {
-        if (e->omit > 0) {
+        if (e->n_to_omit > 0) {
             omit_record(e);
             continue;
         }
         if (e->state == RANGE_AWAITED) {
-            const bool has_range = get_summary(summaries, &e->end, &e->hash) == PARSED;
-            if (!has_range && !is_all) break;
+            const bool has_range = parse_summary(summaries, &e->end, &e->hash) == PARSED;
+            if (!has_range && !is_complete) break;
             e->state = has_range ? RANGE_COMPARED : RANGE_NONE_LEFT;
         }
-        encode_next(e, out);
-        if (e->literal.len >= LITERAL_BYTES || e->copy_bytes >= COPY_BYTES) put_edit(e, out);
+        encode_next_fragment(e, out);
+        if (e->literal.len >= LITERAL_BYTES || e->copy_bytes >= COPY_BYTES) flush_edit(e, out);
     }
     return e->scan.work - before;
 }
 
 /* ---- applying edits ---- */
 
-struct edit {
+struct range_edit {
     uint64_t skip, copy, checksum;
     struct bytes literal;
 };
 
-static enum parsed get_edit(struct cursor *in, struct edit *out)
+static enum parse_result parse_edit(struct cursor *in, struct range_edit *out)
 {
     const size_t left = cursor_remaining(in);
 
@@ -294,12 +295,12 @@ static struct cursor verified_output(const struct range_decoder *d)
 {
     struct bytes out = byte_queue_bytes(&d->out);
 
-    out.len -= d->unverified;
+    out.len -= d->unverified_bytes;
     return cursor_of(out);
 }
 
-static enum parsed get_record(const struct range_decoder *d, struct cursor *in,
-                              struct bytes *record)
+static enum parse_result parse_record(const struct range_decoder *d, struct cursor *in,
+                                      struct bytes *record)
 {
     uint64_t len;
 
@@ -309,12 +310,12 @@ static enum parsed get_record(const struct range_decoder *d, struct cursor *in,
     return get_bytes(in, (size_t)len, record) ? PARSED : INCOMPLETE;
 }
 
-static enum parsed peek_record(const struct range_decoder *d)
+static enum parse_result peek_record(const struct range_decoder *d)
 {
     struct cursor in = verified_output(d);
     struct bytes record;
 
-    return get_record(d, &in, &record);
+    return parse_record(d, &in, &record);
 }
 
 bool range_has_record(const struct range_decoder *d)
@@ -327,58 +328,59 @@ bool range_take_record(struct range_decoder *d, struct bytes *record)
     struct cursor in = verified_output(d);
     const size_t left = cursor_remaining(&in);
 
-    if (d->has_failed || get_record(d, &in, record) != PARSED) return false;
+    if (d->has_failed || parse_record(d, &in, record) != PARSED) return false;
     byte_queue_remove(&d->out, left - cursor_remaining(&in));
     return true;
 }
 
-bool range_can_decode(const struct range_decoder *d, struct bytes edits, uint64_t output_bytes)
+bool range_can_apply_edits(const struct range_decoder *d, struct bytes edits, uint64_t output_bytes)
 {
     struct cursor in = cursor_of(edits);
-    struct edit edit;
+    struct range_edit edit;
 
     if (d->has_failed) return false;
     if (byte_queue_len(&d->out) >= output_bytes && range_has_record(d)) return false;
-    return get_edit(&in, &edit) != INCOMPLETE;
+    return parse_edit(&in, &edit) != INCOMPLETE;
 }
 
 /* Skips or copies the edit's next range. Returns false if the edit is invalid. */
-static bool apply_range(struct range_decoder *d, const struct edit *edit)
+static bool apply_range(struct range_decoder *d, const struct range_edit *edit)
 {
-    if (d->unverified >= COPY_BYTES) return false;
+    if (d->unverified_bytes >= COPY_BYTES) return false;
     if (!read_range(&d->scan, d->range_bytes, &d->range)) return false;
     if (d->ranges_done++ < edit->skip) return true;
     d->checksum = hash64_seed(buf_bytes(&d->range), d->checksum);
     buf_put(&d->out.buf, d->range.at, d->range.len);
-    d->unverified += d->range.len;
+    d->unverified_bytes += d->range.len;
     return true;
 }
 
 /* Appends the edit's literal bytes. Returns false if the checksum does not match. */
-static bool end_edit(struct range_decoder *d, const struct edit *edit)
+static bool end_edit(struct range_decoder *d, const struct range_edit *edit)
 {
     d->checksum = hash64_seed(edit->literal, d->checksum);
     if (d->checksum != edit->checksum) return false;
     buf_put(&d->out.buf, edit->literal.at, edit->literal.len);
     d->scan.work += 1 + edit->literal.len / UNIT_BYTES / 16;
-    d->reused += d->unverified;
-    d->unverified = 0;
+    d->reused_bytes += d->unverified_bytes;
+    d->unverified_bytes = 0;
     d->ranges_done = 0;
     return true;
 }
 
-uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units,
-                      uint64_t output_bytes)
+uint64_t range_apply_edits(struct range_decoder *d, struct cursor *edits, uint64_t units,
+                           uint64_t output_bytes)
 {
     const uint64_t before = d->scan.work;
 
     byte_queue_compact(&d->out);
     while (d->scan.work - before < units &&
-           range_can_decode(d, (struct bytes){edits->at, cursor_remaining(edits)}, output_bytes)) {
+           range_can_apply_edits(d, (struct bytes){edits->at, cursor_remaining(edits)},
+                                 output_bytes)) {
         struct cursor in = *edits;
-        struct edit edit;
+        struct range_edit edit;
 
-        if (get_edit(&in, &edit) != PARSED || peek_record(d) == MALFORMED) {
+        if (parse_edit(&in, &edit) != PARSED || peek_record(d) == MALFORMED) {
             d->has_failed = true;
         } else if (d->ranges_done < edit.skip + edit.copy) {
             d->has_failed = !apply_range(d, &edit);

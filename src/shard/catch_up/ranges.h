@@ -75,15 +75,16 @@ struct range_summarizer range_summarizer_new(struct mem *mem, struct record_sour
 uint64_t range_summarize(struct range_summarizer *z, uint64_t units, struct buf *out);
 /* Validates the complete summaries in `in`, and advances `in` and *end past them. *end is
  * the end of the previous range. Returns false if a summary is malformed or out of order,
- * or if `is_all` is set and the last summary is incomplete. */
-MUST_USE bool range_check_summaries(struct cursor *in, bool is_all, struct range_position *end);
+ * or if `is_complete` is set and the last summary is incomplete. */
+MUST_USE bool range_check_summaries(struct cursor *in, bool is_complete,
+                                    struct range_position *end);
 
 /* ---- step 2: edits ---- */
 
 struct range_encoder {
     struct fragment_scan scan;
     uint64_t seed, checksum;
-    uint64_t omit; /* Records to leave out, because the receiver has installed them. */
+    uint64_t n_to_omit; /* Records to leave out, because the receiver has installed them. */
     /* The receiver's current range, and this side's fragments in that range. */
     enum { RANGE_AWAITED, RANGE_COMPARED, RANGE_DIFFERS, RANGE_NONE_LEFT } state;
     struct range_position end;
@@ -101,9 +102,9 @@ struct range_encoder range_encoder_new(struct mem *mem, struct record_source sou
 /* Frees the encoder's buffers. */
 void range_encoder_free(struct range_encoder *e);
 /* Consumes validated summaries and appends edits to `out`, for about `units` of work.
- * `is_all` means that no further summaries follow. Returns the units used. */
-uint64_t range_encode(struct range_encoder *e, struct cursor *summaries, bool is_all,
-                      uint64_t units, struct buf *out);
+ * `is_complete` means that no further summaries follow. Returns the units used. */
+uint64_t range_encode_edits(struct range_encoder *e, struct cursor *summaries, bool is_complete,
+                            uint64_t units, struct buf *out);
 
 /* ---- step 3: applying edits ---- */
 
@@ -113,11 +114,11 @@ struct range_decoder {
     uint64_t checksum, record_bytes_max;
     uint64_t ranges_done; /* Ranges of the current edit that were skipped or copied. */
     struct buf range;
-    /* The output. The last `unverified` bytes belong to the current edit. */
+    /* The output. The last `unverified_bytes` bytes belong to the current edit. */
     struct byte_queue out;
-    size_t unverified;
-    uint64_t reused; /* Verified bytes that were copied from the old data. */
-    bool has_failed; /* An edit was malformed, or its checksum did not match. */
+    size_t unverified_bytes;
+    uint64_t reused_bytes; /* Verified bytes that were copied from the old data. */
+    bool has_failed;       /* An edit was malformed, or its checksum did not match. */
 };
 
 /* Returns a decoder. `old`, `range_bytes` and `seed` must equal the summarizer's. */
@@ -126,14 +127,15 @@ struct range_decoder range_decoder_new(struct mem *mem, struct record_source old
                                        uint64_t record_bytes_max);
 /* Frees the decoder's buffers. */
 void range_decoder_free(struct range_decoder *d);
-/* Returns whether range_decode() can make progress with these edits. The decoder
+/* Returns whether range_apply_edits() can make progress with these edits. The decoder
  * pauses while `output_bytes` of records wait to be taken. */
-bool range_can_decode(const struct range_decoder *d, struct bytes edits, uint64_t output_bytes);
+bool range_can_apply_edits(const struct range_decoder *d, struct bytes edits,
+                           uint64_t output_bytes);
 /* Applies and consumes edits for about `units` of work. Returns the units used. */
-uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units,
-                      uint64_t output_bytes);
+uint64_t range_apply_edits(struct range_decoder *d, struct cursor *edits, uint64_t units,
+                           uint64_t output_bytes);
 /* Returns whether a complete, verified record is available. */
 bool range_has_record(const struct range_decoder *d);
-/* Takes the next verified record, which is valid until the next range_decode(). Returns
+/* Takes the next verified record, which is valid until the next range_apply_edits(). Returns
  * false if there is none. */
 bool range_take_record(struct range_decoder *d, struct bytes *record);

@@ -14,20 +14,20 @@ enum {
     WINDOW_BYTES = 9 << 20,
     DISTANT_MS = 2,
     /* The window when memory is scarce. It holds one step of the limit and the longest edit. */
-    WINDOW_SMALL_BYTES = CHANNEL_WINDOW_MIN / 2,
+    WINDOW_SMALL_BYTES = DUPLEX_WINDOW_MIN / 2,
     /* A window is used while this many such windows fit into free memory. */
     WINDOWS_FREE = 4,
     /* Data that a session produces in advance takes at most this part of the free memory,
      * and between the two sizes. The server copies sent data several times. */
-    AHEAD_PART = 16,
+    AHEAD_DIVISOR = 16,
     AHEAD_MIN_BYTES = 64 << 10,
-    AHEAD_MAX_BYTES = CHANNEL_WINDOW_MIN / 2,
+    AHEAD_MAX_BYTES = DUPLEX_WINDOW_MIN / 2,
     /* The encoder checks for space after this much work, which yields about 64 KB. */
     ENCODE_UNITS = 64,
     KEEPALIVE_MS = 250,
     RATE_RETRY_MS = 25,
-    PATIENCE_MS = 20000,
-    PATIENCE_ROUND_TRIPS = 40,
+    PEER_TIMEOUT_MS = 20000,
+    PEER_TIMEOUT_ROUND_TRIPS = 40,
     /* A peer that replies but makes no progress may be waiting for its disk. The wait is
      * limited, because a transfer pins the log and a reader of the storage engine. */
     STUCK_MS = 300000,
@@ -39,18 +39,18 @@ enum {
 struct catch_up {
     struct shard *shard;
     struct catch_up_config config;
-    struct channel channel;
+    struct duplex duplex;
     struct range_encoder encoder;
     /* The sender validates summaries on arrival. These are the number of validated bytes
      * at the front of the incoming stream, and the end of the last validated range. */
-    size_t checked;
+    size_t checked_bytes;
     struct range_position checked_end;
     struct range_summarizer summarizer;
     struct range_decoder decoder;
     uint64_t bytes_sent, bytes_received;
-    struct instant heard, moved, last_sent;
-    bool has_heard, is_malformed;
-    bool is_paced; /* The rate limit delays the next message. */
+    struct instant last_contact_at, last_progress_at, last_sent_at;
+    bool has_contact, is_malformed;
+    bool is_rate_limited; /* The rate limit delays the next message. */
 };
 
 bool catch_up_is_supported(const struct shard *s)
@@ -58,24 +58,24 @@ bool catch_up_is_supported(const struct shard *s)
     const struct meta *m = s->config.meta;
 
     return s->config.snapshot_range_bytes > 0 &&
-           (m == NULL || m->cluster.feature >= META_FEATURE_CATCH_UP);
+           (m == NULL || m->cluster.feature_level >= META_FEATURE_CATCH_UP);
 }
 
-uint64_t catch_up_patience_ns(const struct shard *s, struct server_id peer)
+uint64_t catch_up_timeout_ns(const struct shard *s, struct server_id peer)
 {
-    return rtt_timeout_ns(PATIENCE_MS * NS_PER_MS, PATIENCE_ROUND_TRIPS,
+    return rtt_timeout_ns(PEER_TIMEOUT_MS * NS_PER_MS, PEER_TIMEOUT_ROUND_TRIPS,
                           shard_peer_rtt_ns(s, peer));
 }
 
 /* Returns how many bytes may be unacknowledged, or received and not consumed. */
-static uint64_t window(const struct catch_up *c)
+static uint64_t window_bytes(const struct catch_up *c)
 {
     const struct shard *s = c->shard;
     const bool is_distant = shard_peer_rtt_ns(s, c->config.peer) >= DISTANT_MS * NS_PER_MS;
     const size_t largest = mem_available_bytes(s->config.mem) / WINDOWS_FREE;
 
     if (is_distant && largest >= WINDOW_BYTES) return WINDOW_BYTES;
-    return largest >= CHANNEL_WINDOW_MIN ? CHANNEL_WINDOW_MIN : WINDOW_SMALL_BYTES;
+    return largest >= DUPLEX_WINDOW_MIN ? DUPLEX_WINDOW_MIN : WINDOW_SMALL_BYTES;
 }
 
 struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *config)
@@ -86,11 +86,11 @@ struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *con
 
     c->shard = s;
     c->config = *config;
-    c->heard = c->moved = c->last_sent = s->now;
-    c->channel = channel_new(mem, config->is_initiator);
-    channel_consume(&c->channel, 0, window(c));
+    c->last_contact_at = c->last_progress_at = c->last_sent_at = s->now;
+    c->duplex = duplex_new(mem, config->is_initiator);
+    duplex_consume(&c->duplex, 0, window_bytes(c));
     c->encoder = range_encoder_new(mem, config->records, config->seed);
-    c->encoder.omit = config->omit;
+    c->encoder.n_to_omit = config->n_to_omit;
     c->encoder.bug_same = s->config.bug_range_same;
     c->encoder.bug_resent = s->config.bug_range_resent;
     c->summarizer = range_summarizer_new(mem, config->old[0], range_bytes, config->seed);
@@ -102,7 +102,7 @@ struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *con
 void catch_up_free(struct catch_up *c)
 {
     if (c == NULL) return;
-    channel_free(&c->channel);
+    duplex_free(&c->duplex);
     range_encoder_free(&c->encoder);
     buf_free(&c->summarizer.range);
     range_decoder_free(&c->decoder);
@@ -113,69 +113,71 @@ void catch_up_free(struct catch_up *c)
 
 static bool check_summaries(struct catch_up *c)
 {
-    const struct bytes all = byte_queue_bytes(&c->channel.in);
+    const struct bytes all = byte_queue_bytes(&c->duplex.in);
 
-    if (all.len == c->checked) return true;
-    struct cursor in = cursor_of((struct bytes){all.at + c->checked, all.len - c->checked});
-    if (!range_check_summaries(&in, c->channel.in_ended, &c->checked_end)) return false;
-    c->checked = all.len - cursor_remaining(&in);
+    if (all.len == c->checked_bytes) return true;
+    struct cursor in = cursor_of(
+        (struct bytes){all.at + c->checked_bytes, all.len - c->checked_bytes});
+    if (!range_check_summaries(&in, c->duplex.in_ended, &c->checked_end)) return false;
+    c->checked_bytes = all.len - cursor_remaining(&in);
     return true;
 }
 
 bool catch_up_receive(struct catch_up *c, struct bytes message)
 {
     struct shard *s = c->shard;
-    struct channel *channel = &c->channel;
-    const uint64_t before = channel->received + channel->acked + channel->peer_progress;
+    struct duplex *duplex = &c->duplex;
+    const uint64_t before = duplex->received + duplex->acked + duplex->peer_progress;
 
-    if (c->is_malformed || !channel_receive(channel, message) ||
+    if (c->is_malformed || !duplex_receive(duplex, message) ||
         (c->config.is_sender && !check_summaries(c))) {
         c->is_malformed = true;
         return false;
     }
-    c->has_heard = true;
-    c->heard = s->now;
-    if (channel->received + channel->acked + channel->peer_progress != before) c->moved = s->now;
+    c->has_contact = true;
+    c->last_contact_at = s->now;
+    if (duplex->received + duplex->acked + duplex->peer_progress != before)
+        c->last_progress_at = s->now;
     c->bytes_received += message.len;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += message.len;
     return true;
 }
 
-void catch_up_repeat(struct catch_up *c)
+void catch_up_resend(struct catch_up *c)
 {
-    c->heard = c->shard->now;
-    c->channel.must_send = true;
+    c->last_contact_at = c->shard->now;
+    c->duplex.must_send = true;
 }
 
-bool catch_up_has_heard(const struct catch_up *c)
+bool catch_up_has_contact(const struct catch_up *c)
 {
-    return c->has_heard;
+    return c->has_contact;
 }
 
 static struct instant keepalive_at(const struct catch_up *c)
 {
-    return (struct instant){c->last_sent.ns + KEEPALIVE_MS * NS_PER_MS};
+    return (struct instant){c->last_sent_at.ns + KEEPALIVE_MS * NS_PER_MS};
 }
 
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
 {
     struct shard *s = c->shard;
     const size_t before = out->len;
-    uint64_t len = *space > 0 ? channel_sendable(&c->channel) : 0;
+    uint64_t len = *space > 0 ? duplex_sendable_bytes(&c->duplex) : 0;
 
     /* While earlier messages wait for a slow link, the peer cannot reply to them. */
-    if (*space == 0) c->heard = c->last_sent = s->now;
+    if (*space == 0) c->last_contact_at = c->last_sent_at = s->now;
     if (len > s->config.snapshot_piece_bytes) len = s->config.snapshot_piece_bytes;
-    c->is_paced = len > 0 && !transfer_rate_take(s, len);
-    if (c->is_paced) len = 0;
-    if (len == 0 && !channel_is_due(&c->channel) &&
+    c->is_rate_limited = len > 0 && !transfer_consume_rate(s, len);
+    if (c->is_rate_limited) len = 0;
+    if (len == 0 && !duplex_must_send(&c->duplex) &&
         !(c->config.is_initiator && s->now.ns >= keepalive_at(c).ns))
         return false;
 
-    channel_put_message(&c->channel, (size_t)len, out);
+    duplex_encode_message(&c->duplex, (size_t)len, out);
     const uint64_t size = out->len - before;
     *space -= size < *space ? size : *space;
-    c->last_sent = s->now;
+    c->last_sent_at = s->now;
     c->bytes_sent += size;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += size;
     return true;
@@ -184,9 +186,9 @@ bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
 /* ---- work ---- */
 
 /* Returns how many bytes of unsent edits may wait. */
-static uint64_t ahead_bytes(const struct catch_up *c)
+static uint64_t unsent_bytes_max(const struct catch_up *c)
 {
-    const size_t part = mem_available_bytes(c->shard->config.mem) / AHEAD_PART;
+    const size_t part = mem_available_bytes(c->shard->config.mem) / AHEAD_DIVISOR;
 
     if (part < AHEAD_MIN_BYTES) return AHEAD_MIN_BYTES;
     return part < AHEAD_MAX_BYTES ? part : AHEAD_MAX_BYTES;
@@ -195,37 +197,38 @@ static uint64_t ahead_bytes(const struct catch_up *c)
 /* Returns how many bytes of decoded records may wait. They are copied less often. */
 static uint64_t decoded_bytes_max(const struct catch_up *c)
 {
-    return 2 * ahead_bytes(c);
+    return 2 * unsent_bytes_max(c);
 }
 
 /* Returns whether the outgoing stream needs more data. Data is produced only shortly
  * before it can be sent, so a slow link does not fill the window. */
 static bool wants_output(const struct catch_up *c)
 {
-    const struct channel *channel = &c->channel;
-    const uint64_t queued = byte_queue_len(&channel->out);
+    const struct duplex *duplex = &c->duplex;
+    const uint64_t queued = byte_queue_len(&duplex->out);
 
-    return !channel->out_ended && queued < window(c) &&
-           queued - (channel->sent - channel->acked) < ahead_bytes(c);
+    return !duplex->out_ended && queued < window_bytes(c) &&
+           queued - (duplex->sent - duplex->acked) < unsent_bytes_max(c);
 }
 
 static bool can_encode(const struct catch_up *c)
 {
-    return wants_output(c) && (c->encoder.omit > 0 || c->encoder.state != RANGE_AWAITED ||
-                               c->checked > 0 || c->channel.in_ended);
+    return wants_output(c) && (c->encoder.n_to_omit > 0 || c->encoder.state != RANGE_AWAITED ||
+                               c->checked_bytes > 0 || c->duplex.in_ended);
 }
 
 static bool can_summarize(const struct catch_up *c)
 {
-    return wants_output(c) && !c->channel.in_ended;
+    return wants_output(c) && !c->duplex.in_ended;
 }
 
 static bool can_decode(const struct catch_up *c)
 {
-    return range_can_decode(&c->decoder, byte_queue_bytes(&c->channel.in), decoded_bytes_max(c));
+    return range_can_apply_edits(&c->decoder, byte_queue_bytes(&c->duplex.in),
+                                 decoded_bytes_max(c));
 }
 
-bool catch_up_can_work(const struct catch_up *c)
+bool catch_up_can_scan(const struct catch_up *c)
 {
     if (c->is_malformed || c->decoder.has_failed) return false;
     return c->config.is_sender ? can_encode(c) : can_summarize(c) || can_decode(c);
@@ -233,19 +236,20 @@ bool catch_up_can_work(const struct catch_up *c)
 
 static uint64_t encode_step(struct catch_up *c, uint64_t units)
 {
-    struct channel *channel = &c->channel;
-    struct cursor in = cursor_of((struct bytes){byte_queue_bytes(&channel->in).at, c->checked});
-    const uint64_t used = range_encode(&c->encoder, &in, channel->in_ended, units,
-                                       &channel->out.buf);
+    struct duplex *duplex = &c->duplex;
+    struct cursor in = cursor_of(
+        (struct bytes){byte_queue_bytes(&duplex->in).at, c->checked_bytes});
+    const uint64_t used = range_encode_edits(&c->encoder, &in, duplex->in_ended, units,
+                                             &duplex->out.buf);
 
-    channel_consume(channel, c->checked - cursor_remaining(&in), window(c));
-    c->checked = cursor_remaining(&in);
-    channel->out_ended = c->encoder.is_done;
+    duplex_consume(duplex, c->checked_bytes - cursor_remaining(&in), window_bytes(c));
+    c->checked_bytes = cursor_remaining(&in);
+    duplex->out_ended = c->encoder.is_done;
     return used;
 }
 
 /* Encodes for about `units` of work, or until enough edits wait to be sent. */
-static uint64_t encode(struct catch_up *c, uint64_t units)
+static uint64_t encode_edits(struct catch_up *c, uint64_t units)
 {
     uint64_t used = 0;
 
@@ -254,47 +258,47 @@ static uint64_t encode(struct catch_up *c, uint64_t units)
     return used;
 }
 
-static uint64_t summarize(struct catch_up *c, uint64_t units)
+static uint64_t summarize_old_data(struct catch_up *c, uint64_t units)
 {
-    const uint64_t used = range_summarize(&c->summarizer, units, &c->channel.out.buf);
+    const uint64_t used = range_summarize(&c->summarizer, units, &c->duplex.out.buf);
 
-    c->channel.out_ended = c->summarizer.is_done;
+    c->duplex.out_ended = c->summarizer.is_done;
     return used;
 }
 
-static uint64_t decode(struct catch_up *c, uint64_t units)
+static uint64_t apply_edits(struct catch_up *c, uint64_t units)
 {
     struct shard_counts *counts = c->shard->config.counts;
-    const struct bytes edits = byte_queue_bytes(&c->channel.in);
-    const uint64_t reused = c->decoder.reused;
+    const struct bytes edits = byte_queue_bytes(&c->duplex.in);
+    const uint64_t reused = c->decoder.reused_bytes;
     struct cursor in = cursor_of(edits);
-    const uint64_t used = range_decode(&c->decoder, &in, units, decoded_bytes_max(c));
+    const uint64_t used = range_apply_edits(&c->decoder, &in, units, decoded_bytes_max(c));
 
-    channel_consume(&c->channel, edits.len - cursor_remaining(&in), window(c));
-    if (counts != NULL) counts->snapshot_bytes_reused += c->decoder.reused - reused;
+    duplex_consume(&c->duplex, edits.len - cursor_remaining(&in), window_bytes(c));
+    if (counts != NULL) counts->snapshot_bytes_reused += c->decoder.reused_bytes - reused;
     return used;
 }
 
-uint64_t catch_up_work(struct catch_up *c, uint64_t units)
+uint64_t catch_up_scan(struct catch_up *c, uint64_t units)
 {
-    if (!catch_up_can_work(c)) return 0;
+    if (!catch_up_can_scan(c)) return 0;
 
     /* Summaries come before edits, because the sender waits for the summaries. */
-    const uint64_t used = c->config.is_sender ? encode(c, units)
-                          : can_summarize(c)  ? summarize(c, units)
-                                              : decode(c, units);
-    c->channel.progress += used;
-    c->moved = c->shard->now;
+    const uint64_t used = c->config.is_sender ? encode_edits(c, units)
+                          : can_summarize(c)  ? summarize_old_data(c, units)
+                                              : apply_edits(c, units);
+    c->duplex.progress += used;
+    c->last_progress_at = c->shard->now;
     return used;
 }
 
 /* Each session uses half of the iteration's remaining scan budget, but at least
  * SHARE_UNITS_MIN. The total stays near the budget, and every session makes progress. */
-void catch_up_work_share(struct catch_up *c)
+void catch_up_scan_within_budget(struct catch_up *c)
 {
-    struct shard_work *work = c->shard->config.work;
+    struct shard_work_budget *work = c->shard->config.work;
     const uint64_t share = work == NULL ? UNBUDGETED_UNITS : work->scan_left / 2;
-    const uint64_t used = catch_up_work(c, share > SHARE_UNITS_MIN ? share : SHARE_UNITS_MIN);
+    const uint64_t used = catch_up_scan(c, share > SHARE_UNITS_MIN ? share : SHARE_UNITS_MIN);
 
     if (work != NULL) work->scan_left -= used < work->scan_left ? used : work->scan_left;
 }
@@ -309,51 +313,52 @@ bool catch_up_has_record(const struct catch_up *c)
 bool catch_up_take_record(struct catch_up *c, struct bytes *record)
 {
     if (c->is_malformed || !range_take_record(&c->decoder, record)) return false;
-    c->channel.progress++;
-    c->moved = c->shard->now;
+    c->duplex.progress++;
+    c->last_progress_at = c->shard->now;
     return true;
 }
 
 static struct instant timeout_at(const struct catch_up *c)
 {
-    const uint64_t unreachable = c->heard.ns + catch_up_patience_ns(c->shard, c->config.peer);
-    const uint64_t stuck = c->moved.ns + STUCK_MS * NS_PER_MS;
+    const uint64_t unreachable = c->last_contact_at.ns +
+                                 catch_up_timeout_ns(c->shard, c->config.peer);
+    const uint64_t stuck = c->last_progress_at.ns + STUCK_MS * NS_PER_MS;
 
     /* A receiver that has all edits no longer depends on the sender. */
-    if (!c->config.is_sender && c->channel.in_ended) return (struct instant){stuck};
+    if (!c->config.is_sender && c->duplex.in_ended) return (struct instant){stuck};
     return (struct instant){unreachable < stuck ? unreachable : stuck};
 }
 
 enum catch_up_state catch_up_state(const struct catch_up *c)
 {
     if (c->is_malformed || c->decoder.has_failed) return CATCH_UP_INVALID;
-    if (!c->config.is_sender && c->channel.in_ended && !can_decode(c) && !catch_up_has_record(c))
+    if (!c->config.is_sender && c->duplex.in_ended && !can_decode(c) && !catch_up_has_record(c))
         /* Any remaining bytes belong to a truncated edit or record. */
-        return byte_queue_len(&c->channel.in) + byte_queue_len(&c->decoder.out) == 0
+        return byte_queue_len(&c->duplex.in) + byte_queue_len(&c->decoder.out) == 0
                    ? CATCH_UP_COMPLETE
                    : CATCH_UP_INVALID;
     return c->shard->now.ns >= timeout_at(c).ns ? CATCH_UP_TIMED_OUT : CATCH_UP_RUNNING;
 }
 
-struct instant catch_up_wake(const struct catch_up *c)
+struct instant catch_up_wake_time(const struct catch_up *c)
 {
     struct instant at = timeout_at(c);
     const uint64_t retry = c->shard->now.ns + RATE_RETRY_MS * NS_PER_MS;
 
     if (c->config.is_initiator && keepalive_at(c).ns < at.ns) at = keepalive_at(c);
-    if (c->is_paced && retry < at.ns) at.ns = retry;
+    if (c->is_rate_limited && retry < at.ns) at.ns = retry;
     return at;
 }
 
-void catch_up_report(struct catch_up *c, bool is_valid)
+void catch_up_report_result(struct catch_up *c, bool is_valid)
 {
     struct shard *s = c->shard;
 
-    s->catch_up = (struct shard_catch_up){.from = c->config.peer,
-                                          .failed = !is_valid,
-                                          .received = c->bytes_received,
-                                          .reused = c->decoder.reused,
-                                          .summaries = c->bytes_sent};
+    s->catch_up_report = (struct shard_catch_up_report){.from = c->config.peer,
+                                                        .failed = !is_valid,
+                                                        .received_bytes = c->bytes_received,
+                                                        .reused_bytes = c->decoder.reused_bytes,
+                                                        .summary_bytes = c->bytes_sent};
     s->wants_full_snapshot = !is_valid;
     if (!is_valid && s->config.counts != NULL) s->config.counts->snapshot_fallbacks++;
 }

@@ -4,7 +4,7 @@
  * server's limits on memory and bandwidth. A full snapshot is the special case in which
  * the receiver has no old data.
  *
- * The caller provides the records, wraps the messages, and calls catch_up_work() within
+ * The caller provides the records, wraps the messages, and calls catch_up_scan() within
  * its own budget. The callers are snapshot_sender.c and snapshot_receiver.c in MODE raft
  * and MODE primary, and multi/site_state.c in MODE multi. */
 #pragma once
@@ -20,7 +20,7 @@ struct catch_up_config {
     bool is_initiator, is_sender;
     /* The sender's records, and how many of them the receiver already has. */
     struct record_source records;
-    uint64_t omit;
+    uint64_t n_to_omit;
     /* Two independent scans of the receiver's old data; zeros for a full snapshot. */
     struct record_source old[2];
     uint64_t record_bytes_max;
@@ -29,7 +29,7 @@ struct catch_up_config {
 /* Returns whether all servers support sessions. */
 bool catch_up_is_supported(const struct shard *s);
 /* Returns how long a transfer waits for a message from `peer` before it fails. */
-uint64_t catch_up_patience_ns(const struct shard *s, struct server_id peer);
+uint64_t catch_up_timeout_ns(const struct shard *s, struct server_id peer);
 
 /* Starts a session. The record sources must outlive the session. */
 struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *config);
@@ -43,22 +43,22 @@ MUST_USE bool catch_up_receive(struct catch_up *c, struct bytes message);
  * number of bytes that the link can take, and is reduced by the message's size. */
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out);
 /* Makes a message due, because the peer seems to have received none yet. */
-void catch_up_repeat(struct catch_up *c);
+void catch_up_resend(struct catch_up *c);
 /* Returns whether a message from the peer has arrived. */
-bool catch_up_has_heard(const struct catch_up *c);
+bool catch_up_has_contact(const struct catch_up *c);
 
-/* Returns whether catch_up_work() can make progress. */
-bool catch_up_can_work(const struct catch_up *c);
+/* Returns whether catch_up_scan() can make progress. */
+bool catch_up_can_scan(const struct catch_up *c);
 /* Scans records for about `units` of work (ranges.h). Returns the units used. */
-uint64_t catch_up_work(struct catch_up *c, uint64_t units);
-/* Calls catch_up_work() with this shard's share of shard_work.scan_left. */
-void catch_up_work_share(struct catch_up *c);
+uint64_t catch_up_scan(struct catch_up *c, uint64_t units);
+/* Calls catch_up_scan() with this shard's share of shard_work_budget.scan_left. */
+void catch_up_scan_within_budget(struct catch_up *c);
 /* Returns when the session needs an event loop iteration for a timer. */
-struct instant catch_up_wake(const struct catch_up *c);
+struct instant catch_up_wake_time(const struct catch_up *c);
 
 /* Returns whether catch_up_take_record() would return a record. */
 bool catch_up_has_record(const struct catch_up *c);
-/* Takes the receiver's next record, which is valid until the next catch_up_work(). */
+/* Takes the receiver's next record, which is valid until the next catch_up_scan(). */
 bool catch_up_take_record(struct catch_up *c, struct bytes *record);
 
 enum catch_up_state {
@@ -71,4 +71,4 @@ enum catch_up_state {
 enum catch_up_state catch_up_state(const struct catch_up *c);
 /* Reports the end of a receiver's session in shard_out.catch_up. If the data was not
  * valid, the replica's next snapshot is a full one. */
-void catch_up_report(struct catch_up *c, bool is_valid);
+void catch_up_report_result(struct catch_up *c, bool is_valid);

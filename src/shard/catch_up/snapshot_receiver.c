@@ -22,10 +22,10 @@ struct snapshot_receiver {
     bool has_requested;
     struct instant waits_until;
     /* The records that were passed to the install, and the last one's checksum. */
-    uint64_t records, chain;
+    uint64_t n_records, last_checksum;
     /* The session, or NULL before the offer is accepted and after a timeout. */
     struct catch_up *catch_up;
-    uint64_t seed, omitted;
+    uint64_t seed, n_omitted;
     struct store_snapshot *old[2];
     struct buf outbox;
 };
@@ -49,24 +49,24 @@ void snapshot_receiver_free(struct shard *s)
     s->receiver = NULL;
 }
 
-void snapshot_receiver_report(struct shard *s, bool is_valid)
+void snapshot_receiver_report_result(struct shard *s, bool is_valid)
 {
     if (s->receiver != NULL && s->receiver->catch_up != NULL)
-        catch_up_report(s->receiver->catch_up, is_valid);
+        catch_up_report_result(s->receiver->catch_up, is_valid);
 }
 
-static struct raft_msg reply_to(struct shard *s, const struct raft_msg *m, uint8_t flags)
+static struct raft_msg make_reply(struct shard *s, const struct raft_msg *m, uint8_t flags)
 {
     const struct store_base base = {.index = m->index, .term = m->log_term};
-    struct raft_msg reply = transfer_reply_for(s, m->from, &base, flags);
+    struct raft_msg reply = transfer_make_reply(s, m->from, &base, flags);
 
     reply.last = m->last;
     return reply;
 }
 
-static void reply(struct shard *s, const struct raft_msg *m, uint8_t flags)
+static void send_reply(struct shard *s, const struct raft_msg *m, uint8_t flags)
 {
-    const struct raft_msg message = reply_to(s, m, flags);
+    const struct raft_msg message = make_reply(s, m, flags);
 
     shard_queue_message(s, &message);
 }
@@ -88,17 +88,17 @@ static void begin_session(struct shard *s, struct snapshot_receiver *r)
         r->old[i] = store_snapshot_open_lenient(s->store);
     if (r->old[0] == NULL || r->old[1] == NULL) end_session(r);
     r->seed = prng_next(&s->prng) ^ s->now.ns;
-    r->omitted = r->records;
+    r->n_omitted = r->n_records;
     r->catch_up = catch_up_new(
         s, &(struct catch_up_config){
                .peer = r->offer.from,
                .seed = r->seed,
-               .old = {snapshot_records(r->old[0]), snapshot_records(r->old[1])},
+               .old = {snapshot_record_source(r->old[0]), snapshot_record_source(r->old[1])},
                .record_bytes_max = RECORD_BYTES_MAX,
            });
 }
 
-static void note_offer(struct shard *s, const struct raft_msg *m)
+static void save_offer(struct shard *s, const struct raft_msg *m)
 {
     if (s->receiver == NULL) {
         s->receiver = mem_alloc_zeroed(s->config.mem, sizeof *s->receiver);
@@ -116,9 +116,9 @@ static void note_offer(struct shard *s, const struct raft_msg *m)
 /* Returns whether the old data is ready. Only data in a checkpoint can be reused. So the
  * follower first applies its committed entries, which takes a while after a restart, and
  * then writes a checkpoint. */
-static bool prepare(struct shard *s, struct snapshot_receiver *r)
+static bool prepare_old_data(struct shard *s, struct snapshot_receiver *r)
 {
-    const struct log_index applicable = repair_apply_limit(s, shard_status(s).commit);
+    const struct log_index applicable = repair_apply_limit(s, shard_raft_status(s).commit);
 
     if (s->applied.v != r->applied.v || s->job_kind == SHARD_JOB_CHECKPOINT)
         r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * NS_PER_MS;
@@ -141,19 +141,19 @@ static bool on_offer(struct shard *s, const struct raft_msg *m)
     const bool resumes = r != NULL && transfer_is_installing(s, m);
     if (s->install.active && !resumes) {
         if (s->job != NULL) {
-            reply(s, m, 0);
+            send_reply(s, m, 0);
             return true;
         }
         transfer_install_abort(s);
     }
-    if (!is_same_attempt(s->receiver, m)) note_offer(s, m);
+    if (!is_same_attempt(s->receiver, m)) save_offer(s, m);
     r = s->receiver;
     if (r->catch_up != NULL) {
-        catch_up_repeat(r->catch_up);
+        catch_up_resend(r->catch_up);
         return true;
     }
-    if (!resumes && !prepare(s, r)) {
-        reply(s, m, 0);
+    if (!resumes && !prepare_old_data(s, r)) {
+        send_reply(s, m, 0);
         return true;
     }
     struct bytes rest;
@@ -162,14 +162,14 @@ static bool on_offer(struct shard *s, const struct raft_msg *m)
     return true;
 }
 
-bool snapshot_receiver_receive(struct shard *s, const struct raft_msg *m)
+bool snapshot_receiver_on_message(struct shard *s, const struct raft_msg *m)
 {
     struct snapshot_receiver *r = s->receiver;
 
-    if (m->flags & RAFT_OFFER) return on_offer(s, m);
+    if (m->flags & RAFT_OFFERS_DIFFERENTIAL) return on_offer(s, m);
     if (is_same_attempt(r, m) && r->catch_up != NULL && r->seed == m->commit.v)
         return catch_up_receive(r->catch_up, m->data);
-    reply(s, m, RAFT_REJECT);
+    send_reply(s, m, RAFT_REJECT);
     return true;
 }
 
@@ -179,9 +179,9 @@ static bool has_backlog_space(const struct shard *s)
 }
 
 /* Returns whether the session's data has turned out to be invalid or incomplete. */
-static bool is_invalid(const struct shard *s, enum catch_up_state state)
+static bool is_session_invalid(const struct shard *s, enum catch_up_state state)
 {
-    if (state == CATCH_UP_COMPLETE) return s->install.backlog.len == 0 && !s->install.whole;
+    if (state == CATCH_UP_COMPLETE) return s->install.backlog.len == 0 && !s->install.is_complete;
     return state == CATCH_UP_INVALID;
 }
 
@@ -191,9 +191,9 @@ void snapshot_receiver_step(struct shard *s)
     struct bytes record;
 
     if (r == NULL || r->catch_up == NULL) return;
-    catch_up_work_share(r->catch_up);
-    for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record); r->records++)
-        store_snapshot_append_record(&s->install.backlog, record, &r->chain);
+    catch_up_scan_within_budget(r->catch_up);
+    for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record); r->n_records++)
+        store_snapshot_append_record(&s->install.backlog, record, &r->last_checksum);
 }
 
 void snapshot_receiver_send(struct shard *s)
@@ -204,25 +204,25 @@ void snapshot_receiver_send(struct shard *s)
     const enum catch_up_state state = catch_up_state(r->catch_up);
     if (state == CATCH_UP_TIMED_OUT) {
         end_session(r); /* The install stays active, so the next attempt can resume. */
-    } else if (!is_invalid(s, state)) {
-        struct raft_msg m = reply_to(s, &r->offer, 0);
+    } else if (!is_session_invalid(s, state)) {
+        struct raft_msg m = make_reply(s, &r->offer, 0);
         m.commit.v = r->seed;
-        m.offset = r->omitted;
+        m.offset = r->n_omitted;
         snapshot_queue_messages(s, r->catch_up, m, &r->outbox);
     } else if (s->job == NULL) {
-        catch_up_report(r->catch_up, false);
-        reply(s, &r->offer, RAFT_REJECT);
+        catch_up_report_result(r->catch_up, false);
+        send_reply(s, &r->offer, RAFT_REJECT);
         transfer_install_abort(s);
     }
 }
 
-struct instant snapshot_receiver_wake(const struct shard *s)
+struct instant snapshot_receiver_wake_time(const struct shard *s)
 {
     const struct catch_up *c = s->receiver != NULL ? s->receiver->catch_up : NULL;
 
     if (c == NULL) return (struct instant){0};
-    if (catch_up_can_work(c) || (has_backlog_space(s) && catch_up_has_record(c))) return s->now;
+    if (catch_up_can_scan(c) || (has_backlog_space(s) && catch_up_has_record(c))) return s->now;
     /* The end of a storage job causes an iteration anyway. */
     if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING) return (struct instant){0};
-    return is_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake(c);
+    return is_session_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake_time(c);
 }

@@ -6,7 +6,7 @@
 
 /* The follower accepts an offer only when its disk is idle, so the offer is repeated. The
  * interval starts short and grows with the wait. */
-enum { OFFER_MS_MIN = 25, OFFER_MS_MAX = 1000, OFFER_WAIT_PART = 16 };
+enum { OFFER_MS_MIN = 25, OFFER_MS_MAX = 1000, OFFER_WAIT_DIVISOR = 16 };
 /* The longest wait for a follower that replies but does not accept the offer. */
 enum { OFFER_LIMIT_MS = 300000 };
 
@@ -21,7 +21,7 @@ static bool next_record(void *snap, uint64_t *place, struct bytes *record)
     return store_snapshot_next(snap, place, record);
 }
 
-struct record_source snapshot_records(struct store_snapshot *snap)
+struct record_source snapshot_record_source(struct store_snapshot *snap)
 {
     return (struct record_source){snap != NULL ? next_record : NULL, snap};
 }
@@ -29,7 +29,7 @@ struct record_source snapshot_records(struct store_snapshot *snap)
 void snapshot_queue_messages(struct shard *s, struct catch_up *session, struct raft_msg m,
                              struct buf *outbox)
 {
-    const uint32_t first = s->n_held;
+    const uint32_t first = s->n_queued_msgs;
     uint64_t space = shard_send_space(s, m.to);
     size_t at = 0;
 
@@ -40,11 +40,11 @@ void snapshot_queue_messages(struct shard *s, struct catch_up *session, struct r
     }
     /* The buffer may have moved while it grew, so set the pointers last. */
     at = 0;
-    for (uint32_t i = first; i < s->n_held; at += s->held[i++].data.len)
-        s->held[i].data.at = outbox->at + at;
+    for (uint32_t i = first; i < s->n_queued_msgs; at += s->queued_msgs[i++].data.len)
+        s->queued_msgs[i].data.at = outbox->at + at;
 }
 
-static bool is_small(struct shard *s, struct store_snapshot *snap)
+static bool is_small_snapshot(struct shard *s, struct store_snapshot *snap)
 {
     struct buf start = buf_new(s->config.mem);
     bool is_all;
@@ -54,37 +54,39 @@ static bool is_small(struct shard *s, struct store_snapshot *snap)
     return is_all;
 }
 
-void snapshot_sender_open(struct shard *s, struct shard_sender *x)
+void snapshot_sender_open(struct shard *s, struct outgoing_snapshot *x)
 {
-    x->snap = store_snapshot_open(s->store);
-    if (x->snap == NULL || !catch_up_is_supported(s) || is_small(s, x->snap)) return;
-    store_snapshot_close(x->snap);
-    x->snap = store_snapshot_open(s->store);
-    if (x->snap == NULL) return;
+    x->snapshot = store_snapshot_open(s->store);
+    if (x->snapshot == NULL || !catch_up_is_supported(s) || is_small_snapshot(s, x->snapshot))
+        return;
+    store_snapshot_close(x->snapshot);
+    x->snapshot = store_snapshot_open(s->store);
+    if (x->snapshot == NULL) return;
     x->session = mem_alloc_zeroed(s->config.mem, sizeof *x->session);
     x->session->attempt = s->now.ns;
     x->session->outbox = buf_new(s->config.mem);
 }
 
-void snapshot_sender_close(struct shard *s, struct shard_sender *x)
+void snapshot_sender_close(struct shard *s, struct outgoing_snapshot *x)
 {
     if (x->session != NULL) {
         catch_up_free(x->session->catch_up);
         buf_free(&x->session->outbox);
         mem_free(s->config.mem, x->session, sizeof *x->session);
     }
-    if (x->snap != NULL) store_snapshot_close(x->snap);
+    if (x->snapshot != NULL) store_snapshot_close(x->snapshot);
     x->session = NULL;
-    x->snap = NULL;
+    x->snapshot = NULL;
 }
 
-bool snapshot_sender_expects(const struct shard_sender *x, const struct raft_msg *m)
+bool snapshot_sender_expects_reply(const struct outgoing_snapshot *x, const struct raft_msg *m)
 {
     /* The outcome of an install names no attempt. */
     return m->last.v == 0 || (x->session != NULL && m->last.v == x->session->attempt);
 }
 
-bool snapshot_sender_reply(struct shard *s, struct shard_sender *x, const struct raft_msg *m)
+bool snapshot_sender_on_reply(struct shard *s, struct outgoing_snapshot *x,
+                              const struct raft_msg *m)
 {
     struct snapshot_sender *t = x->session;
 
@@ -96,23 +98,23 @@ bool snapshot_sender_reply(struct shard *s, struct shard_sender *x, const struct
                                           .seed = t->seed,
                                           .is_initiator = true,
                                           .is_sender = true,
-                                          .records = snapshot_records(x->snap),
-                                          .omit = m->offset,
+                                          .records = snapshot_record_source(x->snapshot),
+                                          .n_to_omit = m->offset,
                                       });
     }
     return m->commit.v != t->seed || catch_up_receive(t->catch_up, m->data);
 }
 
-static struct raft_msg message_for(const struct shard *s, const struct shard_sender *x,
-                                   uint8_t flags)
+static struct raft_msg make_snapshot_message(const struct shard *s,
+                                             const struct outgoing_snapshot *x, uint8_t flags)
 {
-    const struct store_base base = store_snapshot_base(x->snap);
+    const struct store_base base = store_snapshot_base(x->snapshot);
 
     return (struct raft_msg){.kind = RAFT_SNAPSHOT,
                              .flags = flags,
                              .from = s->config.self,
                              .to = x->to,
-                             .term = s->lead_term,
+                             .term = s->leader_term,
                              .index = base.index,
                              .log_term = base.term,
                              .commit = {x->session->seed},
@@ -120,37 +122,38 @@ static struct raft_msg message_for(const struct shard *s, const struct shard_sen
 }
 
 /* Sends the offer if it is due. Returns false if the leader has waited too long. */
-static bool offer(struct shard *s, struct shard_sender *x)
+static bool send_offer(struct shard *s, struct outgoing_snapshot *x)
 {
-    const uint64_t waited_ms = (s->now.ns - x->moved.ns) / NS_PER_MS;
-    const uint64_t pause_ms = OFFER_MS_MIN + waited_ms / OFFER_WAIT_PART;
-    struct raft_msg m = message_for(s, x, RAFT_OFFER);
+    const uint64_t waited_ms = (s->now.ns - x->last_progress_at.ns) / NS_PER_MS;
+    const uint64_t pause_ms = OFFER_MS_MIN + waited_ms / OFFER_WAIT_DIVISOR;
+    struct raft_msg m = make_snapshot_message(s, x, RAFT_OFFERS_DIFFERENTIAL);
 
     if (waited_ms > OFFER_LIMIT_MS) return false;
-    if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to)) return false;
-    if (s->now.ns < x->resend.ns) return true;
-    x->resend.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * NS_PER_MS;
-    m.data = buf_bytes(&x->window);
+    if (s->now.ns > x->last_reply_at.ns + catch_up_timeout_ns(s, x->to)) return false;
+    if (s->now.ns < x->resend_at.ns) return true;
+    x->resend_at.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * NS_PER_MS;
+    m.data = buf_bytes(&x->send_buffer);
     shard_queue_message(s, &m);
     return true;
 }
 
-bool snapshot_sender_step(struct shard *s, struct shard_sender *x)
+bool snapshot_sender_step(struct shard *s, struct outgoing_snapshot *x)
 {
     struct snapshot_sender *t = x->session;
 
-    if (t->catch_up == NULL) return offer(s, x);
-    catch_up_work_share(t->catch_up);
-    if (store_snapshot_failed(x->snap) || catch_up_state(t->catch_up) != CATCH_UP_RUNNING)
+    if (t->catch_up == NULL) return send_offer(s, x);
+    catch_up_scan_within_budget(t->catch_up);
+    if (store_snapshot_failed(x->snapshot) || catch_up_state(t->catch_up) != CATCH_UP_RUNNING)
         return false;
-    snapshot_queue_messages(s, t->catch_up, message_for(s, x, RAFT_DIFFERENTIAL), &t->outbox);
+    snapshot_queue_messages(s, t->catch_up, make_snapshot_message(s, x, RAFT_DIFFERENTIAL),
+                            &t->outbox);
     return true;
 }
 
-struct instant snapshot_sender_wake(const struct shard *s, const struct shard_sender *x)
+struct instant snapshot_sender_wake_time(const struct shard *s, const struct outgoing_snapshot *x)
 {
     const struct catch_up *c = x->session->catch_up;
 
-    if (c == NULL) return x->resend;
-    return catch_up_can_work(c) ? s->now : catch_up_wake(c);
+    if (c == NULL) return x->resend_at;
+    return catch_up_can_scan(c) ? s->now : catch_up_wake_time(c);
 }

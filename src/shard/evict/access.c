@@ -17,24 +17,25 @@ struct shard_access {
     struct buf report;
 };
 
-static void advance(struct shard *s, struct instant now)
+static void advance_history(struct shard *s, struct instant now)
 {
     s->access->now = now;
-    (void)history_advance(s->history, store_key_count(s->store), now);
+    (void)history_advance(s->access_history, store_key_count(s->store), now);
 }
 
-static inline void record(struct shard *s, uint32_t hash, struct instant now)
+static inline void record_access(struct shard *s, uint32_t hash, struct instant now)
 {
-    if (UNLIKELY(now.ns > s->access->now.ns)) advance(s, now);
-    history_record(s->history, hash);
+    if (UNLIKELY(now.ns > s->access->now.ns)) advance_history(s, now);
+    history_record_access(s->access_history, hash);
 }
 
 static struct instant request_time(const struct shard *s)
 {
-    return s->request != NULL && s->request->at.ns != 0 ? s->request->at : s->now;
+    return s->request != NULL && s->request->monotonic_now.ns != 0 ? s->request->monotonic_now
+                                                                   : s->now;
 }
 
-static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
+static void view_record_access(void *ctx, struct bytes key, bool despite_no_touch)
 {
     struct shard *s = ctx;
     struct buf *report = &s->access->report;
@@ -46,52 +47,52 @@ static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
     /* A command on a collection looks its key up again after each change. */
     if (hash == s->access->last_found) return;
     s->access->last_found = hash;
-    if (s->lead_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
-    record(s, hash, request_time(s));
+    if (s->leader_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
+    record_access(s, hash, request_time(s));
 }
 
 static bool view_access(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value)
 {
     struct shard *s = ctx;
 
-    if (frequency != (history_kind(s->history) == HISTORY_LFU)) return false;
-    advance(s, request_time(s));
+    if (frequency != (history_kind(s->access_history) == HISTORY_LFU)) return false;
+    advance_history(s, request_time(s));
     if (sets)
-        history_set(s->history, history_hash(key), *value);
+        history_set_idle_or_freq(s->access_history, history_hash(key), *value);
     else
-        *value = history_get(s->history, history_hash(key));
+        *value = history_get_idle_or_freq(s->access_history, history_hash(key));
     return true;
 }
 
-void access_follow_policy(struct shard *s)
+void access_apply_policy(struct shard *s)
 {
-    const enum evict_policy policy = s->limit.policy;
+    const enum evict_policy policy = s->evict_options.policy;
     const enum history_kind kind = evict_is_lfu(policy) ? HISTORY_LFU : HISTORY_LRU;
     const bool is_needed = evict_is_lru(policy) || evict_is_lfu(policy);
 
-    if (is_needed && s->history != NULL && history_kind(s->history) == kind) return;
+    if (is_needed && s->access_history != NULL && history_kind(s->access_history) == kind) return;
     access_free(s);
     if (!is_needed) return;
-    s->history = history_new(s->config.mem, kind, s->now);
+    s->access_history = history_new(s->config.mem, kind, s->now);
     s->access = mem_alloc(s->config.mem, sizeof *s->access);
     *s->access = (struct shard_access){.report = buf_new(s->config.mem)};
-    s->view.record_access = view_record;
+    s->view.record_access = view_record_access;
     s->view.access_stats = view_access;
 }
 
 void access_free(struct shard *s)
 {
-    if (s->history == NULL) return;
-    history_free(s->history);
+    if (s->access_history == NULL) return;
+    history_free(s->access_history);
     buf_free(&s->access->report);
     mem_free(s->config.mem, s->access, sizeof *s->access);
-    s->history = NULL;
+    s->access_history = NULL;
     s->access = NULL;
     s->view.record_access = NULL;
     s->view.access_stats = NULL;
 }
 
-void access_next_command(struct shard *s)
+void access_begin_command(struct shard *s)
 {
     s->access->last_found = NO_HASH;
 }
@@ -106,12 +107,12 @@ void access_record_effect(struct shard *s, const struct effect *e)
     /* One command on a collection has an effect for each element. */
     if (hash == s->access->last_applied && s->now.ns <= s->access->now.ns) return;
     s->access->last_applied = hash;
-    record(s, hash, s->now);
+    record_access(s, hash, s->now);
 }
 
-struct history *shard_history(const struct shard *s)
+struct access_history *shard_access_history(const struct shard *s)
 {
-    return s->history;
+    return s->access_history;
 }
 
 struct bytes shard_access_report(const struct shard *s)
@@ -131,6 +132,6 @@ bool access_report_is_valid(struct bytes report)
 
 void shard_access_report_apply(struct shard *s, struct bytes report, struct instant now)
 {
-    for (size_t at = 0; s->history != NULL && at < report.len; at += HASH_BYTES)
-        record(s, load_u32le(report.at + at), now);
+    for (size_t at = 0; s->access_history != NULL && at < report.len; at += HASH_BYTES)
+        record_access(s, load_u32le(report.at + at), now);
 }

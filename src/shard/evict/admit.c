@@ -10,38 +10,39 @@
 static bool exceeds_allowance(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;
-    const uint64_t part = s->limit.part_bytes;
+    const uint64_t part = s->evict_options.part_bytes;
 
-    if (part == s->limit.maxmemory_bytes) return false;
-    if (ev->budget.limit_bytes > 0) return shard_needs_budget(s);
-    return ev->size.bytes > part + part / EVICT_MARGIN_PART;
+    if (part == s->evict_options.maxmemory_bytes) return false;
+    if (ev->budget.limit_bytes > 0) return shard_needs_evict_budget(s);
+    return ev->size.bytes > part + part / EVICT_MARGIN_DIVISOR;
 }
 
-enum shard_refusal admit_growth(const struct shard *s)
+enum shard_refusal admit_check_growth(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;
 
-    if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE) return SHARD_TAKEN;
+    if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE) return SHARD_ACCEPTED;
     const uint64_t limit = shard_data_limit(s);
-    if (limit == 0) return SHARD_TAKEN;
+    if (limit == 0) return SHARD_ACCEPTED;
     if (!exceeds_allowance(s) &&
-        (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_PART))
-        return SHARD_TAKEN;
-    if (ev->budget.is_full && s->limit.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
-    if (ev->exhausted_at.v == raft_last(s->raft).v && !s->open) return SHARD_OVER_LIMIT;
-    return s->config.evict_bugs.never_waits ? SHARD_TAKEN : SHARD_EVICTING;
+        (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_DIVISOR))
+        return SHARD_ACCEPTED;
+    if (ev->budget.is_full && s->evict_options.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
+    if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->is_entry_open)
+        return SHARD_OVER_LIMIT;
+    return s->config.evict_bugs.never_waits ? SHARD_ACCEPTED : SHARD_EVICTING;
 }
 
 /* Returns whether an argument is so large that its key would displace all other keys, and
  * would then be evicted too. */
-static bool has_value_over(const struct bytes *args, uint32_t n_args, uint64_t limit)
+static bool has_value_over_limit(const struct bytes *args, uint32_t n_args, uint64_t limit)
 {
     for (uint32_t i = 2; i < n_args; i++)
         if (args[i].len > limit) return true;
     return false;
 }
 
-enum shard_refusal admit_request(const struct shard *s, const struct shard_request *q)
+enum shard_refusal admit_check_request(const struct shard *s, const struct shard_request *q)
 {
     const uint64_t limit = shard_data_limit(s);
     bool grows = false, has_script = false;
@@ -54,19 +55,20 @@ enum shard_refusal admit_request(const struct shard *s, const struct shard_reque
             has_script = true;
         else
             continue;
-        if (has_value_over(q->args[i], q->n_args[i], limit)) return SHARD_VALUE_OVER_LIMIT;
+        if (has_value_over_limit(q->args[i], q->n_args[i], limit)) return SHARD_VALUE_OVER_LIMIT;
     }
-    if (grows) return admit_growth(s);
+    if (grows) return admit_check_growth(s);
     /* A script in a cross-shard transaction cannot be undone to wait, so it waits here. */
-    if (has_script && q->claims && admit_growth(s) == SHARD_EVICTING) return SHARD_EVICTING;
-    return SHARD_TAKEN;
+    if (has_script && q->is_cross_shard && admit_check_growth(s) == SHARD_EVICTING)
+        return SHARD_EVICTING;
+    return SHARD_ACCEPTED;
 }
 
 bool admit_refuses_script(const struct shard *s, const struct shard_request *q)
 {
-    const enum shard_refusal refusal = admit_growth(s);
+    const enum shard_refusal refusal = admit_check_growth(s);
 
-    return refusal == SHARD_OVER_LIMIT || (refusal == SHARD_EVICTING && !q->claims);
+    return refusal == SHARD_OVER_LIMIT || (refusal == SHARD_EVICTING && !q->is_cross_shard);
 }
 
 bool admit_on_iteration(struct shard *s)
@@ -74,15 +76,15 @@ bool admit_on_iteration(struct shard *s)
     struct eviction *ev = s->eviction;
 
     if (ev == NULL) return true;
-    const bool has_waited = ev->over_since.ns != 0;
-    if (admit_growth(s) != SHARD_EVICTING)
-        ev->over_since.ns = 0;
+    const bool has_waited = ev->writes_wait_since.ns != 0;
+    if (admit_check_growth(s) != SHARD_EVICTING)
+        ev->writes_wait_since.ns = 0;
     else if (!has_waited)
-        ev->over_since = s->now;
+        ev->writes_wait_since = s->now;
     return has_waited;
 }
 
 struct instant shard_evicting_since(const struct shard *s)
 {
-    return s->eviction != NULL ? s->eviction->over_since : (struct instant){0};
+    return s->eviction != NULL ? s->eviction->writes_wait_since : (struct instant){0};
 }

@@ -13,11 +13,11 @@
 struct instant shard_evicting_since(const struct shard *s);
 
 /* ---- for use within src/shard ---- */
-/* Returns the refusal that a command which adds data gets now, or SHARD_TAKEN. */
-enum shard_refusal admit_growth(const struct shard *s);
-/* Returns the refusal for a whole request, or SHARD_TAKEN. The commands of a script are
+/* Returns the refusal that a command which adds data gets now, or SHARD_ACCEPTED. */
+enum shard_refusal admit_check_growth(const struct shard *s);
+/* Returns the refusal for a whole request, or SHARD_ACCEPTED. The commands of a script are
  * checked when the script calls them. */
-enum shard_refusal admit_request(const struct shard *s, const struct shard_request *q);
+enum shard_refusal admit_check_request(const struct shard *s, const struct shard_request *q);
 /* Returns whether a script in the running request `q` must not add data. */
 bool admit_refuses_script(const struct shard *s, const struct shard_request *q);
 /* Records whether writes have to wait. Returns true if writes may have been waiting. */

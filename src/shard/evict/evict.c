@@ -16,21 +16,22 @@ enum {
     RETRY_MS = 10,
 };
 
-static void begin(struct shard *s, struct data_size size)
+static void create_eviction_state(struct shard *s, struct data_size size)
 {
     s->eviction = mem_alloc_zeroed(s->config.mem, sizeof *s->eviction);
     s->eviction->size = size;
     victims_init(&s->eviction->victims, s->config.mem);
 }
 
-void evict_take_over(struct shard *s)
+void evict_on_become_leader(struct shard *s)
 {
     struct data_size size;
 
-    if (s->eviction == NULL && !shard_is_site(s) && size_load(s, &size)) begin(s, size);
+    if (s->eviction == NULL && !shard_is_leaderless(s) && size_item_load(s, &size))
+        create_eviction_state(s, size);
 }
 
-void evict_end(struct shard *s)
+void evict_free_state(struct shard *s)
 {
     if (s->eviction == NULL) return;
     victims_free(&s->eviction->victims);
@@ -57,7 +58,7 @@ static bool has_dead_pages(struct shard *s)
     return !s->config.evict_bugs.ignores_dead && store_find_deleted_tree(s->store, &key);
 }
 
-static struct effect eviction_of(const struct victim *v)
+static struct effect make_eviction_effect(const struct victim *v)
 {
     return (struct effect){
         .kind = EFFECT_DELETE,
@@ -69,19 +70,19 @@ static struct effect eviction_of(const struct victim *v)
 /* Adds the eviction of one key to the current log entry. */
 static void evict_key(struct shard *s, const struct victim *v)
 {
-    const struct effect e = eviction_of(v);
+    const struct effect e = make_eviction_effect(v);
     const struct evict_bugs *bugs = &s->config.evict_bugs;
     struct eviction *ev = s->eviction;
-    const bool bug_untracked = bugs->untracked && notifications_is_tracked(s);
+    const bool bug_untracked = bugs->untracked && notifications_is_tracking(s);
 
-    if (bug_untracked) s->config.notifications->tracked = false;
+    if (bug_untracked) s->config.notifications->is_tracking = false;
     if (bugs->unlogged) {
         store_stage(s->store, s->next_index, &e);
-        size_log(s, false);
+        size_item_log(s, false);
     } else {
         s->view.emit(s, &e);
     }
-    if (bug_untracked) s->config.notifications->tracked = true;
+    if (bug_untracked) s->config.notifications->is_tracking = true;
     if (bugs->ignores_staged) {
         ev->bug_bytes = (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0) + v->bytes;
         ev->bug_index = s->next_index;
@@ -92,13 +93,13 @@ static void evict_key(struct shard *s, const struct victim *v)
 /* Logs one entry that reduces the data size. A collection with pages ends the entry,
  * because its size is known only when the pages have been swept. Returns the result of the
  * last search for a victim. */
-static enum victim_search log_entry(struct shard *s)
+static enum victim_search log_eviction_entry(struct shard *s)
 {
     enum victim_search search = VICTIM_FOUND;
     struct shard_reply_condition condition;
     struct victim v;
 
-    evaluation_begin(s, s->wall);
+    evaluation_begin_entry(s, s->wall);
     uint64_t excess = excess_bytes(s);
     for (uint32_t n = 0; n < KEYS_PER_ENTRY && excess > 0 && !has_dead_pages(s); n++) {
         search = victims_next(s, &s->eviction->victims, &v);
@@ -106,62 +107,64 @@ static enum victim_search log_entry(struct shard *s)
         evict_key(s, &v);
         excess -= v.bytes < excess ? v.bytes : excess;
     }
-    if (has_dead_pages(s)) expiry_sweep_dead(s, store_staged_count(s->store) + 1);
-    evaluation_end(s, READ_ANY, &condition);
+    if (has_dead_pages(s)) expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
+    evaluation_end_entry(s, READ_ANY, &condition);
     return search;
 }
 
 /* Records the result of the last search. A search may miss keys with uncommitted changes,
  * so its failure is final only when the writes that have exceeded the margin (admit.h) are
  * applied. */
-static void note_search(struct shard *s, enum victim_search search)
+static void record_search_result(struct shard *s, enum victim_search search)
 {
     struct eviction *ev = s->eviction;
 
     if (search == VICTIM_FOUND) {
-        ev->failed_at.v = ev->exhausted_at.v = ev->retry_at.ns = 0;
+        ev->failed_index.v = ev->exhausted_index.v = ev->retry_at.ns = 0;
         return;
     }
-    const struct log_index last = raft_last(s->raft);
-    if (ev->failed_at.v == 0 || ev->exhausted_at.v != 0 || ev->over_since.ns == 0)
-        ev->failed_at = last;
+    const struct log_index last = raft_last_index(s->raft);
+    if (ev->failed_index.v == 0 || ev->exhausted_index.v != 0 || ev->writes_wait_since.ns == 0)
+        ev->failed_index = last;
     const bool is_final = search == VICTIM_NONE &&
-                          (s->applied.v >= ev->failed_at.v || ev->exhausted_at.v == last.v ||
-                           s->limit.policy == EVICT_NONE);
-    ev->exhausted_at.v = is_final ? last.v : 0;
+                          (s->applied.v >= ev->failed_index.v || ev->exhausted_index.v == last.v ||
+                           s->evict_options.policy == EVICT_NONE);
+    ev->exhausted_index.v = is_final ? last.v : 0;
     ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + NS_PER_MS;
 }
 
 /* Returns whether the leader can log deletes now. Deleted keys occupy memory until a
  * checkpoint has written them, so a server that lacks memory waits for the checkpoint. */
-static bool may_log(const struct shard *s, const struct wal *wal)
+static bool can_log_evictions(const struct shard *s, const struct wal *wal)
 {
     static const struct shard_request none = {.n_commands = 0};
 
-    return shard_may_write(s, &none) == SHARD_TAKEN && wal_has_space(wal) &&
+    return shard_check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
            (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));
 }
 
 /* Evicts as much as one iteration allows. Returns when to continue, or 0. */
-static struct instant evict(struct shard *s, const struct wal *wal)
+static struct instant evict_keys(struct shard *s, const struct wal *wal)
 {
     const uint64_t before = store_staged_count(s->store);
-    const uint64_t written = before > s->staged_left ? before - s->staged_left : 0;
-    const uint64_t most = before + written + ITEMS_PER_ITERATION;
+    const uint64_t written = before > s->n_staged_after_apply ? before - s->n_staged_after_apply
+                                                              : 0;
+    const uint64_t staged_max = before + written + ITEMS_PER_ITERATION;
     struct eviction *ev = s->eviction;
     enum victim_search search = VICTIM_FOUND;
 
     if (excess_bytes(s) > 0 && s->now.ns < ev->retry_at.ns) return ev->retry_at;
     for (uint64_t staged = before; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
-        if (staged >= most || !may_log(s, wal)) break;
-        search = log_entry(s);
+        if (staged >= staged_max || !can_log_evictions(s, wal)) break;
+        search = log_eviction_entry(s);
         /* A corrupt record can keep an entry from changing anything. */
-        if (search == VICTIM_FOUND && store_staged_count(s->store) == staged) search = VICTIM_LATER;
+        if (search == VICTIM_FOUND && store_staged_count(s->store) == staged)
+            search = VICTIM_RETRY_LATER;
         staged = store_staged_count(s->store);
     }
-    note_search(s, store_staged_count(s->store) > before ? VICTIM_FOUND : search);
-    if (excess_bytes(s) == 0 || ev->exhausted_at.v != 0) return (struct instant){0};
-    return ev->failed_at.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
+    record_search_result(s, store_staged_count(s->store) > before ? VICTIM_FOUND : search);
+    if (excess_bytes(s) == 0 || ev->exhausted_index.v != 0) return (struct instant){0};
+    return ev->failed_index.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
 }
 
 /* Implements the deliberate bug evict_bugs.on_follower. */
@@ -176,28 +179,28 @@ static void evict_on_follower(struct shard *s)
         !store_next_key(s->store, (struct key_position){0}, 0, &place, &v.key, &item))
         return;
     v.type = ITEM_STRING;
-    const struct effect e = eviction_of(&v);
+    const struct effect e = make_eviction_effect(&v);
     store_apply(s->store, s->applied, &e);
 }
 
 /* ---- the iteration ---- */
 
 /* Logs the next step of the count, or creates or removes the size item. */
-static void maintain_size(struct shard *s)
+static void update_size_item(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    evaluation_begin(s, s->wall);
+    evaluation_begin_entry(s, s->wall);
     if (!evict_is_configured(s)) {
-        size_log_removal(s);
-        evict_end(s);
+        size_item_log_removal(s);
+        evict_free_state(s);
     } else {
         const bool is_new = s->eviction == NULL;
-        if (is_new) begin(s, (struct data_size){0});
-        size_count(s);
-        size_log(s, is_new);
+        if (is_new) create_eviction_state(s, (struct data_size){0});
+        size_item_continue_count(s);
+        size_item_log(s, is_new);
     }
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
 static bool is_size_ready(const struct shard *s)
@@ -208,20 +211,20 @@ static bool is_size_ready(const struct shard *s)
 
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
-    if (s->config.evict_bugs.on_follower && s->lead_term.v == 0) evict_on_follower(s);
-    if (!s->ready) return;
-    evaluation_close(s);
-    const bool writes_wait = admit_growth(s) == SHARD_EVICTING;
+    if (s->config.evict_bugs.on_follower && s->leader_term.v == 0) evict_on_follower(s);
+    if (!s->is_ready) return;
+    evaluation_flush_shared_entry(s);
+    const bool writes_wait = admit_check_growth(s) == SHARD_EVICTING;
     if (is_size_ready(s) && excess_bytes(s) == 0) {
-        note_search(s, VICTIM_FOUND);
-    } else if (!may_log(s, wal)) {
+        record_search_result(s, VICTIM_FOUND);
+    } else if (!can_log_evictions(s, wal)) {
         out->wake.ns = s->now.ns + RETRY_MS * NS_PER_MS;
         /* Writes wait for another reason now, which must not make them fail with OOM. */
-        if (s->eviction != NULL) s->eviction->over_since.ns = 0;
+        if (s->eviction != NULL) s->eviction->writes_wait_since.ns = 0;
     } else if (is_size_ready(s)) {
-        out->wake = evict(s, wal);
+        out->wake = evict_keys(s, wal);
     } else {
-        maintain_size(s);
+        update_size_item(s);
         out->wake = s->now;
     }
     out->progressed = admit_on_iteration(s) || writes_wait;

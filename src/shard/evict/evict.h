@@ -23,16 +23,16 @@
 /* The leader's state. It exists exactly while the leader's store has the size item. */
 struct eviction {
     struct data_size size; /* The value of the size item, including uncommitted changes. */
-    struct shard_budget budget;
+    struct shard_evict_budget budget;
     struct victims victims;
     /* If the last search for a victim found none: the last log index at the first such
      * search, and the time of the next search. Otherwise both are 0. */
-    struct log_index failed_at;
+    struct log_index failed_index;
     struct instant retry_at;
     /* If the last search showed that the policy may evict no key: the last log index at
      * that time. Any later entry may change that result. Otherwise 0. */
-    struct log_index exhausted_at;
-    struct instant over_since; /* See shard_evicting_since(). */
+    struct log_index exhausted_index;
+    struct instant writes_wait_since; /* See shard_evicting_since(). */
     /* For the deliberate bug evict_bugs.ignores_staged: the bytes that were evicted up to
      * the uncommitted entry `bug_index`. */
     uint64_t bug_bytes;
@@ -41,9 +41,9 @@ struct eviction {
 
 /* Loads the data size from the store. Call this when the replica has become a ready
  * leader. */
-void evict_take_over(struct shard *s);
+void evict_on_become_leader(struct shard *s);
 /* Frees the leader's state, if there is any. */
-void evict_end(struct shard *s);
+void evict_free_state(struct shard *s);
 
 /* Does a limited amount of counting and eviction. Sets out->wake, and out->progressed if
  * waiting writes should be retried. Call this before raft_end_iteration(). */
@@ -51,7 +51,7 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out);
 /* Returns whether the keyspace's options need the data size. */
 static inline bool evict_is_configured(const struct shard *s)
 {
-    return s->limit.policy != EVICT_NONE || s->limit.maxmemory_bytes > 0;
+    return s->evict_options.policy != EVICT_NONE || s->evict_options.maxmemory_bytes > 0;
 }
 
 /* Calls evict_step() unless the shard has nothing to do with eviction. */

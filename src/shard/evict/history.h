@@ -12,7 +12,7 @@
  * long.
  *
  *     history_advance(h, keys, now);       before a group of accesses or queries
- *     history_record(h, history_hash(key));
+ *     history_record_access(h, history_hash(key));
  *     history_coldness(h, history_hash_at(place)) */
 #pragma once
 
@@ -24,7 +24,7 @@
 enum history_kind { HISTORY_LRU = 1, HISTORY_LFU };
 enum { HISTORY_FREQUENCY_MAX = 255, HISTORY_BYTES_PER_KEY = 16 };
 
-struct history;
+struct access_history;
 
 /* Returns the hash by which the history identifies a key. Servers send each other these
  * hashes, so the function must never change. */
@@ -40,30 +40,30 @@ static inline uint32_t history_hash_at(struct key_position place)
 }
 
 /* Creates an empty history. The caller frees it with history_free(), which accepts NULL. */
-struct history *history_new(struct mem *mem, enum history_kind kind, struct instant now);
-void history_free(struct history *h);
+struct access_history *history_new(struct mem *mem, enum history_kind kind, struct instant now);
+void history_free(struct access_history *h);
 /* Returns the kind that was passed to history_new(). */
-enum history_kind history_kind(const struct history *h);
+enum history_kind history_kind(const struct access_history *h);
 /* Returns the size of the table in bytes. */
-uint64_t history_bytes(const struct history *h);
+uint64_t history_bytes(const struct access_history *h);
 /* Limits the table to the size for `keys_max` keys, from the next history_advance() on. */
-void history_limit(struct history *h, uint64_t keys_max);
+void history_set_keys_max(struct access_history *h, uint64_t keys_max);
 
 /* Enters the queued accesses into the table. Then sets the current time, and the number of
  * stored keys, which determines the size of the table. Shrinks a table that is much too
  * large by a limited step, and then returns true. */
-bool history_advance(struct history *h, uint64_t keys, struct instant now);
+bool history_advance(struct access_history *h, uint64_t keys, struct instant now);
 /* Starts to load the key's bucket into the CPU cache. */
-void history_prefetch(const struct history *h, uint32_t hash);
+void history_prefetch(const struct access_history *h, uint32_t hash);
 /* Records one access to a key. The access waits in a short queue while the CPU loads its
  * bucket, so queries see it only after history_advance(). */
-void history_record(struct history *h, uint32_t hash);
+void history_record_access(struct access_history *h, uint32_t hash);
 /* Replaces a key's idle time in seconds (lru) or its frequency (lfu), as RESTORE does. */
-void history_set(struct history *h, uint32_t hash, uint64_t value);
+void history_set_idle_or_freq(struct access_history *h, uint32_t hash, uint64_t value);
 
 /* Returns the rank of a key for eviction. The key with the highest rank goes first. A key
  * that the history does not know has the rank UINT32_MAX. */
-uint32_t history_coldness(const struct history *h, uint32_t hash);
+uint32_t history_coldness(const struct access_history *h, uint32_t hash);
 /* Returns a key's idle time in seconds (lru) or its frequency (lfu). For an unknown key,
  * the idle time is a lower bound and the frequency is 0. */
-uint64_t history_get(const struct history *h, uint32_t hash);
+uint64_t history_get_idle_or_freq(const struct access_history *h, uint32_t hash);

@@ -11,48 +11,49 @@
 enum { LIMIT_ROUNDS_MAX = 32 };
 
 /* Returns the part of `bytes` that belongs to a shard, which is 0 only if `bytes` is 0. */
-static uint64_t part_of(uint64_t bytes, const struct meta_shard *shard)
+static uint64_t shard_share_of(uint64_t bytes, const struct meta_shard *shard)
 {
     const uint64_t slots = shard->slot_last - shard->slot_first + 1u;
 
     return bytes / SLOTS * slots + (bytes % SLOTS * slots + SLOTS - 1) / SLOTS;
 }
 
-void shard_read_limit(struct shard *s)
+void shard_load_evict_options(struct shard *s)
 {
     const struct meta_keyspace *k = keyspace_of_group(s->config.meta, s->config.group);
 
     if (k == NULL) return;
     /* A budget that was computed for other options could evict too much. */
-    if (s->eviction != NULL &&
-        (s->limit.maxmemory_bytes != k->policy.maxmemory_bytes ||
-         s->limit.policy != k->policy.evict || s->limit.mirror != k->policy.mirror))
-        s->eviction->budget = (struct shard_budget){0};
-    s->limit.policy = k->policy.evict;
-    s->limit.mirror = k->policy.mirror;
-    s->limit.maxmemory_bytes = k->policy.maxmemory_bytes;
-    s->limit.part_bytes = part_of(k->policy.maxmemory_bytes,
-                                  meta_shard(s->config.meta, s->config.group));
-    access_follow_policy(s);
+    if (s->eviction != NULL && (s->evict_options.maxmemory_bytes != k->policy.maxmemory_bytes ||
+                                s->evict_options.policy != k->policy.evict ||
+                                s->evict_options.is_mirror != k->policy.mirror))
+        s->eviction->budget = (struct shard_evict_budget){0};
+    s->evict_options.policy = k->policy.evict;
+    s->evict_options.is_mirror = k->policy.mirror;
+    s->evict_options.maxmemory_bytes = k->policy.maxmemory_bytes;
+    s->evict_options.part_bytes = shard_share_of(k->policy.maxmemory_bytes,
+                                                 meta_shard(s->config.meta, s->config.group));
+    access_apply_policy(s);
 }
 
 void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes)
 {
-    s->limit.share_bytes = bytes;
-    s->limit.reported_share_bytes = reported_bytes;
+    s->evict_options.share_bytes = bytes;
+    s->evict_options.reported_share_bytes = reported_bytes;
 }
 
-bool shard_set_budget(struct shard *s, struct shard_budget budget)
+bool shard_set_evict_budget(struct shard *s, struct shard_evict_budget budget)
 {
     struct eviction *ev = s->eviction;
 
     if (ev == NULL) return false;
-    const bool was_restricted = shard_needs_budget(s) || ev->size.bytes > ev->budget.limit_bytes;
+    const bool was_restricted = shard_needs_evict_budget(s) ||
+                                ev->size.bytes > ev->budget.limit_bytes;
     ev->budget = budget;
     return was_restricted || ev->size.bytes > budget.limit_bytes;
 }
 
-bool shard_needs_budget(const struct shard *s)
+bool shard_needs_evict_budget(const struct shard *s)
 {
     return s->eviction != NULL && s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
 }
@@ -79,30 +80,31 @@ uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_byte
     return limit;
 }
 
-static bool is_enforced(const struct shard *s)
+static bool is_limit_enforced(const struct shard *s)
 {
-    return !s->limit.mirror && !s->reshard.importing && evict_is_configured(s);
+    return !s->evict_options.is_mirror && !s->reshard.importing && evict_is_configured(s);
 }
 
 uint64_t shard_data_limit(const struct shard *s)
 {
-    if (!is_enforced(s)) return 0;
-    if (s->limit.maxmemory_bytes == 0) return s->limit.share_bytes;
+    if (!is_limit_enforced(s)) return 0;
+    if (s->evict_options.maxmemory_bytes == 0) return s->evict_options.share_bytes;
     /* Without eviction, a large shard cannot make space for the others. The allowance then
      * limits the shards instead. */
     if (s->eviction == NULL || s->eviction->budget.limit_bytes == 0 ||
-        s->limit.policy == EVICT_NONE)
-        return s->limit.maxmemory_bytes;
+        s->evict_options.policy == EVICT_NONE)
+        return s->evict_options.maxmemory_bytes;
     return s->eviction->budget.limit_bytes;
 }
 
 uint64_t shard_reported_limit(const struct shard *s)
 {
-    if (!is_enforced(s)) return 0;
-    return s->limit.maxmemory_bytes > 0 ? s->limit.part_bytes : s->limit.reported_share_bytes;
+    if (!is_limit_enforced(s)) return 0;
+    return s->evict_options.maxmemory_bytes > 0 ? s->evict_options.part_bytes
+                                                : s->evict_options.reported_share_bytes;
 }
 
 enum evict_policy shard_evict_policy(const struct shard *s)
 {
-    return s->limit.policy;
+    return s->evict_options.policy;
 }

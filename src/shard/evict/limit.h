@@ -13,27 +13,27 @@
 
 #include "shard/shard.h"
 
-enum { EVICT_MARGIN_PART = 20 }; /* Writes may exceed a limit by 5 %. */
+enum { EVICT_MARGIN_DIVISOR = 20 }; /* Writes may exceed a limit by 5 %. */
 
 /* Reads MAXMEMORY, EVICT and MIRROR from the cluster metadata. Call this when the metadata
  * has changed, and then call shard_end_iteration(). */
-void shard_read_limit(struct shard *s);
+void shard_load_evict_options(struct shard *s);
 /* Sets the limit for a keyspace that has an eviction policy but no MAXMEMORY. 0 means
  * unlimited. `reported_bytes` is the result of shard_reported_limit(). Call
  * shard_end_iteration() afterwards. */
 void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes);
 
 /* A shard's part of a MAXMEMORY that several shards share. See server/evict_balance.h. */
-struct shard_budget {
+struct shard_evict_budget {
     uint64_t limit_bytes;     /* Keys are evicted above this size. 0 in an unset budget. */
     uint64_t allowance_bytes; /* Writes that add data are accepted below this size. */
     bool is_full;             /* The keyspace exceeds MAXMEMORY. */
 };
 /* Sets the budget of a leader, and does nothing on other replicas. Returns whether the shard
  * must now evict, or retry its waiting writes. */
-bool shard_set_budget(struct shard *s, struct shard_budget budget);
+bool shard_set_evict_budget(struct shard *s, struct shard_evict_budget budget);
 /* Returns whether the leader has no budget, or has used up its allowance. */
-bool shard_needs_budget(const struct shard *s);
+bool shard_needs_evict_budget(const struct shard *s);
 /* Returns the highest limit with which `n` shards of these `sizes` fit into `total_bytes`. If
  * they fit already, that is the size at which the largest shard would take all free space. */
 uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_bytes);

@@ -11,7 +11,7 @@ enum { COUNT_STEPS_MAX = 2048 }; /* The items that one iteration counts, in abou
 
 static const uint8_t size_key[] = {SYSTEM_SIZE};
 
-bool size_load(struct shard *s, struct data_size *out)
+bool size_item_load(struct shard *s, struct data_size *out)
 {
     const uint64_t failures = store_read_failure_count(s->store);
     struct item item;
@@ -32,38 +32,38 @@ struct shard_size shard_data_size(struct shard *s)
     if (s->eviction != NULL)
         size = s->eviction->size;
     else if (evict_is_configured(s))
-        (void)size_load(s, &size);
+        (void)size_item_load(s, &size);
     return (struct shard_size){size.bytes, size.counted_upto == DATA_SIZE_COMPLETE};
 }
 
-void size_count(struct shard *s)
+void size_item_continue_count(struct shard *s)
 {
-    const struct shard_work *work = s->config.work;
+    const struct shard_work_budget *work = s->config.work;
     const bool is_limited = work != NULL && work->apply_max < COUNT_STEPS_MAX;
     struct data_size next = s->eviction->size;
 
     data_size_continue_count(s->store, &next,
                              is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* A step that has met a corrupt record is left to the next leader, if there is one. */
-    if (!corruption_makes_wait(s)) s->eviction->size = next;
+    if (!corruption_delays_request(s)) s->eviction->size = next;
 }
 
-void size_restart_count(struct shard *s)
+void size_item_restart_count(struct shard *s)
 {
     s->eviction->size = (struct data_size){0};
 }
 
-/* Unlike shard_put(), this function does not ask the followers to acknowledge immediately,
- * which would slow down every write. */
-static void log_effect(struct shard *s, struct effect e)
+/* Unlike shard_append_and_stage(), this function does not ask the followers to acknowledge
+ * immediately, which would slow down every write. */
+static void log_size_effect(struct shard *s, struct effect e)
 {
     e.flags |= EFFECT_SYSTEM;
     e.key = (struct bytes){size_key, sizeof size_key};
-    shard_log(s, &e);
+    shard_append_effect(s, &e);
     store_stage(s->store, s->next_index, &e);
 }
 
-void size_log(struct shard *s, bool is_new)
+void size_item_log(struct shard *s, bool is_new)
 {
     const struct data_size *size = &s->eviction->size;
     uint8_t value[2 * sizeof(uint64_t)];
@@ -71,18 +71,18 @@ void size_log(struct shard *s, bool is_new)
 
     store_u64le(value, size->bytes);
     store_u64le(value + sizeof(uint64_t), size->counted_upto);
-    log_effect(s, (struct effect){.kind = EFFECT_PUT,
-                                  .flags = is_new ? EFFECT_CREATED : 0,
-                                  .type = ITEM_STRING,
-                                  .value = {value, len}});
+    log_size_effect(s, (struct effect){.kind = EFFECT_PUT,
+                                       .flags = is_new ? EFFECT_CREATED : 0,
+                                       .type = ITEM_STRING,
+                                       .value = {value, len}});
 }
 
-void size_log_removal(struct shard *s)
+void size_item_log_removal(struct shard *s)
 {
-    log_effect(s, (struct effect){.kind = EFFECT_DELETE});
+    log_size_effect(s, (struct effect){.kind = EFFECT_DELETE});
 }
 
-bool size_add_entry(struct shard *s)
+bool size_item_add_entry_changes(struct shard *s)
 {
     struct data_size *size = &s->eviction->size;
     const struct data_size before = *size;

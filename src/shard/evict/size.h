@@ -9,7 +9,7 @@
  * The item exists only while the keyspace has MAXMEMORY or EVICT. A leader that finds the
  * item updates it whatever the options say, so the item is never outdated.
  *
- * All functions but size_load() require s->eviction and a current log entry. */
+ * All functions but size_item_load() require s->eviction and a current log entry. */
 #pragma once
 
 #include "shard/shard.h"
@@ -17,14 +17,14 @@
 
 /* Reads the newest version of the size item. Returns false if there is none. A corrupt
  * item yields a count that has not begun. */
-bool size_load(struct shard *s, struct data_size *out);
+bool size_item_load(struct shard *s, struct data_size *out);
 /* Continues the count of the existing data. The entry must not have any changes yet. */
-void size_count(struct shard *s);
+void size_item_continue_count(struct shard *s);
 /* Discards the leader's data size, so that the data is counted again. */
-void size_restart_count(struct shard *s);
+void size_item_restart_count(struct shard *s);
 /* Adds the size item, with the value s->eviction->size, to the entry. */
-void size_log(struct shard *s, bool is_new);
+void size_item_log(struct shard *s, bool is_new);
 /* Adds the removal of the size item to the entry. */
-void size_log_removal(struct shard *s);
+void size_item_log_removal(struct shard *s);
 /* Adds the entry's changes to s->eviction->size, and returns whether the size has changed. */
-bool size_add_entry(struct shard *s);
+bool size_item_add_entry_changes(struct shard *s);

@@ -12,8 +12,8 @@
 
 enum {
     SAMPLE_KEYS = 256,
-    CANDIDATE_PART = 4,
-    CANDIDATES_MAX = SAMPLE_KEYS / CANDIDATE_PART,
+    CANDIDATE_DIVISOR = 4,
+    CANDIDATES_MAX = SAMPLE_KEYS / CANDIDATE_DIVISOR,
     /* Each cursor samples this many keys more than the previous one. Cursors that meet
      * therefore separate again. */
     CURSOR_KEYS_STEP = 12,
@@ -21,12 +21,12 @@ enum {
     CURSOR_STEPS = 1024,
     INDEX_STEPS = 512,
     /* A sample includes uncommitted changes if they may affect this part of all keys. */
-    STAGED_PART = 8,
+    STAGED_DIVISOR = 8,
     /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
      * number, and a number per stored key. */
     CHECKPOINT_DELETED = 512 << 10,
     CHECKPOINT_DELETED_PER_KEY = 32,
-    READ_TIMES = 4, /* A deleted key costs this many times more if the scan reads it. */
+    READ_COST_FACTOR = 4, /* A deleted key costs this many times more if the scan reads it. */
 };
 
 void victims_init(struct victims *v, struct mem *mem)
@@ -45,39 +45,42 @@ void victims_free(struct victims *v)
 
 static bool needs_ttl(const struct shard *s)
 {
-    return evict_is_volatile(s->limit.policy) && !s->config.evict_bugs.without_ttl;
+    return evict_is_volatile(s->evict_options.policy) && !s->config.evict_bugs.without_ttl;
 }
 
 static bool is_locked(const struct shard *s, struct bytes key)
 {
-    return txn_has_claimed(s, key) && !s->config.evict_bugs.claimed;
+    return txn_is_key_locked(s, key) && !s->config.evict_bugs.claimed;
 }
 
 static bool uses_history(const struct shard *s)
 {
-    return s->history != NULL && (evict_is_lru(s->limit.policy) || evict_is_lfu(s->limit.policy));
+    return s->access_history != NULL &&
+           (evict_is_lru(s->evict_options.policy) || evict_is_lfu(s->evict_options.policy));
 }
 
 /* Returns the part of a key's rank that follows from its item. The key with the highest
  * rank is evicted first, and equal ranks amount to a random choice. */
 static uint64_t rank_of_item(const struct shard *s, const struct item *item)
 {
-    const enum evict_policy policy = s->limit.policy;
+    const enum evict_policy policy = s->evict_options.policy;
 
     if (policy == EVICT_LRM || policy == EVICT_VOLATILE_LRM) return ~item->changed_at_index.v;
     return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->expires_at_ms : 0;
 }
 
-/* Sets *out and returns true if the key is eligible and has at least the rank `least`. */
-static bool take(struct shard *s, struct bytes key, uint64_t least, struct victim *out)
+/* Sets *out and returns true if the key is eligible and has at least the rank `rank_min`. */
+static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_min,
+                              struct victim *out)
 {
     struct item item;
 
-    if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least) return false;
-    if (is_locked(s, key) || close_refuses_key(s, key, true)) return false;
-    if (reshard_is_frozen(s, key) || !store_find(s->store, key, &item)) return false;
+    if (uses_history(s) && history_coldness(s->access_history, history_hash(key)) < rank_min)
+        return false;
+    if (is_locked(s, key) || closed_prefix_refuses_key(s, key, true)) return false;
+    if (reshard_is_key_frozen(s, key) || !store_find(s->store, key, &item)) return false;
     if (needs_ttl(s) && item.expires_at_ms == 0) return false;
-    if (!uses_history(s) && rank_of_item(s, &item) < least) return false;
+    if (!uses_history(s) && rank_of_item(s, &item) < rank_min) return false;
     *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};
     return true;
 }
@@ -100,7 +103,7 @@ static bool sample_key(void *ctx, struct key_position place, struct bytes key,
     const struct shard *s = x->s;
 
     if (x->keys.n == x->keys.n_max) return false;
-    if ((x->needs_ttl && item->expires_at_ms == 0) || (s->claims != NULL && is_locked(s, key)))
+    if ((x->needs_ttl && item->expires_at_ms == 0) || (s->txns != NULL && is_locked(s, key)))
         return true;
     x->ranks[x->keys.n] = rank_of_item(s, item);
     key_sample_add(&x->keys, place, key);
@@ -108,7 +111,7 @@ static bool sample_key(void *ctx, struct key_position place, struct bytes key,
 }
 
 /* Adds keys until the sample has x->keys.n_max keys. Returns false at the end of the keys. */
-static bool sample_run(struct sample *x, struct store_scan *scan)
+static bool fill_sample(struct sample *x, struct store_scan *scan)
 {
     return x->reads_items ? store_scan(x->s->store, scan)
                           : store_sample_keys(x->s->store, scan, &x->keys);
@@ -116,20 +119,20 @@ static bool sample_run(struct sample *x, struct store_scan *scan)
 
 /* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
  * outnumber the stored keys. Request a checkpoint when they have cost as much as one. */
-static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
+static void count_deleted_keys(struct shard *s, struct victims *v, uint64_t deleted)
 {
     if (store_has_frozen_memtable(s->store)) return;
     v->deleted += deleted;
     if (v->deleted < CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_key_count(s->store))
         return;
     v->deleted = 0;
-    shard_want_checkpoint(s);
+    shard_request_checkpoint(s);
 }
 
 static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 {
     struct store_scan scan = {
-        .omits_staged = store_staged_count(s->store) * STAGED_PART < store_key_count(s->store),
+        .omits_staged = store_staged_count(s->store) * STAGED_DIVISOR < store_key_count(s->store),
         .visit = sample_key,
         .ctx = x,
     };
@@ -137,32 +140,32 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
     x->s = s;
     x->keys = (struct key_sample){.refs = x->refs, .copies = buf_new(s->config.mem)};
     x->needs_ttl = needs_ttl(s);
-    x->reads_items = x->needs_ttl || s->limit.policy == EVICT_LRM || !scan.omits_staged;
+    x->reads_items = x->needs_ttl || s->evict_options.policy == EVICT_LRM || !scan.omits_staged;
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
         scan.from = v->cursors[i];
         scan.steps = CURSOR_STEPS;
-        if (!sample_run(x, &scan)) {
+        if (!fill_sample(x, &scan)) {
             scan.from.v = 0;
-            if (x->keys.n < x->keys.n_max && !sample_run(x, &scan)) scan.from.v = 0;
+            if (x->keys.n < x->keys.n_max && !fill_sample(x, &scan)) scan.from.v = 0;
         }
         v->cursors[i] = scan.from;
     }
-    note_deleted(s, v, scan.n_deleted * (x->reads_items ? READ_TIMES : 1));
+    count_deleted_keys(s, v, scan.n_deleted * (x->reads_items ? READ_COST_FACTOR : 1));
 }
 
 static void rank_by_history(struct shard *s, struct sample *x)
 {
-    (void)history_advance(s->history, store_key_count(s->store), s->now);
+    (void)history_advance(s->access_history, store_key_count(s->store), s->now);
     for (uint32_t i = 0; i < x->keys.n; i++)
-        history_prefetch(s->history, history_hash_at(x->refs[i].position));
+        history_prefetch(s->access_history, history_hash_at(x->refs[i].position));
     for (uint32_t i = 0; i < x->keys.n; i++)
-        x->ranks[i] = history_coldness(s->history, history_hash_at(x->refs[i].position));
+        x->ranks[i] = history_coldness(s->access_history, history_hash_at(x->refs[i].position));
 }
 
 /* Sets `best` to the indexes of the sample's `n` highest ranks, highest first. */
-static void select_best(const struct sample *x, uint32_t *best, uint32_t n)
+static void select_highest_ranks(const struct sample *x, uint32_t *best, uint32_t n)
 {
     for (uint32_t i = 0; i < x->keys.n; i++) {
         if (i >= n && x->ranks[i] <= x->ranks[best[n - 1]]) continue;
@@ -180,8 +183,8 @@ static void find_candidates(struct shard *s, struct victims *v)
 
     sample_keys(s, v, &x);
     if (uses_history(s)) rank_by_history(s, &x);
-    const uint32_t n = (x.keys.n + CANDIDATE_PART - 1) / CANDIDATE_PART;
-    select_best(&x, best, n);
+    const uint32_t n = (x.keys.n + CANDIDATE_DIVISOR - 1) / CANDIDATE_DIVISOR;
+    select_highest_ranks(&x, best, n);
     for (uint32_t i = 0; i < n; i++)
         key_sample_prefetch(&x.keys, best[i]);
 
@@ -198,7 +201,7 @@ static void find_candidates(struct shard *s, struct victims *v)
 
 /* ---- the search ---- */
 
-static bool take_candidate(struct shard *s, struct victims *v, struct victim *out)
+static bool next_candidate(struct shard *s, struct victims *v, struct victim *out)
 {
     struct cursor in = cursor_of(buf_bytes(&v->candidates));
     struct bytes key;
@@ -208,39 +211,40 @@ static bool take_candidate(struct shard *s, struct victims *v, struct victim *ou
     if (v->next == v->candidates.len) return false;
     in.at += v->next;
     while (!found && get_u64(&in, &rank) && get_blob(&in, &key))
-        found = take(s, key, rank, out);
+        found = try_select_victim(s, key, rank, out);
     v->next = v->candidates.len - cursor_remaining(&in);
     return found;
 }
 
 /* Takes the key that expires first. The index also lists hashes of which only a field has a
  * TTL. Such a hash is not eligible, and hides the keys after it, as a locked key does. */
-static enum victim_search take_from_index(struct shard *s, struct victim *out)
+static enum victim_search next_from_expiry_index(struct shard *s, struct victim *out)
 {
     uint32_t steps = INDEX_STEPS;
     struct bytes key;
 
     if (!store_next_expired_key(s->store, (struct wall_time){INT64_MAX}, &steps, &key))
-        return steps > 0 ? VICTIM_NONE : VICTIM_LATER;
-    if (take(s, key, 0, out)) return VICTIM_FOUND;
-    return store_ttl_totals(s->store).keys == 0 ? VICTIM_NONE : VICTIM_LATER;
+        return steps > 0 ? VICTIM_NONE : VICTIM_RETRY_LATER;
+    if (try_select_victim(s, key, 0, out)) return VICTIM_FOUND;
+    return store_ttl_totals(s->store).keys == 0 ? VICTIM_NONE : VICTIM_RETRY_LATER;
 }
 
 enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out)
 {
-    if (s->limit.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
-    if (needs_ttl(s) && (s->limit.policy == EVICT_VOLATILE_TTL || v->from_index > 0)) {
-        const enum victim_search search = take_from_index(s, out);
+    if (s->evict_options.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
+    if (needs_ttl(s) &&
+        (s->evict_options.policy == EVICT_VOLATILE_TTL || v->n_from_expiry_index > 0)) {
+        const enum victim_search search = next_from_expiry_index(s, out);
         if (search == VICTIM_NONE)
-            v->from_index = 1;
-        else if (v->from_index > 0)
-            v->from_index--;
-        if (search != VICTIM_LATER) return search;
+            v->n_from_expiry_index = 1;
+        else if (v->n_from_expiry_index > 0)
+            v->n_from_expiry_index--;
+        if (search != VICTIM_RETRY_LATER) return search;
     }
-    if (take_candidate(s, v, out)) return VICTIM_FOUND;
+    if (next_candidate(s, v, out)) return VICTIM_FOUND;
     find_candidates(s, v);
-    if (take_candidate(s, v, out)) return VICTIM_FOUND;
-    if (!needs_ttl(s)) return VICTIM_LATER;
-    v->from_index = CANDIDATES_MAX;
-    return take_from_index(s, out);
+    if (next_candidate(s, v, out)) return VICTIM_FOUND;
+    if (!needs_ttl(s)) return VICTIM_RETRY_LATER;
+    v->n_from_expiry_index = CANDIDATES_MAX;
+    return next_from_expiry_index(s, out);
 }

@@ -24,7 +24,7 @@ struct victims {
      * offset `next` have been used. */
     struct buf candidates;
     size_t next;
-    uint32_t from_index; /* The number of victims to take from the expiry index next. */
+    uint32_t n_from_expiry_index; /* The number of victims to take from the expiry index next. */
     /* The deleted keys that scans have passed since the last requested checkpoint. */
     uint64_t deleted;
 };
@@ -37,8 +37,8 @@ struct victim {
 
 enum victim_search {
     VICTIM_FOUND = 1,
-    VICTIM_LATER, /* No key was found, but another search may find one. */
-    VICTIM_NONE,  /* The policy may evict none of the committed keys. */
+    VICTIM_RETRY_LATER, /* No key was found, but another search may find one. */
+    VICTIM_NONE,        /* The policy may evict none of the committed keys. */
 };
 
 void victims_init(struct victims *v, struct mem *mem);

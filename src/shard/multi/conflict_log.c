@@ -6,13 +6,15 @@
 
 bool shard_conflict_at(const struct shard *s, uint32_t i, struct shard_conflict *out)
 {
-    if (s->site == NULL || i >= SITE_CONFLICTS || i >= s->site->conflicts.n) return false;
-    const struct site_conflicts *all = &s->site->conflicts;
-    const struct site_conflict *one = &all->at[(all->n - 1 - i) % SITE_CONFLICTS];
-    struct cursor in = cursor_of(buf_bytes(&one->told));
+    if (s->site == NULL || i >= SITE_CONFLICTS_MAX || i >= s->site->conflicts.n) return false;
+    const struct site_conflicts *conflicts = &s->site->conflicts;
+    const struct site_conflict *conflict =
+        &conflicts->ring[(conflicts->n - 1 - i) % SITE_CONFLICTS_MAX];
+    struct cursor in = cursor_of(buf_bytes(&conflict->encoded));
     uint8_t policy;
 
-    *out = (struct shard_conflict){.time = one->when, .error = buf_bytes(&one->error)};
+    *out = (struct shard_conflict){.time = conflict->time,
+                                   .error = buf_bytes(&conflict->script_error)};
     if (!get_u8(&in, &policy) || !get_blob(&in, &out->key)) return false;
     out->policy = (enum policy_conflict)policy;
     if (!get_u32(&in, &out->winner.v)) out->winner.v = 0;

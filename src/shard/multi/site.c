@@ -14,37 +14,38 @@
 
 enum {
     SAVED_FORMAT = 1,
-    FORGET_PER_ENTRY = 128,
-    FORGET_STEPS = 512,
+    CLEANUP_KEYS_PER_ENTRY = 128,
+    CLEANUP_SEARCH_STEPS = 512,
     /* Interval at which a starting replica checks whether the wall-clock time is known
      * yet. The replica cannot serve before that. */
-    TIME_KNOWN_MS = 100,
-    BACK_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
-    BACK_KEPT_MS = 1000,      /* Entries from the WAL are freed if unused for this long. */
-    /* An entry of tombstone removals costs FORGET_UNITS of work (site_budget.h), plus one
-     * unit for each FORGET_UNIT_BYTES of the entry. */
-    FORGET_UNITS = 32,
-    FORGET_UNIT_BYTES = 32,
+    CLOCK_POLL_MS = 100,
+    WAL_READ_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
+    WAL_CACHE_IDLE_MS = 1000,     /* Entries from the WAL are freed if unused for this long. */
+    /* An entry of tombstone removals costs CLEANUP_ENTRY_UNITS of work (site_budget.h), plus one
+     * unit for each CLEANUP_UNIT_BYTES of the entry. */
+    CLEANUP_ENTRY_UNITS = 32,
+    CLEANUP_UNIT_BYTES = 32,
 };
 
 /* ---- creation, saving and configuration ---- */
 
-static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out);
+static enum causal_lookup_result get_replicated_entry(void *ctx, struct log_index index,
+                                                      struct causal_entry *out);
 
-static bool may_send(void *ctx, struct server_id peer)
+static bool can_send_to_peer(void *ctx, struct server_id peer)
 {
     return shard_send_space(ctx, peer) > 0;
 }
 
-struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base)
+struct causal *site_core_new(struct shard *s, struct bytes saved, struct log_index base)
 {
     struct causal_config config = s->config.causal;
 
     config.mem = s->config.mem;
     config.self = s->config.self;
-    config.take = site_take;
-    config.entry_at = entry_at;
-    config.may_send = may_send;
+    config.deliver = site_accept_remote_entry;
+    config.entry_at = get_replicated_entry;
+    config.may_send = can_send_to_peer;
     config.ctx = s;
     return causal_new(&config, saved, base);
 }
@@ -53,34 +54,34 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved, stru
 {
     struct mem *mem = s->config.mem;
     struct site *site = mem_alloc_zeroed(mem, sizeof *site);
-    site->lww = lww;
+    site->is_lww = lww;
     site->ready = true;
-    site->conflict = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
-    s->view.multi_master = &site_many;
-    site->causal = site_core(s, saved, base);
+    site->conflict_policy = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
+    s->view.multi_master = &site_view_callbacks;
+    site->causal = site_core_new(s, saved, base);
     /* This server saved the replication state itself, so that state must decode. */
     check(site->causal != NULL);
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
-    site->grew = site->replicated.vector = version_vector_new(mem);
-    site->whole = buf_new(mem);
+    site->stamp_deltas = site->replicated.vector = version_vector_new(mem);
+    site->value_buf = buf_new(mem);
     site->found_key = buf_new(mem);
     site->meta = buf_new(mem);
-    site->packed = buf_new(mem);
+    site->value_encoded = buf_new(mem);
     site->seen = buf_new(mem);
-    site->search.key = site->search.field = buf_new(mem);
-    site->shown = buf_new(mem);
-    site->intent.ranges = site->intent.encoded = buf_new(mem);
-    site->to_restore = site->to_restore_joined = site->extensions = buf_new(mem);
-    site->said = site->remote.mass = buf_new(mem);
-    site->script = buf_new(mem);
-    site->back.bytes = buf_new(mem);
+    site->del_search.key = site->del_search.field = buf_new(mem);
+    site->merged_value = buf_new(mem);
+    site->intent.bit_ranges = site->intent.encoded = buf_new(mem);
+    site->to_restore = site->to_restore_after_transfer = site->ttl_extensions = buf_new(mem);
+    site->message_bodies = site->remote.bulk_writes = buf_new(mem);
+    site->merge_source = buf_new(mem);
+    site->wal_cache.bytes = buf_new(mem);
     return site;
 }
 
-static void back_free(struct site *site, struct mem *mem)
+static void free_wal_cache(struct site *site, struct mem *mem)
 {
-    struct site_back *b = &site->back;
+    struct site_wal_cache *b = &site->wal_cache;
 
     mem_free(mem, b->entries, b->cap * sizeof *b->entries);
     buf_free(&b->bytes);
@@ -103,49 +104,49 @@ void site_free(struct shard *s)
     struct site *site = s->site;
 
     if (site == NULL) return;
-    site_budget_leave(s);
+    site_budget_dequeue(s);
     s->config.budget->n_links -= count_peers(s);
-    s->config.budget->buffered -= site->remote.buffered;
+    s->config.budget->buffered_bytes -= site->remote.buffered_bytes;
     site_remote_free(s);
     site_recovery_free(s);
     site_holdings_free(s);
     causal_free(site->causal);
-    site_state_free(s);
+    site_transfer_free(s);
     site_conflicts_free(s);
-    site_losses_free(s);
-    site_extensions_free(s);
-    if (site->digested != NULL) site_digest_done(s);
-    mem_free(s->config.mem, site->letters, site->letters_cap * sizeof *site->letters);
-    buf_free(&site->said);
-    back_free(site, s->config.mem);
-    merge_function_free(site->merge);
-    buf_free(&site->script);
+    site_recent_deletes_free(s);
+    site_ttl_extensions_free(s);
+    if (site->digest_decoder != NULL) site_on_digest_done(s);
+    mem_free(s->config.mem, site->messages, site->messages_cap * sizeof *site->messages);
+    buf_free(&site->message_bodies);
+    free_wal_cache(site, s->config.mem);
+    merge_function_free(site->merge_script);
+    buf_free(&site->merge_source);
     cell_free(&site->cell);
     cell_free(&site->element);
-    version_vector_free(&site->grew);
+    version_vector_free(&site->stamp_deltas);
     version_vector_free(&site->replicated.vector);
-    buf_free(&site->whole);
+    buf_free(&site->value_buf);
     buf_free(&site->found_key);
     buf_free(&site->meta);
-    buf_free(&site->packed);
+    buf_free(&site->value_encoded);
     buf_free(&site->seen);
-    buf_free(&site->search.key);
-    buf_free(&site->search.field);
-    buf_free(&site->shown);
-    buf_free(&site->intent.ranges);
+    buf_free(&site->del_search.key);
+    buf_free(&site->del_search.field);
+    buf_free(&site->merged_value);
+    buf_free(&site->intent.bit_ranges);
     buf_free(&site->intent.encoded);
     buf_free(&site->to_restore);
-    buf_free(&site->to_restore_joined);
+    buf_free(&site->to_restore_after_transfer);
     mem_free(s->config.mem, site, sizeof *site);
     s->site = NULL;
 }
 
 /* In a checkpoint, this data follows the Raft membership: u8 format, u8 flags (1 for
  * last-writer-wins, 2 for ready), then the output of causal_save(). */
-void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
+void site_encode_saved_state(const struct shard *s, struct causal *c, struct buf *out)
 {
     buf_put_u8(out, SAVED_FORMAT);
-    buf_put_u8(out, (uint8_t)(s->site->lww | (s->site->ready || s->site->joined) << 1));
+    buf_put_u8(out, (uint8_t)(s->site->is_lww | (s->site->ready || s->site->has_caught_up) << 1));
     causal_save(c, out);
 }
 
@@ -153,31 +154,32 @@ void site_save(struct shard *s, struct buf *out)
 {
     /* Report to the replication state machine that the log is durable up to `applied`,
      * because the checkpoint covers it that far. */
-    causal_durable(s->site->causal, s->applied);
-    site_put_saved(s, s->site->causal, out);
+    causal_on_durable(s->site->causal, s->applied);
+    site_encode_saved_state(s, s->site->causal, out);
 }
 
-struct bytes site_saved(struct bytes extra)
+struct bytes site_saved_core_state(struct bytes extra)
 {
     struct cursor in = cursor_of(extra);
     struct raft_config config;
     uint8_t format, flags;
 
-    const bool ok = raft_config_get(&in, &config) && get_u8(&in, &format) && get_u8(&in, &flags);
+    const bool ok = raft_config_decode_next(&in, &config) && get_u8(&in, &format) &&
+                    get_u8(&in, &flags);
     check(ok);
     return (struct bytes){in.at, cursor_remaining(&in)};
 }
 
-struct cell_decoder *site_cells(struct shard *s, const struct store_base *base)
+struct cell_decoder *site_cell_decoder_new(struct shard *s, const struct store_base *base)
 {
-    struct causal *core = site_core(s, site_saved(base->extra), base->index);
+    struct causal *core = site_core_new(s, site_saved_core_state(base->extra), base->index);
     struct buf vector = buf_new(s->config.mem);
 
     /* This server saved the replication state itself, so that state must decode. */
     check(core != NULL);
-    struct cell_decoder *cells = cell_decoder_new(s->config.mem, s->site->lww,
+    struct cell_decoder *cells = cell_decoder_new(s->config.mem, s->site->is_lww,
                                                   causal_writers(core));
-    version_vector_encode(&vector, causal_vector(core));
+    version_vector_encode(&vector, causal_logged_vector(core));
     cells->position = hash64(buf_bytes(&vector));
     buf_free(&vector);
     causal_free(core);
@@ -187,25 +189,25 @@ struct cell_decoder *site_cells(struct shard *s, const struct store_base *base)
 /* The hash of the checkpoint (digest) leaves out data that expires before the end of the
  * current minute. Replicas remove expired data at different times, and this common cutoff
  * keeps their digests comparable. */
-struct kv_job *site_digest(struct shard *s)
+struct kv_job *site_create_digest_job(struct shard *s)
 {
     const struct store_base base = store_checkpoint_base(s->store);
     struct site *site = s->site;
 
-    site->digested = site_cells(s, &base);
-    site->digested->expiry_cutoff_ms = (s->wall.ms / MINUTE_MS + 1) * MINUTE_MS;
-    struct kv_job *job = store_digest_job(s->store, site->digested, false);
-    if (job == NULL) site_digest_done(s);
+    site->digest_decoder = site_cell_decoder_new(s, &base);
+    site->digest_decoder->expiry_cutoff_ms = (s->wall.ms / MINUTE_MS + 1) * MINUTE_MS;
+    struct kv_job *job = store_digest_job(s->store, site->digest_decoder, false);
+    if (job == NULL) site_on_digest_done(s);
     return job;
 }
 
-void site_digest_done(struct shard *s)
+void site_on_digest_done(struct shard *s)
 {
-    cell_decoder_free(s->site->digested);
-    s->site->digested = NULL;
+    cell_decoder_free(s->site->digest_decoder);
+    s->site->digest_decoder = NULL;
 }
 
-bool site_open(struct shard *s, struct cursor saved, struct log_index base)
+bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index base)
 {
     uint8_t format, flags;
 
@@ -216,12 +218,12 @@ bool site_open(struct shard *s, struct cursor saved, struct log_index base)
     return true;
 }
 
-bool shard_is_site(const struct shard *s)
+bool shard_is_leaderless(const struct shard *s)
 {
     return s->site != NULL || s->acceptor != NULL;
 }
 
-void shard_policy(struct shard *s, const struct policy *p)
+void shard_set_policy(struct shard *s, const struct policy *p)
 {
     if (p->mode == MODE_PAXOS) {
         if (s->acceptor == NULL) acceptor_new(s);
@@ -230,142 +232,146 @@ void shard_policy(struct shard *s, const struct policy *p)
     if (s->site == NULL)
         s->site = site_new(s, p->conflict == CONFLICT_LWW, (struct bytes){NULL, 0},
                            (struct log_index){0});
-    check(s->site->lww == (p->conflict == CONFLICT_LWW));
-    s->site->conflict = p->conflict;
+    check(s->site->is_lww == (p->conflict == CONFLICT_LWW));
+    s->site->conflict_policy = p->conflict;
     s->site->strict = p->strict;
-    if (bytes_equal(buf_bytes(&s->site->script), p->script)) return;
-    merge_function_free(s->site->merge);
-    s->site->merge = NULL;
-    s->site->script.len = 0;
-    buf_put(&s->site->script, p->script.at, p->script.len);
+    if (bytes_equal(buf_bytes(&s->site->merge_source), p->script)) return;
+    merge_function_free(s->site->merge_script);
+    s->site->merge_script = NULL;
+    s->site->merge_source.len = 0;
+    buf_put(&s->site->merge_source, p->script.at, p->script.len);
 }
 
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
+void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
 {
     struct site *site = s->site;
 
     s->config.budget->n_links -= count_peers(s);
-    site->list = version;
+    site->ids_version = version;
     site->n_ids = n;
     check(n <= CAUSAL_SITES_MAX);
     memmove(site->ids, ids, n * sizeof *ids);
     s->config.budget->n_links += count_peers(s);
-    site_recovery_on_sites(s);
+    site_recovery_on_members_changed(s);
     site->replicated.may_have_changed = true;
-    /* Add 1, because causal_members() reserves version 0 for "no list yet". */
-    causal_members(site->causal, version + 1, ids, n, site->ready);
+    /* Add 1, because causal_set_members() reserves version 0 for "no list yet". */
+    causal_set_members(site->causal, version + 1, ids, n, site->ready);
     for (uint32_t i = 0; i < n && s->config.meta != NULL; i++)
-        causal_peer_distant(site->causal, ids[i],
-                            !meta_same_region(s->config.meta, s->config.self, ids[i]));
+        causal_set_peer_distant(site->causal, ids[i],
+                                !meta_same_region(s->config.meta, s->config.self, ids[i]));
 }
 
-static bool site_of(const struct shard *s, struct server_id id, struct causal_site *out)
+static bool find_peer_status(const struct shard *s, struct server_id id,
+                             struct causal_peer_status *out)
 {
-    for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, out); i++)
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, out); i++)
         if (out->id.v == id.v) return true;
     return false;
 }
 
-bool shard_has_all_of(const struct shard *s, struct server_id leaver)
+bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
     /* In MODE paxos every acknowledged write is on a majority, so the leaving server has
      * no writes that the others need. */
     if (s->site == NULL) return true;
-    return site_of(s, leaver, &site) && site.follows && site.to_come == 0;
+    return find_peer_status(s, leaver, &site) && site.has_same_members && site.n_to_receive == 0;
 }
 
-bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
+bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
     for (uint32_t i = 0; i < n && s->site != NULL; i++) {
         const bool self = ids[i].v == s->config.self.v;
-        if (self ? !s->site->ready : !site_of(s, ids[i], &site) || !site.follows) return false;
+        if (self ? !s->site->ready : !find_peer_status(s, ids[i], &site) || !site.has_same_members)
+            return false;
     }
     return true;
 }
 
 /* ---- log access for the replication core ---- */
 
-void site_log_ends(struct shard *s)
+void site_on_log_discarded(struct shard *s)
 {
-    causal_log_begins(s->site->causal, (struct log_index){s->applied.v + 1});
+    causal_on_log_compacted(s->site->causal, (struct log_index){s->applied.v + 1});
 }
 
 /* Gets an entry from the last WAL read. Those entries stay in memory until the next
  * read. */
-static bool read_back(struct shard *s, struct log_index index, struct raft_entry *out)
+static bool get_cached_wal_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 {
-    struct site_back *b = &s->site->back;
+    struct site_wal_cache *b = &s->site->wal_cache;
 
-    if (index.v < b->from.v || index.v - b->from.v >= b->n) return false;
-    *out = b->entries[index.v - b->from.v];
-    b->used = s->now;
+    if (index.v < b->first_index.v || index.v - b->first_index.v >= b->n) return false;
+    *out = b->entries[index.v - b->first_index.v];
+    b->last_used_at = s->now;
     return true;
 }
 
-void site_loaded(struct shard *s, const struct wal_read_result *done)
+void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
 {
-    struct site_back *b = &s->site->back;
+    struct site_wal_cache *b = &s->site->wal_cache;
     const uint32_t n = done->failed ? 0 : done->n_records;
     uint64_t bytes = 0;
 
-    back_free(s->site, s->config.mem);
+    free_wal_cache(s->site, s->config.mem);
     for (uint32_t i = 0; i < n; i++)
         bytes += done->records[i].body.len;
     buf_reserve(&b->bytes, bytes);
     b->entries = mem_alloc(s->config.mem, n * sizeof *b->entries);
     b->cap = n;
-    b->used = s->now;
+    b->last_used_at = s->now;
     for (uint32_t i = 0; i < n; i++) {
         struct raft_entry e;
-        if (!shard_entry(&done->records[i], &e)) break;
-        if (i == 0) b->from = e.index;
+        if (!shard_decode_wal_entry(&done->records[i], &e)) break;
+        if (i == 0) b->first_index = e.index;
         uint8_t *const at = b->bytes.at + b->bytes.len;
         buf_put(&b->bytes, e.payload.at, e.payload.len);
         e.payload.at = at;
         b->entries[b->n++] = e;
     }
-    s->site->loading = false;
+    s->site->is_reading_wal = false;
     /* A failed read for the change feed says nothing about the entries that the replication
      * core needs. The core then asks again. */
-    const bool was_for_feed = s->site->feed.running.v != 0;
-    if (was_for_feed) site_feed_loaded(s);
-    if (s->site->causal_loads) causal_loaded(s->site->causal, b->n > 0 || was_for_feed);
-    s->site->causal_loads = false;
+    const bool was_for_feed = s->site->feed_load.running.v != 0;
+    if (was_for_feed) site_feed_on_wal_read(s);
+    if (s->site->core_awaits_wal)
+        causal_on_entries_loaded(s->site->causal, b->n > 0 || was_for_feed);
+    s->site->core_awaits_wal = false;
 }
 
-bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
+bool site_get_log_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 {
-    return raft_entry_at(s->raft, index, out) || read_back(s, index, out);
+    return raft_entry_at(s->raft, index, out) || get_cached_wal_entry(s, index, out);
 }
 
-void site_load_log(struct shard *s, struct log_index from, struct shard_out *out)
+void site_request_wal_read(struct shard *s, struct log_index from, struct shard_out *out)
 {
     /* The window is this replica's share of the server's memory. */
-    const uint64_t window = s->config.budget->window;
+    const uint64_t window = s->config.budget->window_bytes;
 
     /* Only one read from the WAL runs at a time. The caller asks again later. */
-    if (s->site->loading) return;
-    s->site->loading = out->load_wanted = true;
-    out->load = (struct raft_load){from, raft_last(s->raft),
-                                   window < BACK_BYTES_MAX ? window : BACK_BYTES_MAX};
+    if (s->site->is_reading_wal) return;
+    s->site->is_reading_wal = out->load_wanted = true;
+    out->load = (struct raft_load){from, raft_last_index(s->raft),
+                                   window < WAL_READ_BYTES_MAX ? window : WAL_READ_BYTES_MAX};
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
+static enum causal_lookup_result get_replicated_entry(void *ctx, struct log_index index,
+                                                      struct causal_entry *out)
 {
     struct raft_entry e;
     struct bytes meta;
 
-    if (!site_entry(ctx, index, &e)) return CAUSAL_AWAY;
-    if (e.kind != RAFT_COMMAND) return CAUSAL_LOCAL;
+    if (!site_get_log_entry(ctx, index, &e)) return CAUSAL_ENTRY_ON_DISK;
+    if (e.kind != RAFT_COMMAND) return CAUSAL_ENTRY_LOCAL;
     (void)entry_effects_cursor(e.payload, &meta);
-    if (meta.len == 0) return CAUSAL_LOCAL;
+    if (meta.len == 0) return CAUSAL_ENTRY_LOCAL;
     out->payload = e.payload;
     out->block = e.block;
-    return CAUSAL_THERE;
+    return CAUSAL_ENTRY_FOUND;
 }
 
 /* ---- client positions ---- */
@@ -373,10 +379,11 @@ static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_
 /* In MODE multi each replica has its own log, so a log index that WATCH returned is
  * meaningful only at the same replica, and only until it restarts. The result therefore
  * combines the index with a number that identifies this run of the server. */
-struct log_index site_change(const struct shard *s, struct log_index change)
+struct log_index site_tag_change_index(const struct shard *s, struct log_index change)
 {
     enum { INDEX_BITS = 44, INCARNATION_BITS = 18 };
-    const uint64_t incarnation = s->config.causal.start & ((UINT64_C(1) << INCARNATION_BITS) - 1);
+    const uint64_t incarnation = s->config.causal.incarnation &
+                                 ((UINT64_C(1) << INCARNATION_BITS) - 1);
 
     /* The constant high bit keeps the result from being mistaken for the last bytes of an
      * error reply, or for a value with the flag SHARD_CHANGE_ABSENT. */
@@ -388,9 +395,9 @@ struct log_index site_change(const struct shard *s, struct log_index change)
  * the id (dot) of this replica's last durable write: the writer is stored in the `term`
  * field and the sequence number in `index`. A replica that has this write also has
  * everything that the writer had seen before. */
-struct shard_position site_position(const struct shard *s)
+struct shard_position site_durable_position(const struct shard *s)
 {
-    const uint64_t writer = causal_last(s->site->causal).writer;
+    const uint64_t writer = causal_last_own_dot(s->site->causal).writer;
     const struct version_vector *durable = causal_durable_vector(s->site->causal);
 
     return (struct shard_position){{version_vector_get(durable, writer)}, {writer}, true};
@@ -399,222 +406,227 @@ struct shard_position site_position(const struct shard *s)
 /* If this replica has received other replicas' writes since its own last write, this
  * function logs an empty entry that depends on them. The id of that entry then covers all
  * the data. The entry may not be durable yet. */
-struct shard_position shard_session(struct shard *s)
+struct shard_position shard_session_position(struct shard *s)
 {
     struct shard_reply_condition condition;
 
     if (s->site != NULL) site_finish_entry(s);
-    if (s->site == NULL || !site_may_log(s)) return (struct shard_position){0};
-    evaluation_begin(s, s->wall);
-    causal_stamp(s->site->causal, s->wall, &s->site->stamp);
-    struct dot dot = causal_last(s->site->causal);
-    if (s->site->stamp.n_grew > 0 || dot.n == 0) {
-        site_put_stamp(s);
+    if (s->site == NULL || !site_can_append(s)) return (struct shard_position){0};
+    evaluation_begin_entry(s, s->wall);
+    causal_next_stamp(s->site->causal, s->wall, &s->site->stamp);
+    struct dot dot = causal_last_own_dot(s->site->causal);
+    if (s->site->stamp.n_deps > 0 || dot.n == 0) {
+        site_stamp_entry(s);
         dot = s->site->stamp.dot;
-        evaluation_end(s, READ_ANY, &condition);
+        evaluation_end_entry(s, READ_ANY, &condition);
     }
     return (struct shard_position){{dot.n}, {dot.writer}, true};
 }
 
-static struct dot dot_of(const struct shard_position *p)
+static struct dot position_to_dot(const struct shard_position *p)
 {
     return (struct dot){p->term.v, p->index.v};
 }
 
-uint32_t site_copies(const struct shard *s, const struct shard_position *p)
+uint32_t site_count_acked_replicas(const struct shard *s, const struct shard_position *p)
 {
-    return causal_copies(s->site->causal, dot_of(p));
+    return causal_count_acks(s->site->causal, position_to_dot(p));
 }
 
 /* ---- tombstone removal ---- */
 
-static bool may_forget(const struct shard *s)
+static bool has_cleanup_budget(const struct shard *s)
 {
-    return s->config.budget->cleaned < s->config.budget->work_max;
+    return s->config.budget->cleanup_units < s->config.budget->work_max;
 }
 
 /* Logs the current entry of tombstone removals, and charges it to the budget. */
-static void end_forget(struct shard *s)
+static void end_cleanup_entry(struct shard *s)
 {
     struct shard_reply_condition condition;
 
     if (s->entry.len > 0)
-        s->config.budget->cleaned += FORGET_UNITS + s->entry.len / FORGET_UNIT_BYTES;
-    evaluation_end(s, READ_ANY, &condition);
+        s->config.budget->cleanup_units += CLEANUP_ENTRY_UNITS + s->entry.len / CLEANUP_UNIT_BYTES;
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
 /* Cleans up the next string key that has tombstones or expired versions from before
  * `before_ms`. Removes them, provided that every replica has received the key's last
  * change (log index at most `seen`). Returns true if the caller should continue with
  * another key. */
-static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen, uint32_t *steps)
+static bool clean_next_string_key(struct shard *s, int64_t before_ms, struct log_index seen,
+                                  uint32_t *steps)
 {
     struct effect out;
     struct bytes key;
     struct item item;
 
     if (!store_next_expired_key(s->store, (struct wall_time){before_ms}, steps, &key)) return false;
-    const bool was_key = site_load(s, key, &item);
+    const bool was_key = site_load_cell(s, key, &item);
     if (meta_is_crdt_collection(item.meta)) return false;
     /* Some replica may not have received the key's last change yet, so try again
      * later. */
     if (item.changed_at_index.v > seen.v) return false;
     cell_remove_garbage(&s->site->cell, before_ms);
-    site_store(s, key, was_key, &out);
+    site_cell_to_effect(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.expires_at_ms == item.expires_at_ms) return false;
     if (out.kind == EFFECT_DELETE && was_key) out.flags |= EFFECT_EXPIRED;
-    if (out.kind == EFFECT_DELETE && was_key) notifications_site_expired(s, out.key);
-    shard_emit(s, &out);
+    if (out.kind == EFFECT_DELETE && was_key) notifications_on_site_expiry(s, out.key);
+    shard_emit_effect(s, &out);
     return true;
 }
 
 /* Cleans up the next key that has tombstones or expired data to remove, if that key is a
  * collection. This uses a separate log entry, because unlike the cleanup of strings it
  * may have to be replicated. */
-static bool forget_crdt_collection(struct shard *s, struct wall_time now, struct settled settled,
-                                   uint32_t *steps)
+static bool clean_next_collection(struct shard *s, struct wall_time now,
+                                  struct stable_point settled, uint32_t *steps)
 {
     struct bytes key;
     struct item item;
 
-    if (!site_may_log(s) || !s->site->ready) return false;
+    if (!site_can_append(s) || !s->site->ready) return false;
     if (!store_next_expired_key(s->store, (struct wall_time){settled.time_ms}, steps, &key))
         return false;
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
-    evaluation_begin(s, now);
-    const bool any = site_collection_forget(s, key, settled);
+    evaluation_begin_entry(s, now);
+    const bool any = site_collection_clean_up(s, key, settled);
     /* A search for elements to remove is work, even if it logs nothing. */
-    if (any) s->config.budget->cleaned += FORGET_UNITS;
-    end_forget(s);
+    if (any) s->config.budget->cleanup_units += CLEANUP_ENTRY_UNITS;
+    end_cleanup_entry(s);
     return any;
 }
 
-bool site_expire(struct shard *s, struct wall_time now)
+bool site_remove_expired(struct shard *s, struct wall_time now)
 {
-    struct settled settled = causal_settled(s->site->causal);
-    uint32_t steps = FORGET_STEPS, n = 0;
+    struct stable_point settled = causal_stable_point(s->site->causal);
+    uint32_t steps = CLEANUP_SEARCH_STEPS, n = 0;
 
     settled.time_ms -= s->config.clock_skew_ms;
-    const bool worked = may_forget(s) && site_mass_work(s, settled);
-    site_extend_queued(s);
-    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s))) return true;
-    for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
+    const bool worked = has_cleanup_budget(s) && site_bulk_run_background_step(s, settled);
+    site_apply_ttl_extensions(s);
+    if (site_run_queued_restores(s) || (s->site->ttl_extensions.len > 0 && site_can_append(s)))
+        return true;
+    for (; n < CLEANUP_KEYS_PER_ENTRY && site_can_append(s); n++) {
         const bool first = n == 0;
 
-        if (!may_forget(s)) return true;
-        evaluation_begin(s, now);
-        site_stays_here(s);
-        while (n < FORGET_PER_ENTRY && forget_next(s, settled.time_ms, settled.index, &steps))
+        if (!has_cleanup_budget(s)) return true;
+        evaluation_begin_entry(s, now);
+        site_mark_entry_local(s);
+        while (n < CLEANUP_KEYS_PER_ENTRY &&
+               clean_next_string_key(s, settled.time_ms, settled.index, &steps))
             n++;
-        if (first) dedup_sweep(s);
-        end_forget(s);
-        if (!forget_crdt_collection(s, now, settled, &steps)) break;
+        if (first) dedup_remove_old_ids(s);
+        end_cleanup_entry(s);
+        if (!clean_next_collection(s, now, settled, &steps)) break;
     }
-    return worked || n >= FORGET_PER_ENTRY || steps == 0;
+    return worked || n >= CLEANUP_KEYS_PER_ENTRY || steps == 0;
 }
 
 /* ---- messages between replicas ---- */
 
-void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
+void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up)
 {
-    if (lost) causal_peer_lost(s->site->causal, peer, s->now);
-    if (up) causal_peer_up(s->site->causal, peer, s->now);
+    if (lost) causal_on_peer_disconnected(s->site->causal, peer, s->now);
+    if (up) causal_on_peer_connected(s->site->causal, peer, s->now);
 }
 
-bool shard_hear(struct shard *s, struct server_id from, struct bytes body, struct block *block,
-                bool has_room, struct instant now, struct wall_time wall)
+bool shard_receive_leaderless(struct shard *s, struct server_id from, struct bytes body,
+                              struct block *block, bool has_space, struct instant now,
+                              struct wall_time wall)
 {
     s->now = now;
-    if (s->acceptor != NULL) return corruption_acceptor_receive(s, from, body, block, has_room);
+    if (s->acceptor != NULL) return corruption_acceptor_receive(s, from, body, block, has_space);
     /* This replica has not finished starting, so drop the message. The sender will
      * retransmit. */
-    if (s->site == NULL || !s->site->begun) return true;
-    evaluation_close(s);
-    if (site_is_state(body)) {
+    if (s->site == NULL || !s->site->has_started) return true;
+    evaluation_flush_shared_entry(s);
+    if (site_is_transfer_message(body)) {
         if (shard_is_corrupt(s)) {
-            repair_count_refused_transfer(s);
+            repair_on_refused_transfer(s);
             return true;
         }
-        const bool sound = site_state_receive(s, from, body, block);
-        if (site_state_can_work(s)) site_budget_queue(s);
-        return sound;
+        const bool is_valid = site_transfer_receive(s, from, body, block);
+        if (site_transfer_can_work(s)) site_budget_enqueue(s);
+        return is_valid;
     }
     /* Use the current time. s->wall is from the last iteration, so after a long command
      * the received timestamps would be rejected as future timestamps. */
-    const bool sound = causal_receive(s->site->causal, from, body, block, now,
-                                      s->wall.ms != 0 ? wall : s->wall);
-    site_remote_delivered(s);
-    return sound;
+    const bool is_valid = causal_receive(s->site->causal, from, body, block, now,
+                                         s->wall.ms != 0 ? wall : s->wall);
+    site_remote_after_delivery(s);
+    return is_valid;
 }
 
-static struct causal_msg *letter_new(struct shard *s)
+static struct causal_msg *add_message(struct shard *s)
 {
     struct site *site = s->site;
 
-    if (site->n_letters == site->letters_cap) {
-        const uint32_t cap = site->letters_cap == 0 ? 4 : 2 * site->letters_cap;
-        site->letters = mem_resize(s->config.mem, site->letters,
-                                   site->letters_cap * sizeof *site->letters,
-                                   cap * sizeof *site->letters);
-        site->letters_cap = cap;
+    if (site->n_messages == site->messages_cap) {
+        const uint32_t cap = site->messages_cap == 0 ? 4 : 2 * site->messages_cap;
+        site->messages = mem_resize(s->config.mem, site->messages,
+                                    site->messages_cap * sizeof *site->messages,
+                                    cap * sizeof *site->messages);
+        site->messages_cap = cap;
     }
-    return &site->letters[site->n_letters++];
+    return &site->messages[site->n_messages++];
 }
 
 void site_send(struct shard *s, struct server_id to, struct bytes body)
 {
     struct site *site = s->site;
 
-    if (site->n_letters == 0) site->said.len = 0;
-    *letter_new(s) = (struct causal_msg){
-        .to = to, .body = {(const uint8_t *)(uintptr_t)site->said.len, body.len}};
-    buf_put(&site->said, body.at, body.len);
+    if (site->n_messages == 0) site->message_bodies.len = 0;
+    *add_message(s) = (struct causal_msg){
+        .to = to, .body = {(const uint8_t *)(uintptr_t)site->message_bodies.len, body.len}};
+    buf_put(&site->message_bodies, body.at, body.len);
 }
 
 /* Puts the messages queued by site_send() into `out`, followed by the replication
  * messages in `c`. */
-static void give_letters(struct shard *s, const struct causal_out *c, struct shard_out *out)
+static void emit_messages(struct shard *s, const struct causal_out *c, struct shard_out *out)
 {
     struct site *site = s->site;
 
     /* The buffer has the size of a state transfer's largest burst. */
-    if (site->n_letters == 0 && site->sender == NULL && site->receiver == NULL)
-        buf_free(&site->said);
-    for (uint32_t i = 0; i < site->n_letters; i++)
-        site->letters[i].body.at = site->said.at + (uintptr_t)site->letters[i].body.at;
+    if (site->n_messages == 0 && site->sender == NULL && site->receiver == NULL)
+        buf_free(&site->message_bodies);
+    for (uint32_t i = 0; i < site->n_messages; i++)
+        site->messages[i].body.at = site->message_bodies.at + (uintptr_t)site->messages[i].body.at;
     for (uint32_t i = 0; i < c->n_msgs; i++)
-        *letter_new(s) = c->msgs[i];
-    out->letters = site->letters;
-    out->n_letters = site->n_letters;
-    site->n_letters = 0;
+        *add_message(s) = c->msgs[i];
+    out->leaderless_msgs = site->messages;
+    out->n_leaderless_msgs = site->n_messages;
+    site->n_messages = 0;
 }
 
-static struct instant sooner(struct instant a, struct instant b)
+static struct instant earlier_timer(struct instant a, struct instant b)
 {
     return b.ns != 0 && (a.ns == 0 || b.ns < a.ns) ? b : a;
 }
 
 /* Frees the entries from the last WAL read if they are no longer used. Returns when to
  * check again, or 0. */
-static struct instant expire_back(struct shard *s)
+static struct instant expire_wal_cache(struct shard *s)
 {
-    const struct instant until = {s->site->back.used.ns + BACK_KEPT_MS * NS_PER_MS};
+    const struct instant until = {s->site->wal_cache.last_used_at.ns +
+                                  WAL_CACHE_IDLE_MS * NS_PER_MS};
 
-    if (s->site->back.cap == 0) return (struct instant){0};
+    if (s->site->wal_cache.cap == 0) return (struct instant){0};
     if (s->now.ns < until.ns) return until;
-    back_free(s->site, s->config.mem);
+    free_wal_cache(s->site, s->config.mem);
     return (struct instant){0};
 }
 
-static void count_flow(struct shard *s, const struct causal_out *c)
+static void update_flow_stats(struct shard *s, const struct causal_out *c)
 {
     struct site_budget *b = s->config.budget;
-    const uint64_t buffered = causal_buffered(s->site->causal);
+    const uint64_t buffered = causal_buffered_bytes(s->site->causal);
 
-    b->buffered += buffered - s->site->remote.buffered;
-    s->site->remote.buffered = buffered;
-    b->dropped += c->dropped;
-    b->repeated += c->repeated;
+    b->buffered_bytes += buffered - s->site->remote.buffered_bytes;
+    s->site->remote.buffered_bytes = buffered;
+    b->n_dropped += c->dropped;
+    b->n_duplicates += c->duplicates;
 }
 
 void site_on_iteration(struct shard *s, struct shard_out *out)
@@ -623,47 +635,48 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     struct causal_out c;
     struct wall_time due;
 
-    causal_durable(site->causal, s->applied);
+    causal_on_durable(site->causal, s->applied);
     /* A halted replica must still send its writes, or it could never leave the shard. */
-    if (!site->begun && (s->ready || (shard_is_halted(s) && s->wall.ms != 0))) {
-        causal_begin(site->causal, s->now);
-        site->begun = true;
+    if (!site->has_started && (s->is_ready || (shard_is_halted(s) && s->wall.ms != 0))) {
+        causal_finish_recovery(site->causal, s->now);
+        site->has_started = true;
     }
-    if (!site->begun) {
-        const struct instant later = {s->now.ns + TIME_KNOWN_MS * NS_PER_MS};
-        if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
+    if (!site->has_started) {
+        const struct instant later = {s->now.ns + CLOCK_POLL_MS * NS_PER_MS};
+        if (s->wall.ms == 0) out->wake = earlier_timer(out->wake, later);
         site_recovery_before_job(s, out);
         return;
     }
     site_remote_on_iteration(s, out);
     site_feed_on_iteration(s, out);
     if (!shard_is_halted(s)) {
-        site_state_on_iteration(s, out);
-        if (site_state_can_work(s)) site_budget_queue(s);
+        site_transfer_on_iteration(s, out);
+        if (site_transfer_can_work(s)) site_budget_enqueue(s);
     }
-    causal_window(site->causal, s->config.budget->window, s->config.budget->announces);
-    causal_round_trip(site->causal, shard_rtt_ns(s));
-    const bool forgets = store_next_expiry_time(s->store, &due) && due.ms <= s->wall.ms;
-    causal_end_iteration(site->causal, s->now, s->wall, forgets, &c);
-    give_letters(s, &c, out);
-    count_flow(s, &c);
+    causal_set_window(site->causal, s->config.budget->window_bytes,
+                      s->config.budget->announces_windows);
+    causal_set_rtt(site->causal, shard_rtt_ns(s));
+    const bool has_cleanup_due = store_next_expiry_time(s->store, &due) && due.ms <= s->wall.ms;
+    causal_end_iteration(site->causal, s->now, s->wall, has_cleanup_due, &c);
+    emit_messages(s, &c, out);
+    update_flow_stats(s, &c);
     out->progressed = out->progressed || c.progressed;
     site->replicated.may_have_changed |= out->progressed;
-    out->early = c.early;
-    out->malformed = site->malformed;
-    site->malformed.v = 0;
+    out->clock_ahead_peer = c.clock_ahead_peer;
+    out->malformed_peer = site->malformed_sender;
+    site->malformed_sender.v = 0;
     if (c.load_wanted) {
-        site->causal_loads = true;
-        site_load_log(s, c.load_from, out);
+        site->core_awaits_wal = true;
+        site_request_wal_read(s, c.load_from, out);
     }
-    if (c.joined && !site->joined) site->joined = s->want_checkpoint = true;
-    if (site->joined && !site->ready && !s->want_checkpoint && s->job == NULL) {
+    if (c.caught_up && !site->has_caught_up) site->has_caught_up = s->want_checkpoint = true;
+    if (site->has_caught_up && !site->ready && !s->want_checkpoint && s->job == NULL) {
         site->ready = true;
-        shard_sites(s, site->list, site->ids, site->n_ids);
+        shard_set_sites(s, site->ids_version, site->ids, site->n_ids);
     }
-    if (c.cut.v != 0) site_state_want(s, c.cut);
-    out->wake = sooner(out->wake, c.wake);
-    if (!shard_is_halted(s)) out->wake = sooner(out->wake, site_state_wake(s));
-    out->wake = sooner(out->wake, expire_back(s));
+    if (c.transfer_source.v != 0) site_transfer_start(s, c.transfer_source);
+    out->wake = earlier_timer(out->wake, c.wake_at);
+    if (!shard_is_halted(s)) out->wake = earlier_timer(out->wake, site_transfer_wake_at(s));
+    out->wake = earlier_timer(out->wake, expire_wal_cache(s));
     site_recovery_on_iteration(s, out);
 }

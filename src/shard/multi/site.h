@@ -18,9 +18,9 @@
  * site merges the effect into the local cell. Replication sends the log entries
  * themselves, and a restart merges them again:
  *
- *      client ──► site_emit() ──► entry ──┬──► log ──► causal ──► other sites
+ *      client ──► site_emit_effect() ──► entry ──┬──► log ──► causal ──► other sites
  *                                         ▼
- *      other sites ──► site_take() ──► cells ──► store
+ *      other sites ──► site_accept_remote_entry() ──► cells ──► store
  *
  * Entries without a stamp are local. They remove tombstones or change the shard's own
  * system items.
@@ -41,63 +41,63 @@
 #include "store/multi/crdt_collections.h"
 
 /* Log entries that were read back from the WAL because they are no longer in memory. */
-struct site_back {
-    struct log_index from;
+struct site_wal_cache {
+    struct log_index first_index;
     struct raft_entry *entries;
     uint32_t n, cap;
     struct buf bytes;
-    struct instant used; /* When an entry was last read from here. */
+    struct instant last_used_at; /* When an entry was last read from here. */
 };
 
 /* The reads from the WAL that readers of the change feed wait for (site_feed.c). */
 struct site_feed_load {
     /* The first entry of the read that is to be started, and of the running read; or 0. */
     struct log_index wanted, running;
-    struct log_index gone; /* The last entry that could not be read. */
-    bool has_ended;        /* The waiting readers can continue. */
+    struct log_index last_unreadable; /* The last entry that could not be read. */
+    bool has_ended;                   /* The waiting readers can continue. */
 };
 
 /* The progress of applying other replicas' entries (site_remote.c). */
 struct site_remote {
-    bool declined; /* The replication core has buffered an entry that could be applied. */
-    /* The entry that is being applied, and its effects that are not merged yet. `rest.at`
+    bool has_declined_entry; /* The replication core has buffered an entry that could be applied. */
+    /* The entry that is being applied, and its effects that are not merged yet. `unmerged.ring`
      * is NULL between entries. */
     struct bytes payload;
-    struct cursor rest;
-    bool direct;    /* The entry's changes go directly to the memtable. */
-    bool has_ended; /* A split entry was completed in this event loop iteration. */
+    struct cursor unmerged;
+    bool writes_to_memtable;       /* The entry's changes go directly to the memtable. */
+    bool has_finished_split_entry; /* A split entry was completed in this event loop iteration. */
     /* The large entry that is being validated: its buffer or NULL, its first byte, and
      * its first effect that is not validated yet. */
-    struct block *checked_block;
-    const uint8_t *checked, *checked_upto;
-    bool is_offered; /* The core has delivered that entry again. */
+    struct block *validating_block;
+    const uint8_t *validating_payload, *validated_until;
+    bool was_redelivered; /* The core has delivered that entry again. */
     bool has_malformed;
-    struct buf mass;   /* The mass writes that the validation has found, as effects. */
-    uint64_t buffered; /* This replica's part of site_budget.buffered. */
+    struct buf bulk_writes;  /* The mass writes that the validation has found, as effects. */
+    uint64_t buffered_bytes; /* This replica's part of site_budget.buffered_bytes. */
 };
 
 /* A replica's place in the queue of struct site_budget. */
-struct site_queued {
+struct site_queue_link {
     bool is_queued;
-    struct shard *before, *after;
+    struct shard *prev, *next;
 };
 
 /* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
-enum { SITE_CONFLICTS = 128 };
+enum { SITE_CONFLICTS_MAX = 128 };
 struct site_conflict {
-    struct wall_time when;
+    struct wall_time time;
     /* The encoded conflict: u8 policy, blob key, then the winning value and each losing
      * value. A value is u32 server, u8 (1 for a delete) and a possibly truncated blob. */
-    struct buf told;
+    struct buf encoded;
     /* Error text of the keyspace's merge script (option `CONFLICT merge`), if the script
      * failed on this key. */
-    struct buf error;
+    struct buf script_error;
 };
 struct site_conflicts {
-    /* Ring of the last SITE_CONFLICTS conflicts, allocated on first use. */
-    struct site_conflict *at;
+    /* Ring of the last SITE_CONFLICTS_MAX conflicts, allocated on first use. */
+    struct site_conflict *ring;
     uint64_t n;
-    struct minute_counter lately;
+    struct minute_counter last_minute;
 };
 
 /* Properties of the running command that MODE multi needs for merging, but that cannot be
@@ -106,11 +106,11 @@ struct site_intent {
     enum merge_rule rule;
     /* The command replaces a whole key. */
     bool overwrites;
-    bool pops; /* The client receives the elements that the command removes. */
+    bool returns_removed; /* The client receives the elements that the command removes. */
     bool pushes_left;
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
-    struct buf ranges;
+    struct buf bit_ranges;
     int64_t extended_ms; /* The value for write.extended_ms. */
     /* Buffer for extra data that is replicated with the current write: its encoded rule
      * for merging with concurrent writes, or the exact result of an increment. */
@@ -120,58 +120,58 @@ struct site_intent {
 struct site {
     /* The keyspace uses last-writer-wins. This never changes, because the other conflict
      * policies store data in a different form. */
-    bool lww;
-    enum policy_conflict conflict;
+    bool is_lww;
+    enum policy_conflict conflict_policy;
     bool strict;
     /* Lua source of the script that merges concurrent values (option `CONFLICT merge`);
      * empty for other conflict policies. */
-    struct buf script;
-    struct merge_function *merge; /* The compiled merge script; NULL until first use. */
+    struct buf merge_source;
+    struct merge_function *merge_script; /* The compiled merge script; NULL until first use. */
     struct causal *causal;
-    uint64_t list; /* Version of the list of replicas in `ids`. */
+    uint64_t ids_version; /* Version of the list of replicas in `ids`. */
     struct server_id ids[CAUSAL_SITES_MAX];
     uint32_t n_ids;
-    struct site_back back;
-    struct site_feed_load feed;
-    /* `loading` is set while old log entries are being read from the WAL. `causal_loads`
+    struct site_wal_cache wal_cache;
+    struct site_feed_load feed_load;
+    /* `is_reading_wal` is set while old log entries are being read from the WAL. `core_awaits_wal`
      * is set if the replication state machine (`causal`) is waiting for those entries. */
-    bool loading, causal_loads;
+    bool is_reading_wal, core_awaits_wal;
     /* The transfer of this replica's whole state to another replica, or NULL. */
     struct site_sender *sender;
     /* The transfer of another replica's whole state to this replica, or NULL. */
     struct site_receiver *receiver;
     /* Requests are paused while this replica switches to the store that a full state
      * transfer has built. */
-    bool switches;
+    bool is_switching_store;
     /* Outgoing messages of this event loop iteration. site_send() copies message bodies
-     * into `said`. That buffer may move, so until the iteration ends the body pointers
+     * into `message_bodies`. That buffer may move, so until the iteration ends the body pointers
      * hold offsets into it. */
-    struct causal_msg *letters;
-    struct buf said;
-    uint32_t n_letters, letters_cap;
+    struct causal_msg *messages;
+    struct buf message_bodies;
+    uint32_t n_messages, messages_cap;
     struct site_conflicts conflicts;
     /* Table of recent deletes (site_losses.c), allocated on first use. */
-    struct site_delete *deletes;
+    struct site_delete *recent_deletes;
     /* Keys whose expired elements may have to be restored because another replica
-     * extended the TTL (site_expiry.c). `to_restore_joined` is processed after a state
+     * extended the TTL (site_expiry.c). `to_restore_after_transfer` is processed after a state
      * transfer has replaced the store. */
-    struct buf to_restore, to_restore_joined;
+    struct buf to_restore, to_restore_after_transfer;
     /* Queue of TTL extensions from other replicas that must still be applied to a
      * HyperLogLog or bitmap that this replica changed concurrently (site_extend.c). */
-    struct buf extensions;
+    struct buf ttl_extensions;
     /* Decodes stored CRDT values for the running job that hashes the checkpoint
-     * (site_digest()); NULL if no such job runs. */
-    struct cell_decoder *digested;
+     * (site_create_digest_job()); NULL if no such job runs. */
+    struct cell_decoder *digest_decoder;
     /* This newly added replica has caught up with the other replicas. The flag `ready` is
      * set after the next checkpoint. */
-    bool joined;
+    bool has_caught_up;
     /* This replica has all data that the other replicas had when this replica was added
      * to the shard. */
     bool ready;
     /* Log replay is complete, and messages from other replicas are accepted. */
-    bool begun;
-    /* A replica that sent malformed data, to be reported in shard_out.malformed. */
-    struct server_id malformed;
+    bool has_started;
+    /* A replica that sent malformed data, to be reported in shard_out.malformed_sender. */
+    struct server_id malformed_sender;
     struct site_recovery *recovery; /* See site_recovery.h. Normally NULL. */
     /* The writes that another replica is known to have (site_replicated.h). */
     struct site_replicated {
@@ -182,15 +182,15 @@ struct site {
     } replicated;
     struct site_holdings *holdings; /* See site_holdings.h. Normally NULL. */
     struct site_remote remote;
-    struct site_queued queued;
+    struct site_queue_link queue_link;
     /* The memtable contains the log entries up to this index, even if they are not yet
      * durable. That is safe because this replica is the only writer of its local log and
      * never discards entries. But a checkpoint must contain only durable entries. So
-     * before a checkpoint, `store_waits` keeps new entries out of the memtable until the
-     * log is durable up to `stored`. */
-    struct log_index stored;
-    bool store_waits;
-    /* Cache of the last key that site_find() found, because a write to that key usually
+     * before a checkpoint, `memtable_is_paused` keeps new entries out of the memtable until the
+     * log is durable up to `memtable_index`. */
+    struct log_index memtable_index;
+    bool memtable_is_paused;
+    /* Cache of the last key that site_find_key() found, because a write to that key usually
      * follows. Any write invalidates the cache. */
     struct buf found_key;
     struct item found;
@@ -201,30 +201,30 @@ struct site {
     /* Progress of the search for collection elements that a last-writer-wins DEL must
      * still remove. Those elements are older than the DEL, but the replica that executed
      * the DEL had not received them (site_tombstones.c). */
-    struct site_search {
-        struct dot of; /* Id of the DEL write. */
+    struct site_del_search {
+        struct dot del_dot; /* Id of the DEL write. */
         struct buf key;
         /* The collection type and element name (`field`) at which the search
          * continues. */
         enum item_type type;
         struct buf field;
-    } search;
+    } del_search;
 
     /* The entry whose mass write may scan for survivors (site_mass.c), and how often other
      * entries have been refused since its last step. */
-    struct dot scanner;
+    struct dot scanning_entry;
     uint32_t n_scans_refused;
 
     /* ---- the log entry that is being built ---- */
     struct wall_time now;
     struct stamp stamp;
-    bool stamped, stays_here;
+    bool is_stamped, is_local_entry;
     /* The current request will never be undone, so its changes may go directly to the
      * memtable instead of the store's overlay of uncommitted changes. */
-    bool stands;
-    uint32_t changes; /* Number of this replica's writes in the entry so far. */
+    bool is_irrevocable;
+    uint32_t n_changes; /* Number of this replica's writes in the entry so far. */
     /* Number of elements that the entry has removed one by one to clear collections. */
-    uint64_t removed;
+    uint64_t n_removed;
     struct site_intent intent;
 
     /* ---- reusable buffers ---- */
@@ -234,26 +234,26 @@ struct site {
     struct cell element;
     /* The version vector entries in the replication header that was decoded last. A
      * header lists only the entries that have grown. */
-    struct version_vector grew;
+    struct version_vector stamp_deltas;
     /* A large value that the store keeps in pieces, read into one buffer. */
-    struct buf whole;
+    struct buf value_buf;
     /* Buffers for encoded CRDT state: the metadata and the value of a stored item. */
-    struct buf meta, packed;
+    struct buf meta, value_encoded;
     /* The encoded list of the versions that the current write has seen and supersedes. */
     struct buf seen;
     /* The value that the last lookup computed by merging a key's concurrent versions. */
-    struct buf shown;
+    struct buf merged_value;
 };
 
 /* ---- site_cell.c: reading and writing the cell of a string key ---- */
 
 /* Loads a key's item and decodes the CRDT state of its string value into site->cell.
  * Returns whether the item counts as a string key, even an expired one. */
-bool site_load(struct shard *s, struct bytes key, struct item *item);
+bool site_load_cell(struct shard *s, struct bytes key, struct item *item);
 /* Reads a large value of `key` from the store if `value` has only a length and no bytes.
  * Otherwise does nothing. */
-void site_read(struct shard *s, struct bytes key, struct bytes *value);
-struct site_write {
+void site_read_large_value(struct shard *s, struct bytes key, struct bytes *value);
+struct site_string_write {
     struct cell_write write;
     struct bytes key;
     /* The reference-counted buffer that contains the written value, or NULL. */
@@ -261,32 +261,32 @@ struct site_write {
     /* During log replay, points to the amount by which this write changed the number of
      * keys. Replay takes that amount from the log entry instead of recomputing it (W1 at
      * the top of this file). Otherwise NULL. */
-    const int8_t *more;
+    const int8_t *logged_key_delta;
 };
-/* Merges a write into the CRDT state that site_load() loaded. `was_key` is the result of
- * site_load(). Sets `out` to the resulting change for the store; out->kind is 0 if
- * nothing changes. Sets `more` to the change of the key count. Returns false if the write
+/* Merges a write into the CRDT state that site_load_cell() loaded. `was_key` is the result of
+ * site_load_cell(). Sets `out` to the resulting change for the store; out->kind is 0 if
+ * nothing changes. Sets `key_delta` to the change of the key count. Returns false if the write
  * is malformed. */
-MUST_USE bool site_join(struct shard *s, const struct site_write *w, bool was_key,
-                        struct effect *out, int8_t *more);
+MUST_USE bool site_merge_string_write(struct shard *s, const struct site_string_write *w,
+                                      bool was_key, struct effect *out, int8_t *key_delta);
 /* Sets `out` to the change that stores the CRDT state in site->cell under `key`.
- * `was_key` is the result of site_load(). */
-void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *out);
+ * `was_key` is the result of site_load_cell(). */
+void site_cell_to_effect(struct shard *s, struct bytes key, bool was_key, struct effect *out);
 
 /* Returns the time at which the key whose CRDT state is in site->cell has expired data or
- * tombstones to remove, or 0 for never. `alone` means that the key has a single
+ * tombstones to remove, or 0 for never. `has_one_version` means that the key has a single
  * version. */
-int64_t site_due_ms(const struct site *site, bool alone);
+int64_t site_cleanup_at_ms(const struct site *site, bool has_one_version);
 
 /* ---- site_collection.c: keys with elements ---- */
 
 /* Returns whether the effect writes a part of a collection (hash, set, sorted set or
  * list), such as an element or the collection's TTL. This depends only on the effect, not
  * on the stored key. */
-bool site_is_collection_key(const struct effect *e);
+bool site_is_collection_effect(const struct effect *e);
 /* Returns the type of the collection that clients see in a stored item, or ITEM_STRING if
  * they see none. */
-enum item_type site_shown_type(const struct shard *s, struct item item);
+enum item_type site_visible_type(const struct shard *s, struct item item);
 /* Converts a command's change `e` into CRDT writes of single elements of the key that is
  * stored as `item`. Returns false if `e` writes a string and the key has no collection
  * data left; the caller must then apply `e` as a plain string write. */
@@ -295,42 +295,43 @@ MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
 /* Flag in the first (type) byte of a collection effect's `meta`. The flag marks a removal
  * as background cleanup, such as that of expired data. Such a removal affects only the
  * versions that its writer had seen (`only_seen` in struct cell_write). */
-enum { SITE_ONLY_SEEN = 0x80 };
+enum { SITE_META_ONLY_SEEN = 0x80 };
 /* Flag in the first (type) byte of a collection effect's `meta`, used once all servers
  * support feature level 4. With this flag, a REMOVE effect sets an element's expiry time
  * instead of removing the element. The time follows the type byte as i64. EFFECT_EXPIRY
  * cannot serve this purpose, because it cannot name an element. */
-enum { SITE_EXPIRY = 0x40 };
+enum { SITE_META_EXPIRY = 0x40 };
 /* Flag in the same byte that marks the effects of site_mass.c (feature level 4). */
-enum { SITE_MASS = 0x20 };
+enum { SITE_META_BULK = 0x20 };
 /* Returns which part of a key the effect `e` writes: an element, the record with the
  * collection's TTL (head), or the string value. Fills in the fields of `w` that are
  * encoded in e->meta. */
-struct cell_name site_cell_name(const struct effect *e, struct cell_write *w);
+struct cell_name site_effect_cell_name(const struct effect *e, struct cell_write *w);
 /* Returns whether a collection effect from another replica is well formed. */
-MUST_USE bool site_collection_takes(const struct effect *e, struct cell_write w, bool lww);
+MUST_USE bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w,
+                                              bool lww);
 /* Merges one effect of a replicated log entry into its collection, and puts the result
  * into the store's overlay of uncommitted changes. Records conflicts for the CONFLICTS
- * command if `records` is true. */
-void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
-                          struct cell_write w, bool records);
+ * command if `records_conflicts` is true. */
+void site_collection_merge_effect(struct shard *s, struct log_index index, const struct effect *e,
+                                  struct cell_write w, bool records_conflicts);
 /* Records a conflict if concurrent writes have given the key several data types. */
-void site_check_types(struct shard *s, struct store_crdt_collection *sb);
+void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb);
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
 void site_collection_open(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
                           struct log_index index);
 /* Decodes and returns the CRDT state of one part of a key, such as an element. `name`
  * selects the part. The state is stored in site->cell for a string value, and otherwise
  * in site->element. */
-struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
-                                  struct cell_name name);
+struct cell *site_collection_load_cell(struct site *site, struct crdt_collection *b,
+                                       struct cell_name name);
 /* Removes one element as background cleanup, not for a client. */
-void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
-                           struct cell_name name);
+void site_collection_clean_element(struct shard *s, struct store_crdt_collection *sb,
+                                   struct cell_name name);
 /* Removes an expired collection as background cleanup: a large one completely, and of any
- * other at most `most` elements. */
-void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
-                                enum item_type type, uint64_t most);
+ * other at most `elements_max` elements. */
+void site_collection_remove_expired(struct shard *s, struct store_crdt_collection *sb,
+                                    enum item_type type, uint64_t elements_max);
 
 /* Restores (EFFECT_EXPIRY) or finally removes (EFFECT_REMOVE) a hidden element. A
  * hidden element belongs to an expired collection; it is invisible, but kept in case
@@ -341,54 +342,58 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 /* ---- site_mass.c: removing or hiding all elements with one effect ---- */
 
 /* Returns whether `e` is a mass write (crdt/mass.h), or a local step of applying one. */
-bool site_is_mass(const struct effect *e);
+bool site_is_bulk_effect(const struct effect *e);
 /* Decodes the mass write `e` into the initialized `out`. Returns false if `e` is
  * malformed. */
-MUST_USE bool site_mass_decode(const struct effect *e, struct bulk_write *out);
+MUST_USE bool site_bulk_decode(const struct effect *e, struct bulk_write *out);
 /* Returns whether the mass write `e` from another replica is well formed. */
-MUST_USE bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp);
+MUST_USE bool site_bulk_is_valid(struct shard *s, const struct effect *e,
+                                 const struct stamp *stamp);
 /* Returns whether `count` elements of `b` are too many to remove one by one. */
-bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t count);
-struct site_mass_options {
+bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count);
+struct site_bulk_options {
     int64_t until_ms;     /* Hide the elements with this expiry time; 0 removes them. */
     bool includes_hidden; /* Also remove the elements that are already hidden. */
 };
 /* Logs and applies a mass write for all visible elements of one type. Returns false, with
  * nothing changed, if a mass write cannot describe those elements. */
-MUST_USE bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
-                              enum item_type type, struct site_mass_options options);
+MUST_USE bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb,
+                              enum item_type type, struct site_bulk_options options);
 /* Returns whether another replica's entry can be applied quickly. `writes` has the entry's
  * mass writes. If not, makes one step towards that goal and charges it to the budget. */
-bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes);
+bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes);
 /* Does the same for the mass write `e` in the new store that a state transfer is
  * building. Returns the units of work spent, or 0 if `e` can be applied. */
-uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index, const struct effect *e);
+uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
+                                        const struct effect *e);
 /* Applies the mass write `e` of a replicated entry to the open collection. */
-void site_mass_join(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
+void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
 /* Replays a logged step during startup. */
-void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e);
+void site_bulk_replay_step(struct shard *s, struct log_index index, const struct effect *e);
 /* Makes one step of the background work that mass writes leave. Returns false if there is
  * none. */
-bool site_mass_work(struct shard *s, struct settled settled);
+bool site_bulk_run_background_step(struct shard *s, struct stable_point settled);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
 
-/* Makes at most `most` elements of an expired collection visible again, if another
+/* Makes at most `elements_max` elements of an expired collection visible again, if another
  * replica concurrently extended the collection's TTL. Returns the number of restored
  * elements. */
-uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most);
-/* Queues the key for site_restore_queued() if it has hidden elements of this type. Those
+uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
+                             uint32_t elements_max);
+/* Queues the key for site_run_queued_restores() if it has hidden elements of this type. Those
  * are elements of an expired collection that are kept in case another replica has
  * extended the TTL. */
-void site_restore_later(struct shard *s, struct store_crdt_collection *sb, enum item_type type);
-/* For some of the keys that site_restore_later() has queued, makes expired elements
+void site_queue_restore(struct shard *s, struct store_crdt_collection *sb, enum item_type type);
+/* For some of the keys that site_queue_restore() has queued, makes expired elements
  * visible again if another replica has extended their TTL. Each key gets its own log
  * entry. Returns true if more keys are queued. */
-bool site_restore_queued(struct shard *s);
+bool site_run_queued_restores(struct shard *s);
 /* Returns the creation time for a new version of the collection's head. While elements
  * remain to be restored, that is the creation time of their collection, so that the new
  * TTL covers them too. */
-int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type type);
+int64_t site_collection_creation_time(struct shard *s, struct crdt_collection *b,
+                                      enum item_type type);
 /* Removes the key's hidden elements: those of an expired collection that were kept in
  * case another replica has extended the TTL. Called when a client deletes or overwrites
  * the key. */
@@ -403,140 +408,144 @@ bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, stru
 
 /* Returns whether all servers support merge rules, which combine concurrent writes such
  * as two PFADDs instead of choosing one (enum merge_rule). */
-bool site_may_merge(const struct shard *s);
+bool site_supports_merge_rules(const struct shard *s);
 /* Sets the rule by which the running command's write merges with concurrent writes. For
  * bitmaps, also records a changed range of `bits`. */
-void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits);
+void site_set_merge_rule(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 /* Sets two options of the write `w`. The first is the rule by which `w` merges with
  * concurrent writes. The second is `retain_expired_from_ms`: `w` keeps data that expired at or
  * after this time, because another replica may have extended its TTL. `c` is the CRDT
  * state that `w` changes, and `type` is its data type. */
-void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
-                         struct cell_write *w);
+void site_set_write_options(struct shard *s, const struct cell *c, enum item_type type,
+                            struct cell_write *w);
 /* Returns the value to replicate with the increment `e`. That is the exact result that
  * the client saw, because floating-point sums depend on the order of additions. Returns
  * an empty value if the sum is the same in any order, or if some servers are too old to
  * support such a result. */
-struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct cell_write *w,
-                               const struct effect *e, int64_t now_ms);
+struct bytes site_exact_increment_result(struct shard *s, const struct cell *c,
+                                         const struct cell_write *w, const struct effect *e,
+                                         int64_t now_ms);
 
 /* ---- site_losses.c: which concurrent writes are recorded for CONFLICTS ---- */
 
-struct site_cell {
+struct site_named_cell {
     struct bytes key;
     struct cell_name name;
     const struct cell *cell; /* The CRDT state after the write or merge. */
 };
 /* One replica's CRDT state of a key or element, and its version vector, when the states
  * of two replicas are merged. */
-struct site_side {
+struct site_merge_side {
     const struct cell *cell;
     const struct version_vector *seen;
 };
 /* Records a conflict for the CONFLICTS command if applying the write `w` to the key or
  * element `at` lost data. `clash` is the result of cell_apply_write(). */
-void site_check_write(struct shard *s, const struct site_cell *at, const struct cell_write *w,
-                      const struct write_conflict *clash);
+void site_check_write_conflict(struct shard *s, const struct site_named_cell *at,
+                               const struct cell_write *w, const struct write_conflict *clash);
 /* If `w` is a delete, remembers it, so that a concurrent write that arrives later can be
  * recorded as a conflict. `popped` means that a client of this replica receives the
  * removed element. */
-void site_note_delete(struct shard *s, const struct site_cell *at, const struct cell_write *w,
-                      bool popped);
+void site_remember_delete(struct shard *s, const struct site_named_cell *at,
+                          const struct cell_write *w, bool popped);
 /* Records a conflict if merging two replicas' states of one key or element lost data.
  * Returns whether either replica had a write that the other lacked. */
-bool site_check_join(struct shard *s, const struct site_cell *joined, const struct site_side *ours,
-                     const struct site_side *theirs);
+bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *merged,
+                               const struct site_merge_side *ours,
+                               const struct site_merge_side *theirs);
 /* Records the current time in each recent delete that some replica has not received yet.
  * Writes up to that time can then be recognized as concurrent with the delete. Called
  * when a transfer of a replica's whole state begins. */
-void site_note_lacked_deletes(struct shard *s);
+void site_mark_unreplicated_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
-void site_losses_free(struct shard *s);
+void site_recent_deletes_free(struct shard *s);
 
 /* ---- site_extend.c: TTL extensions concurrent with PFADD or SETBIT ---- */
 
 /* Handles a TTL extension `w` from another replica, or a write that repeats an extension.
  * If that replica had not seen a HyperLogLog or bitmap version that this replica wrote,
  * the extension does not cover that version. This function then queues the extension for
- * site_extend_queued() and returns true. */
-bool site_extend_later(struct shard *s, const struct site_cell *at, const struct cell_write *w);
+ * site_apply_ttl_extensions() and returns true. */
+bool site_queue_ttl_extension(struct shard *s, const struct site_named_cell *at,
+                              const struct cell_write *w);
 /* Keeps the queued TTL extensions of `key` up to date. Each extension waits to be applied
  * to a version that still has the old, shorter TTL. If the write `w`, such as a PFADD,
  * merges that version into a new one, the new version inherits the old TTL. The extension
  * is then redirected to the new version. */
-void site_extend_follow(struct shard *s, struct bytes key, const struct cell_write *w);
-/* Applies some of the TTL extensions that site_extend_later() has queued, by writing each
+void site_retarget_ttl_extensions(struct shard *s, struct bytes key, const struct cell_write *w);
+/* Applies some of the TTL extensions that site_queue_ttl_extension() has queued, by writing each
  * key's value again with the longer TTL. Each key gets its own log entry. */
-void site_extend_queued(struct shard *s);
-/* Frees the queue of TTL extensions that site_extend_later() fills. */
-void site_extensions_free(struct shard *s);
+void site_apply_ttl_extensions(struct shard *s);
+/* Frees the queue of TTL extensions that site_queue_ttl_extension() fills. */
+void site_ttl_extensions_free(struct shard *s);
 
 /* ---- site_tombstones.c: cleanup of collections ---- */
 
 /* Removes some of the tombstones and expired elements of the collection at `key`.
  * `settled` says which writes every replica has received. The current log entry must be
  * empty. Returns false if nothing is due. */
-bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled);
+bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_point settled);
 /* Replays a logged tombstone removal during startup. */
-void site_collection_forget_again(struct shard *s, struct log_index index, const struct effect *e);
+void site_collection_replay_cleanup(struct shard *s, struct log_index index,
+                                    const struct effect *e);
 
 /* ---- site_admit.c ---- */
 /* Returns the error for a write command that MODE multi does not accept, or
  * ERROR_NONE. */
-enum error_code site_admit(void *ctx, const struct command_call *call);
+enum error_code site_admit_command(void *ctx, const struct command_call *call);
 
 /* ---- site_write.c ---- */
 /* Returns the CRDT write that the effect `e` represents. `stamp` is the header of the
  * effect's log entry. For a collection, the caller must complete the write with
- * site_cell_name(). */
-struct cell_write site_write_of(const struct effect *e, const struct stamp *stamp);
+ * site_effect_cell_name(). */
+struct cell_write site_effect_to_write(const struct effect *e, const struct stamp *stamp);
 /* Prepares a local effect `e` for replication and returns it as a CRDT write. Other
  * replicas must know which versions the write supersedes. So the versions in the current
  * state `c` are appended to site->seen, which becomes e->meta. If `only_ms` is not 0, the
  * write affects only the versions with exactly that expiry time. */
-struct cell_write site_see(struct shard *s, const struct cell *c, struct effect *e,
-                           int64_t only_ms);
+struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c, struct effect *e,
+                                           int64_t only_ms);
 /* Returns whether the replica can append a log entry now. */
-bool site_may_log(const struct shard *s);
+bool site_can_append(const struct shard *s);
 /* Gives the current log entry its replication header (struct stamp) if it has none
  * yet. */
-void site_put_stamp(struct shard *s);
+void site_stamp_entry(struct shard *s);
 /* Applies an effect of the current log entry directly to the memtable. Returns false,
  * without applying the effect, if the request may still be undone, a checkpoint is
  * waiting, or the store has uncommitted changes. The caller must then put the effect into
  * the store's overlay of uncommitted changes. */
-bool site_applies(struct shard *s, const struct effect *e);
+bool site_try_apply_to_memtable(struct shard *s, const struct effect *e);
 /* Returns whether the memtable contains entries that are not yet durable. */
-bool site_is_ahead(const struct shard *s);
+bool site_memtable_is_ahead_of_wal(const struct shard *s);
 /* Returns whether the memtable may be frozen for a checkpoint, which requires that all
  * its entries are durable in the log. If not, new entries are kept out of the memtable
  * until the log has caught up, so that a later call succeeds. */
-bool site_may_freeze(struct shard *s);
+bool site_can_freeze_memtable(struct shard *s);
 /* Merges effects from `rest`, a part of another replica's entry that will get the log
  * index s->next_index. Stops after about `units` of work (site_budget.h), and returns the
  * units spent. If `direct` is true, the changes go to the memtable. */
-uint64_t site_join_remote(struct shard *s, const struct stamp *stamp, struct cursor *rest,
-                          bool direct, uint64_t units);
+uint64_t site_merge_remote_effects(struct shard *s, const struct stamp *stamp, struct cursor *rest,
+                                   bool direct, uint64_t units);
 /* Replays an entry of this replica's log into the new store that a state transfer is
  * building, unless that store already contains the entry's writes. Stops after about
  * `units` of work, and returns the units spent. `*done` is the offset in the entry at
  * which to continue, and is 0 before the first call and after the last. */
-uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, size_t *done,
-                            uint64_t units);
+uint64_t site_replay_for_transfer(struct shard *s, const struct raft_entry *entry, size_t *done,
+                                  uint64_t units);
 
 /* ---- site_remote.c: applying other replicas' entries ---- */
 
 /* Starts to apply the next entry from another replica. Returns false if the entry is
  * malformed or must wait. This implements causal_config.take. */
-bool site_take(void *ctx, const struct causal_entry *e);
+bool site_accept_remote_entry(void *ctx, const struct causal_entry *e);
 /* Does the work that received entries have queued. Call this after the replication core
  * has delivered entries. */
-void site_remote_delivered(struct shard *s);
-/* Returns whether site_remote_work() would make progress, given time. */
+void site_remote_after_delivery(struct shard *s);
+/* Returns whether site_remote_apply_entries() would make progress, given time. */
 bool site_remote_can_work(const struct shard *s);
 /* Applies the partly applied entry and the buffered entries, as far as the budget
  * allows. */
-void site_remote_work(struct shard *s);
+void site_remote_apply_entries(struct shard *s);
 /* Reports in `out` that waiting requests can run, if a split entry has ended. */
 void site_remote_on_iteration(struct shard *s, struct shard_out *out);
 /* Releases the entry that is being validated or applied. */
@@ -546,69 +555,69 @@ void site_remote_free(struct shard *s);
 
 enum { SITE_UNIT_BYTES = 1024 }; /* This many bytes of data cost one unit of work. */
 /* Returns whether the server has the memory and log space to apply received entries. */
-bool site_budget_has_room(const struct shard *s);
+bool site_budget_has_space(const struct shard *s);
 /* Returns whether the replica may start a step of work now. */
-bool site_budget_allows(const struct shard *s);
+bool site_budget_allows_step(const struct shard *s);
 /* Returns the units of work in one step. */
-uint64_t site_budget_step(const struct shard *s);
+uint64_t site_budget_step_units(const struct shard *s);
 /* Records work that the replica has done. */
 void site_budget_spend(struct shard *s, uint64_t units);
 /* Adds the replica to the queue of those with work left, unless it is already there. */
-void site_budget_queue(struct shard *s);
+void site_budget_enqueue(struct shard *s);
 /* Removes the replica from that queue, if it is there. */
-void site_budget_leave(struct shard *s);
+void site_budget_dequeue(struct shard *s);
 
 /* ---- site.c ---- */
 /* Creates the replication state machine (struct causal) from the output of causal_save().
  * Returns NULL if `saved` is malformed. */
-struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base);
+struct causal *site_core_new(struct shard *s, struct bytes saved, struct log_index base);
 /* Queues a copy of a message for another replica. */
 void site_send(struct shard *s, struct server_id to, struct bytes body);
-/* Gets a log entry from memory. If this returns false, call site_load_log() to read the
+/* Gets a log entry from memory. If this returns false, call site_request_wal_read() to read the
  * entry from the WAL. */
-bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out);
+bool site_get_log_entry(struct shard *s, struct log_index index, struct raft_entry *out);
 /* Asks the server to read log entries from the WAL, starting at `from`. */
-void site_load_log(struct shard *s, struct log_index from, struct shard_out *out);
+void site_request_wal_read(struct shard *s, struct log_index from, struct shard_out *out);
 /* Returns the saved replication state (the output of causal_save()). `extra` is the data
  * that a checkpoint stores beside the keys. */
-struct bytes site_saved(struct bytes extra);
+struct bytes site_saved_core_state(struct bytes extra);
 /* Appends this replica's flags and the replication state `c`, for a checkpoint. */
-void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
+void site_encode_saved_state(const struct shard *s, struct causal *c, struct buf *out);
 /* Returns a decoder for the CRDT values in a checkpoint. The decoder does not refer to
  * `s`, so it can be used in a background job. */
-struct cell_decoder *site_cells(struct shard *s, const struct store_base *base);
+struct cell_decoder *site_cell_decoder_new(struct shard *s, const struct store_base *base);
 
 /* ---- site_feed.c (see also site_feed.h) ---- */
 /* Starts the read from the WAL that a reader of the change feed needs, and reports in `out`
  * when such a read has ended. */
 void site_feed_on_iteration(struct shard *s, struct shard_out *out);
-/* Handles the end of that read, whose result is in site->back. */
-void site_feed_loaded(struct shard *s);
+/* Handles the end of that read, whose result is in site->wal_cache. */
+void site_feed_on_wal_read(struct shard *s);
 
 /* ---- site_state.c ---- */
 /* Returns whether a message belongs to a transfer of a replica's whole state, as opposed
  * to ordinary replication. */
-bool site_is_state(struct bytes body);
+bool site_is_transfer_message(struct bytes body);
 /* Handles a state transfer message. Returns false if the message is malformed. */
-bool site_state_receive(struct shard *s, struct server_id from, struct bytes body,
-                        struct block *block);
-/* Returns whether an incoming or outgoing transfer has work for site_state_step(). */
-bool site_state_can_work(const struct shard *s);
+bool site_transfer_receive(struct shard *s, struct server_id from, struct bytes body,
+                           struct block *block);
+/* Returns whether an incoming or outgoing transfer has work for site_transfer_step(). */
+bool site_transfer_can_work(const struct shard *s);
 /* Does one step of a transfer's work, and charges it to the budget. */
-void site_state_step(struct shard *s);
+void site_transfer_step(struct shard *s);
 /* Starts to fetch the whole state of `from`, unless a transfer is already running. */
-void site_state_want(struct shard *s, struct server_id from);
+void site_transfer_start(struct shard *s, struct server_id from);
 /* Starts the storage jobs of a transfer of a replica's whole state, and handles the
  * timeouts of the incoming and outgoing transfers. */
-void site_state_on_iteration(struct shard *s, struct shard_out *out);
+void site_transfer_on_iteration(struct shard *s, struct shard_out *out);
 /* Handles the end of a storage job that was started for fetching another replica's whole
  * state. */
-void site_state_job_done(struct shard *s, int error);
-/* Returns when site_state_on_iteration() must run again, or 0 if it needs no timer. */
-struct instant site_state_wake(const struct shard *s);
+void site_transfer_on_job_done(struct shard *s, int error);
+/* Returns when site_transfer_on_iteration() must run again, or 0 if it needs no timer. */
+struct instant site_transfer_wake_at(const struct shard *s);
 /* Ends the incoming and outgoing transfers of a replica's whole state, and frees their
  * memory. */
-void site_state_free(struct shard *s);
+void site_transfer_free(struct shard *s);
 
 /* ---- site_versions.c: VGET, VSET, VDEL and CONFLICTS ---- */
 
@@ -623,23 +632,23 @@ struct site_context {
 };
 /* Parses a context, the list of versions that VGET returned to a client. Returns false if
  * `text` is not a valid context for this key. */
-bool site_context(const struct shard *s, struct bytes key, struct bytes text,
-                  struct site_context *out);
-/* Appends a context in the text form that site_context() parses. */
-void site_context_put(const struct shard *s, struct bytes key, const struct site_context *c,
-                      struct buf *text);
+bool site_context_parse(const struct shard *s, struct bytes key, struct bytes text,
+                        struct site_context *out);
+/* Appends a context in the text form that site_context_parse() parses. */
+void site_context_format(const struct shard *s, struct bytes key, const struct site_context *c,
+                         struct buf *text);
 /* Returns whether the request contains VSET or VDEL. */
-bool site_names_versions(const struct shard_request *q);
+bool site_request_has_vset_or_vdel(const struct shard_request *q);
 /* Returns whether a VSET or VDEL in the request refers to a version that this replica has
  * not yet received. */
-bool site_lacks(const struct shard *s, const struct shard_request *q);
+bool site_is_missing_context_version(const struct shard *s, const struct shard_request *q);
 /* Records a conflict for the CONFLICTS command. `r` has the versions that remain. `lost`
  * is the version that was discarded; lost->dot.n is 0 if there is none. */
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
                           const struct reg *r, const struct value_version *lost);
 /* Records that the keyspace's merge script failed on this key. */
-void site_merge_failed(struct shard *s, struct bytes key, struct bytes why);
+void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why);
 /* Frees the conflict records. */
 void site_conflicts_free(struct shard *s);
 /* The callbacks through which commands use MODE multi features. */
-extern const struct multi_master_view site_many;
+extern const struct multi_master_view site_view_callbacks;

@@ -4,50 +4,51 @@
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
-enum use {
+enum key_use {
     USE_REFUSED = 0,
     USE_NO_KEY, /* The command itself writes no key, as with EVAL or LOCK. */
     /* The command changes elements or the TTL of an existing key, as HSET or EXPIRE
      * does. */
     USE_ELEMENTS,
     /* The command may replace, remove or copy a whole key, as SET or DEL does. */
-    USE_WHOLE,
+    USE_ENTIRE_KEY,
 };
 
 #define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS
-#define WHOLE(id) [COMMAND_##id] = USE_WHOLE
+#define ENTIRE_KEY(id) [COMMAND_##id] = USE_ENTIRE_KEY
 /* clang-format off */
-static const uint8_t commands[COMMAND_END] = {
+static const uint8_t key_use_by_command[COMMAND_END] = {
     ELEMENTS(HSET), ELEMENTS(HMSET), ELEMENTS(HSETNX), ELEMENTS(HDEL), ELEMENTS(HINCRBY),
     ELEMENTS(HINCRBYFLOAT), ELEMENTS(HGETDEL), ELEMENTS(HGETEX), ELEMENTS(HSETEX),
     ELEMENTS(SADD), ELEMENTS(SREM), ELEMENTS(SPOP), ELEMENTS(SMOVE),
-    WHOLE(SDIFFSTORE), WHOLE(SINTERSTORE), WHOLE(SUNIONSTORE),
+    ENTIRE_KEY(SDIFFSTORE), ENTIRE_KEY(SINTERSTORE), ENTIRE_KEY(SUNIONSTORE),
     ELEMENTS(ZADD), ELEMENTS(ZINCRBY), ELEMENTS(ZREM), ELEMENTS(ZPOPMIN), ELEMENTS(ZPOPMAX),
     ELEMENTS(ZMPOP), ELEMENTS(ZREMRANGEBYLEX), ELEMENTS(ZREMRANGEBYRANK),
     ELEMENTS(ZREMRANGEBYSCORE),
-    WHOLE(ZDIFFSTORE), WHOLE(ZINTERSTORE), WHOLE(ZUNIONSTORE), WHOLE(ZRANGESTORE),
-    ELEMENTS(GEOADD), WHOLE(GEOSEARCHSTORE), WHOLE(GEORADIUS), WHOLE(GEORADIUSBYMEMBER),
-    WHOLE(SORT),
+    ENTIRE_KEY(ZDIFFSTORE), ENTIRE_KEY(ZINTERSTORE), ENTIRE_KEY(ZUNIONSTORE), ENTIRE_KEY(ZRANGESTORE),
+    ELEMENTS(GEOADD), ENTIRE_KEY(GEOSEARCHSTORE), ENTIRE_KEY(GEORADIUS), ENTIRE_KEY(GEORADIUSBYMEMBER),
+    ENTIRE_KEY(SORT),
     ELEMENTS(LPUSH), ELEMENTS(RPUSH), ELEMENTS(LPUSHX), ELEMENTS(RPUSHX), ELEMENTS(LPOP),
     ELEMENTS(RPOP), ELEMENTS(LMPOP), ELEMENTS(LMOVE), ELEMENTS(RPOPLPUSH), ELEMENTS(LSET),
     ELEMENTS(LREM), ELEMENTS(LTRIM),
     ELEMENTS(EXPIRE), ELEMENTS(PEXPIRE), ELEMENTS(EXPIREAT), ELEMENTS(PEXPIREAT),
     ELEMENTS(PERSIST),
-    WHOLE(SET), WHOLE(DEL), WHOLE(UNLINK), WHOLE(COPY), WHOLE(RENAME), WHOLE(RENAMENX),
-    WHOLE(RESTORE),
+    ENTIRE_KEY(SET), ENTIRE_KEY(DEL), ENTIRE_KEY(UNLINK), ENTIRE_KEY(COPY), ENTIRE_KEY(RENAME), ENTIRE_KEY(RENAMENX),
+    ENTIRE_KEY(RESTORE),
 };
 /* clang-format on */
 
-static enum use use_of(const struct command *c)
+static enum key_use command_key_use(const struct command *c)
 {
     static const struct {
         char name[12];
-        enum use use;
-    } groups[] = {{"string", USE_WHOLE},     {"bitmap", USE_WHOLE}, {"hyperloglog", USE_WHOLE},
-                  {"scripting", USE_NO_KEY}, {"lock", USE_NO_KEY},  {"server", USE_NO_KEY},
-                  {"cluster", USE_NO_KEY}};
+        enum key_use use;
+    } groups[] = {
+        {"string", USE_ENTIRE_KEY}, {"bitmap", USE_ENTIRE_KEY}, {"hyperloglog", USE_ENTIRE_KEY},
+        {"scripting", USE_NO_KEY},  {"lock", USE_NO_KEY},       {"server", USE_NO_KEY},
+        {"cluster", USE_NO_KEY}};
 
-    if (LIKELY(commands[c->id] != USE_REFUSED)) return commands[c->id];
+    if (LIKELY(key_use_by_command[c->id] != USE_REFUSED)) return key_use_by_command[c->id];
     for (size_t i = 0; i < sizeof groups / sizeof *groups; i++)
         if (strcmp(c->group, groups[i].name) == 0) return groups[i].use;
     return USE_REFUSED;
@@ -58,17 +59,17 @@ static enum use use_of(const struct command *c)
  * Concurrent writes may give a key collections of several types, of which clients see
  * only one. The others do not count here, because no command could shrink them below the
  * limit. */
-static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
+static bool removes_too_many_elements(struct shard *s, struct bytes key, enum key_use use)
 {
     struct store_crdt_collection sb;
     struct item item;
     uint64_t n = 0;
 
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
-    const enum item_type shown = site_shown_type(s, item);
+    const enum item_type visible_type = site_visible_type(s, item);
     store_crdt_collection_open_item(&sb, s->store, &item);
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        if (shown == ITEM_STRING || (type == shown && use == USE_WHOLE))
+        if (visible_type == ITEM_STRING || (type == visible_type && use == USE_ENTIRE_KEY))
             n += crdt_collection_count(&sb.crdt, type);
     crdt_collection_close(&sb.crdt);
     return n > MULTI_MASTER_REMOVED_MAX;
@@ -76,14 +77,14 @@ static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
 
 /* Returns whether this is RESTORE ... AT, which adds further elements from a backup to an
  * existing key. */
-static bool restores_more(const struct command_call *call)
+static bool is_restore_continuation(const struct command_call *call)
 {
     for (uint32_t i = 4; call->command->id == COMMAND_RESTORE && i < call->n_args; i++)
         if (bytes_equal_nocase(call->args[i], "at")) return true;
     return false;
 }
 
-static bool pops(enum command_id id)
+static bool is_pop_command(enum command_id id)
 {
     return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP || id == COMMAND_LMOVE ||
            id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP || id == COMMAND_SMOVE ||
@@ -91,19 +92,19 @@ static bool pops(enum command_id id)
            id == COMMAND_GETDEL;
 }
 
-static void begin_intent(struct site_intent *intent, enum command_id id, enum use use)
+static void begin_intent(struct site_intent *intent, enum command_id id, enum key_use use)
 {
     intent->rule = MERGE_NONE;
-    intent->ranges.len = 0;
-    intent->overwrites = use == USE_WHOLE;
-    intent->pops = pops(id);
+    intent->bit_ranges.len = 0;
+    intent->overwrites = use == USE_ENTIRE_KEY;
+    intent->returns_removed = is_pop_command(id);
     intent->pushes_left = id == COMMAND_LPUSH;
 }
 
-enum error_code site_admit(void *ctx, const struct command_call *call)
+enum error_code site_admit_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
-    enum use use = use_of(call->command);
+    enum key_use use = command_key_use(call->command);
     uint32_t at = 0;
 
     /* The only hash commands that are refused are those that change field TTLs. */
@@ -113,9 +114,9 @@ enum error_code site_admit(void *ctx, const struct command_call *call)
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
-    if (use == USE_NO_KEY || LIKELY(site_may_merge(s))) return ERROR_NONE;
-    if (restores_more(call)) use = USE_ELEMENTS;
+    if (use == USE_NO_KEY || LIKELY(site_supports_merge_rules(s))) return ERROR_NONE;
+    if (is_restore_continuation(call)) use = USE_ELEMENTS;
     while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
-        if (removes_too_much(s, call->args[at], use)) return ERROR_MANY_LARGE;
+        if (removes_too_many_elements(s, call->args[at], use)) return ERROR_MANY_LARGE;
     return ERROR_NONE;
 }

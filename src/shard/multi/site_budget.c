@@ -5,7 +5,7 @@
 #include "shard/multi/site.h"
 
 enum {
-    WINDOWS_PART = 16,
+    WINDOWS_MEMORY_DIVISOR = 16,
     WINDOW_BYTES_MIN = 16 << 10,
     WINDOW_BYTES_MAX = 8 << 20,
 };
@@ -13,112 +13,114 @@ enum {
 /* ---- memory ---- */
 
 /* A window is a power of two, so that it rarely changes when shards are added. */
-bool site_budget_size_window(struct site_budget *b, const struct mem *mem)
+bool site_budget_resize_window(struct site_budget *b, const struct mem *mem)
 {
-    const uint64_t before = b->window;
+    const uint64_t before = b->window_bytes;
 
-    b->window = WINDOW_BYTES_MAX;
-    while (mem->limit != 0 && b->window > WINDOW_BYTES_MIN &&
-           b->window * b->n_links > mem->limit / WINDOWS_PART)
-        b->window /= 2;
-    return b->window != before;
+    b->window_bytes = WINDOW_BYTES_MAX;
+    while (mem->limit != 0 && b->window_bytes > WINDOW_BYTES_MIN &&
+           b->window_bytes * b->n_links > mem->limit / WINDOWS_MEMORY_DIVISOR)
+        b->window_bytes /= 2;
+    return b->window_bytes != before;
 }
 
-bool site_budget_has_room(const struct shard *s)
+bool site_budget_has_space(const struct shard *s)
 {
-    return s->config.budget->log_has_room;
+    return s->config.budget->log_has_space;
 }
 
 /* ---- time ---- */
 
-bool site_budget_allows(const struct shard *s)
+bool site_budget_allows_step(const struct shard *s)
 {
     const struct site_budget *b = s->config.budget;
 
-    if (s->config.bugs.unbudgeted) return true;
-    return b->spent < b->work_max && (b->turn == s || b->first == NULL);
+    if (s->config.site_bugs.unbudgeted) return true;
+    return b->replication_units < b->work_max && (b->running == s || b->first == NULL);
 }
 
-uint64_t site_budget_step(const struct shard *s)
+uint64_t site_budget_step_units(const struct shard *s)
 {
     return (s->config.budget->work_max + 1) / 2;
 }
 
 void site_budget_spend(struct shard *s, uint64_t units)
 {
-    s->config.budget->spent += units;
-    s->config.budget->work += units;
+    s->config.budget->replication_units += units;
+    s->config.budget->total_units += units;
 }
 
 /* ---- the queue ---- */
 
-void site_budget_leave(struct shard *s)
+void site_budget_dequeue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;
-    struct site_queued *q = &s->site->queued;
+    struct site_queue_link *q = &s->site->queue_link;
 
     if (!q->is_queued) return;
-    *(q->before != NULL ? &q->before->site->queued.after : &b->first) = q->after;
-    *(q->after != NULL ? &q->after->site->queued.before : &b->last) = q->before;
-    *q = (struct site_queued){0};
+    *(q->prev != NULL ? &q->prev->site->queue_link.next : &b->first) = q->next;
+    *(q->next != NULL ? &q->next->site->queue_link.prev : &b->last) = q->prev;
+    *q = (struct site_queue_link){0};
     b->n_queued--;
 }
 
 /* A site with a partly applied entry goes to the front, because its clients wait. */
-void site_budget_queue(struct shard *s)
+void site_budget_enqueue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;
-    struct site_queued *q = &s->site->queued;
-    const bool is_urgent = site_is_applying(s);
+    struct site_queue_link *q = &s->site->queue_link;
+    const bool is_urgent = site_has_partial_entry(s);
 
-    if (is_urgent) site_budget_leave(s);
+    if (is_urgent) site_budget_dequeue(s);
     if (q->is_queued) return;
-    *q = is_urgent ? (struct site_queued){true, NULL, b->first}
-                   : (struct site_queued){true, b->last, NULL};
-    *(q->before != NULL ? &q->before->site->queued.after : &b->first) = s;
-    *(q->after != NULL ? &q->after->site->queued.before : &b->last) = s;
+    *q = is_urgent ? (struct site_queue_link){true, NULL, b->first}
+                   : (struct site_queue_link){true, b->last, NULL};
+    *(q->prev != NULL ? &q->prev->site->queue_link.next : &b->first) = s;
+    *(q->next != NULL ? &q->next->site->queue_link.prev : &b->last) = s;
     b->n_queued++;
 }
 
-static bool can_work(const struct shard *s)
+static bool site_has_runnable_work(const struct shard *s)
 {
-    return !shard_is_halted(s) && (site_remote_can_work(s) || site_state_can_work(s));
+    return !shard_is_halted(s) && (site_remote_can_work(s) || site_transfer_can_work(s));
 }
 
 /* A state transfer goes before new entries. The transfer must replay every new entry, and
  * could otherwise never catch up. */
-static void take_turn(struct site_budget *b, struct shard *s)
+static void run_queued_site(struct site_budget *b, struct shard *s)
 {
-    b->turn = s;
-    evaluation_close(s);
-    while (site_state_can_work(s) && site_budget_allows(s))
+    b->running = s;
+    evaluation_flush_shared_entry(s);
+    while (site_transfer_can_work(s) && site_budget_allows_step(s))
         if (!corruption_site_state_step(s)) break;
-    if (!shard_is_halted(s)) site_remote_work(s);
-    b->turn = NULL;
-    b->worked(b->ctx, s);
+    if (!shard_is_halted(s)) site_remote_apply_entries(s);
+    b->running = NULL;
+    b->on_worked(b->ctx, s);
 }
 
-void site_budget_run(struct site_budget *b)
+void site_budget_run_queue(struct site_budget *b)
 {
-    for (uint32_t n = b->n_queued; n > 0 && b->first != NULL && b->spent < b->work_max; n--) {
+    for (uint32_t n = b->n_queued; n > 0 && b->first != NULL && b->replication_units < b->work_max;
+         n--) {
         struct shard *s = b->first;
 
-        site_budget_leave(s);
-        if (can_work(s)) take_turn(b, s);
-        if (s->site->remote.declined || can_work(s)) site_budget_queue(s);
+        site_budget_dequeue(s);
+        if (site_has_runnable_work(s)) run_queued_site(b, s);
+        if (s->site->remote.has_declined_entry || site_has_runnable_work(s)) site_budget_enqueue(s);
     }
 }
 
 bool site_budget_end_iteration(struct site_budget *b)
 {
-    if (b->spent > b->spent_peak) b->spent_peak = b->spent;
-    b->spent = b->cleaned = 0;
-    for (const struct shard *s = b->first; s != NULL; s = s->site->queued.after)
-        if (can_work(s)) return true;
+    if (b->replication_units > b->replication_units_peak)
+        b->replication_units_peak = b->replication_units;
+    b->replication_units = b->cleanup_units = 0;
+    for (const struct shard *s = b->first; s != NULL; s = s->site->queue_link.next)
+        if (site_has_runnable_work(s)) return true;
     return false;
 }
 
-bool site_budget_holds_requests(const struct shard *s)
+bool site_budget_blocks_requests(const struct shard *s)
 {
-    return site_is_applying(s);
+    return site_has_partial_entry(s);
 }

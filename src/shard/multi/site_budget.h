@@ -26,38 +26,39 @@ struct shard;
 struct site_budget {
     /* ---- set by the server ---- */
     uint32_t work_max;
-    bool log_has_room; /* The write-ahead log and the memory can take more entries. */
-    bool announces;    /* All servers understand WINDOW messages. */
+    bool log_has_space;     /* The write-ahead log and the memory can take more entries. */
+    bool announces_windows; /* All servers understand WINDOW messages. */
     /* Reports that the shard has worked, and needs shard_end_iteration(). */
-    void (*worked)(void *ctx, struct shard *s);
+    void (*on_worked)(void *ctx, struct shard *s);
     void *ctx;
 
     /* Units that this iteration has spent on replication and on tombstone removal. */
-    uint64_t spent, cleaned;
+    uint64_t replication_units, cleanup_units;
     struct shard *first, *last; /* The queue of sites that have work left. */
     uint32_t n_queued;
-    struct shard *turn; /* The site that was taken from the queue and is working. */
+    struct shard *running; /* The site that was taken from the queue and is working. */
     uint32_t n_links;
-    uint64_t window;
+    uint64_t window_bytes;
 
     /* ---- statistics ---- */
-    uint64_t buffered;   /* Bytes of received entries that are not applied yet. */
-    uint64_t spent_peak; /* The highest value of `spent` in any iteration. */
-    uint64_t work;       /* Units spent on replication since the server started. */
+    uint64_t buffered_bytes; /* Bytes of received entries that are not applied yet. */
+    /* The highest value of `replication_units` in any iteration. */
+    uint64_t replication_units_peak;
+    uint64_t total_units; /* Units spent on replication since the server started. */
     /* Received entries that found the buffer full, and that had been received before. */
-    uint64_t dropped, repeated;
-    uint64_t split; /* Received entries that were applied in several steps. */
+    uint64_t n_dropped, n_duplicates;
+    uint64_t n_split; /* Received entries that were applied in several steps. */
 };
 
 /* Recomputes the window from the memory limit and the number of links. Returns true if
  * the window has changed. Every site then needs shard_end_iteration(), to announce the
  * new window. */
-bool site_budget_size_window(struct site_budget *b, const struct mem *mem);
+bool site_budget_resize_window(struct site_budget *b, const struct mem *mem);
 /* Lets the queued sites work until this iteration's budget is spent. */
-void site_budget_run(struct site_budget *b);
+void site_budget_run_queue(struct site_budget *b);
 /* Starts the budget of the next iteration. Returns true if a queued site can work, in
  * which case that iteration must start immediately. */
 bool site_budget_end_iteration(struct site_budget *b);
 /* Returns whether the site has used up its turn within an entry. Its requests wait until
  * the rest of that entry is applied. */
-bool site_budget_holds_requests(const struct shard *s);
+bool site_budget_blocks_requests(const struct shard *s);

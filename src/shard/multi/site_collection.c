@@ -4,12 +4,12 @@
  * are converted into writes of single cells, and only those writes are replicated:
  *
  *    element            PUT, ADD or REMOVE with the element's field
- *    element's expiry   REMOVE with the field and SITE_EXPIRY (site_expiry.c)
+ *    element's expiry   REMOVE with the field and SITE_META_EXPIRY (site_expiry.c)
  *    collection head    PUT of ITEM_TOMBSTONE, or REMOVE, without a field
  *    DEL tombstone      REMOVE without a field
- *    all elements       REMOVE without a field, with SITE_MASS (site_mass.c)
+ *    all elements       REMOVE without a field, with SITE_META_BULK (site_mass.c)
  *
- * An effect's meta is a u8 type, optionally with SITE_ONLY_SEEN, followed by the versions
+ * An effect's meta is a u8 type, optionally with SITE_META_ONLY_SEEN, followed by the versions
  * that the write has seen (crdt/cell.h).
  *
  * DEL of a small collection lists every element, which resets counters immediately and
@@ -22,35 +22,36 @@
 
 /* ---- one write ---- */
 
-bool site_is_collection_key(const struct effect *e)
+bool site_is_collection_effect(const struct effect *e)
 {
     return e->field.len > 0 || e->kind == EFFECT_REMOVE || e->type == ITEM_TOMBSTONE;
 }
 
-static size_t meta_head_bytes(uint8_t type)
+static size_t meta_header_bytes(uint8_t type)
 {
-    return (type & SITE_EXPIRY) != 0 ? 1 + sizeof(int64_t) : 1;
+    return (type & SITE_META_EXPIRY) != 0 ? 1 + sizeof(int64_t) : 1;
 }
 
-struct cell_name site_cell_name(const struct effect *e, struct cell_write *w)
+struct cell_name site_effect_cell_name(const struct effect *e, struct cell_write *w)
 {
-    if (!site_is_collection_key(e)) return CELL_STRING;
+    if (!site_is_collection_effect(e)) return CELL_STRING;
     const uint8_t type = e->meta.at[0];
-    w->seen = (struct bytes){e->meta.at + meta_head_bytes(type),
-                             e->meta.len - meta_head_bytes(type)};
-    w->removes_only_seen = (type & SITE_ONLY_SEEN) != 0;
-    if ((type & SITE_EXPIRY) != 0) {
+    w->seen = (struct bytes){e->meta.at + meta_header_bytes(type),
+                             e->meta.len - meta_header_bytes(type)};
+    w->removes_only_seen = (type & SITE_META_ONLY_SEEN) != 0;
+    if ((type & SITE_META_EXPIRY) != 0) {
         w->kind = WRITE_EXPIRY;
         w->expires_at_ms = (int64_t)load_u64le(e->meta.at + 1);
     }
-    return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY | SITE_MASS), e->field};
+    return (struct cell_name){type & ~(SITE_META_ONLY_SEEN | SITE_META_EXPIRY | SITE_META_BULK),
+                              e->field};
 }
 
-bool site_collection_takes(const struct effect *e, struct cell_write w, bool lww)
+bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w, bool lww)
 {
-    if (e->meta.len == 0 || e->meta.len < meta_head_bytes(e->meta.at[0])) return false;
-    if ((e->meta.at[0] & SITE_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
-    const struct cell_name name = site_cell_name(e, &w);
+    if (e->meta.len == 0 || e->meta.len < meta_header_bytes(e->meta.at[0])) return false;
+    if ((e->meta.at[0] & SITE_META_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
+    const struct cell_name name = site_effect_cell_name(e, &w);
     return crdt_collection_is_valid_write(name, &w, lww);
 }
 
@@ -58,18 +59,18 @@ void site_collection_open(struct shard *s, struct store_crdt_collection *sb, str
                           struct log_index index)
 {
     store_crdt_collection_open(sb, s->store, key, index, s->site->now);
-    sb->crdt.bulk.is_allowed |= site_may_merge(s);
+    sb->crdt.bulk.is_allowed |= site_supports_merge_rules(s);
 }
 
-struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
-                                  struct cell_name name)
+struct cell *site_collection_load_cell(struct site *site, struct crdt_collection *b,
+                                       struct cell_name name)
 {
     struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
     struct encoded_cell bytes;
 
     site->has_found = false;
-    c->reg.lww = cell_name_is_lww(name, site->lww);
-    (void)crdt_collection_get_cell(b, name, &site->packed, &bytes);
+    c->reg.lww = cell_name_is_lww(name, site->is_lww);
+    (void)crdt_collection_get_cell(b, name, &site->value_encoded, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
     if (UNLIKELY(bytes.n_missing_writes > 0)) (void)crdt_bulk_apply_pending(b, name, &bytes, c);
     return c;
@@ -77,7 +78,7 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
 
 /* A conflict record normally lists the conflicting values. For a conflict between data
  * types, the record lists the names of the types instead. */
-void site_check_types(struct shard *s, struct store_crdt_collection *sb)
+void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
     struct reg types = reg_new(mem_temporary(s->config.mem), false);
@@ -86,7 +87,7 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
         const bool has = crdt_collection_has_type(type) && crdt_collection_count(b, type) > 0;
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
-            &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
+            &site_collection_load_cell(s->site, b, (struct cell_name){.type = type})->reg;
         const struct value_version v = {
             .dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
             .time = has ? crdt_collection_visible_tree(b, type)->created_us : -1,
@@ -98,36 +99,37 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
     reg_free(&types);
 }
 
-void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
-                          struct cell_write w, bool records)
+void site_collection_merge_effect(struct shard *s, struct log_index index, const struct effect *e,
+                                  struct cell_write w, bool records_conflicts)
 {
-    const struct cell_name name = site_cell_name(e, &w);
+    const struct cell_name name = site_effect_cell_name(e, &w);
     struct store_crdt_collection sb;
     struct write_conflict clash;
 
     site_collection_open(s, &sb, e->key, index);
-    if (UNLIKELY(site_is_mass(e))) {
-        site_mass_join(s, &sb, e);
+    if (UNLIKELY(site_is_bulk_effect(e))) {
+        site_bulk_apply(s, &sb, e);
         store_crdt_collection_stage(&sb);
         return;
     }
-    struct cell *c = site_collection_load(s->site, &sb.crdt, name);
+    struct cell *c = site_collection_load_cell(s->site, &sb.crdt, name);
     const uint32_t resets = cell_count_partial_resets(c);
-    if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
-    if (s->config.bugs.sweeps_by_time) w.removes_only_seen = false;
-    /* The write cannot fail, because site_collection_takes() validated it on arrival. */
+    if (s->config.site_bugs.removes_unseen && e->kind == EFFECT_REMOVE) c->reg.n = 0;
+    if (s->config.site_bugs.sweeps_by_time) w.removes_only_seen = false;
+    /* The write cannot fail, because site_collection_effect_is_valid() validated it on arrival. */
     check(cell_apply_write(c, &w, &clash));
-    const struct site_cell at = {e->key, name, c};
-    if (records) site_check_write(s, &at, &w, &clash);
-    site_note_delete(s, &at, &w, false);
+    const struct site_named_cell at = {e->key, name, c};
+    if (records_conflicts) site_check_write_conflict(s, &at, &w, &clash);
+    site_remember_delete(s, &at, &w, false);
     crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
     /* The increment continues a row that was reset here. Its writer may know that reset
      * only as a mass write, which does not give the amount (crdt/mass.h). */
     if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
         sb.crdt.bulk.is_allowed)
         crdt_collection_queue_reset(&sb.crdt, name);
-    if (records && w.kind == WRITE_PUT && name.field.len == 0) site_check_types(s, &sb);
-    if (cell_name_is_head(name)) site_restore_later(s, &sb, name.type);
+    if (records_conflicts && w.kind == WRITE_PUT && name.field.len == 0)
+        site_check_type_conflict(s, &sb);
+    if (cell_name_is_head(name)) site_queue_restore(s, &sb, name.type);
     store_crdt_collection_stage(&sb);
 }
 
@@ -135,12 +137,12 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
  * element. The function fills in the key, field and meta of `e`. The flag EFFECT_EXPIRED
  * marks a REMOVE as background cleanup. If `only_ms` is not 0, the write affects only the
  * versions with exactly that expiry time. */
-static void write_parts(struct shard *s, struct store_crdt_collection *sb, struct cell_name name,
-                        struct effect e, int64_t only_ms)
+static void write_cell_versions(struct shard *s, struct store_crdt_collection *sb,
+                                struct cell_name name, struct effect e, int64_t only_ms)
 {
     struct site *site = s->site;
-    struct cell *c = site_collection_load(site, &sb->crdt, name);
-    const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_ONLY_SEEN : 0;
+    struct cell *c = site_collection_load_cell(site, &sb->crdt, name);
+    const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_META_ONLY_SEEN : 0;
 
     e.flags = 0;
     e.key = sb->key;
@@ -148,53 +150,56 @@ static void write_parts(struct shard *s, struct store_crdt_collection *sb, struc
     site->seen.len = 0;
     const bool expiry = e.kind == EFFECT_EXPIRY && name.type != ITEM_STRING;
     if (name.type != ITEM_STRING)
-        buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_EXPIRY : only_seen));
+        buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_META_EXPIRY : only_seen));
     if (expiry) buf_put_u64(&site->seen, (uint64_t)e.expires_at_ms);
-    struct cell_write w = site_see(s, c, &e, only_ms);
+    struct cell_write w = site_prepare_local_write(s, c, &e, only_ms);
     if (expiry) e.kind = EFFECT_REMOVE;
-    (void)site_cell_name(&e, &w);
+    (void)site_effect_cell_name(&e, &w);
     check(cell_apply_write(c, &w, NULL));
-    site_note_delete(s, &(struct site_cell){sb->key, name, c}, &w, site->intent.pops);
-    if (s->config.bugs.forgets_early && name.field.len > 0) cell_remove_garbage(c, 0);
+    site_remember_delete(s, &(struct site_named_cell){sb->key, name, c}, &w,
+                         site->intent.returns_removed);
+    if (s->config.site_bugs.drops_tombstones_early && name.field.len > 0) cell_remove_garbage(c, 0);
     crdt_collection_put_cell(&sb->crdt, name, c, causal_writers(site->causal));
-    shard_log(s, &e);
+    shard_append_effect(s, &e);
 }
 
 static void write_cell(struct shard *s, struct store_crdt_collection *sb, struct cell_name name,
                        struct effect e)
 {
-    write_parts(s, sb, name, e, 0);
+    write_cell_versions(s, sb, name, e, 0);
 }
 
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_hidden_element *x, enum effect_kind kind)
 {
-    write_parts(s, sb, x->name, (struct effect){.kind = kind, .flags = EFFECT_EXPIRED},
-                x->expires_at_ms);
+    write_cell_versions(s, sb, x->name, (struct effect){.kind = kind, .flags = EFFECT_EXPIRED},
+                        x->expires_at_ms);
 }
 
 /* ---- converting the effects of commands ---- */
 
 /* Writes the collection's head, the record that holds its creation time and expiry time.
- * Unless the collection `begins` now, the head keeps the original creation time. */
+ * Unless the collection `is_new` now, the head keeps the original creation time. */
 static void write_head(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
-                       int64_t deadline_ms, bool begins)
+                       int64_t expires_at_ms, bool is_new)
 {
-    uint8_t value[2 * sizeof deadline_ms];
+    uint8_t value[2 * sizeof expires_at_ms];
     const struct effect e = {.kind = EFFECT_PUT,
                              .type = ITEM_TOMBSTONE,
-                             .value = {value, begins ? sizeof deadline_ms : sizeof value}};
+                             .value = {value, is_new ? sizeof expires_at_ms : sizeof value}};
 
-    store_u64le(value, (uint64_t)deadline_ms);
-    if (!begins) store_u64le(value + sizeof deadline_ms, (uint64_t)site_begun(s, &sb->crdt, type));
+    store_u64le(value, (uint64_t)expires_at_ms);
+    if (!is_new)
+        store_u64le(value + sizeof expires_at_ms,
+                    (uint64_t)site_collection_creation_time(s, &sb->crdt, type));
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
-struct removal {
-    uint64_t most; /* Maximum number of elements to remove. */
+struct removal_options {
+    uint64_t elements_max; /* Maximum number of elements to remove. */
     /* True if a client requested the removal. False if the elements are removed because
      * they have expired or belong to another data type than the one being written. */
-    bool asked;
+    bool is_by_client;
     /* Hide expired elements instead of removing them, so that a concurrent TTL extension
      * can restore them (site_expiry.c). */
     bool hides;
@@ -202,24 +207,24 @@ struct removal {
 
 /* Returns the expiry time with which the removal hides the elements, or 0 if it removes
  * them. */
-static int64_t hides_until(const struct shard *s, const struct crdt_collection *b,
-                           enum item_type type, struct removal how)
+static int64_t hide_until_ms(const struct shard *s, const struct crdt_collection *b,
+                             enum item_type type, struct removal_options options)
 {
     const int64_t until_ms = crdt_collection_visible_tree(b, type)->expires_at_ms;
 
-    return how.hides && until_ms < s->site->now.ms ? until_ms : 0;
+    return options.hides && until_ms < s->site->now.ms ? until_ms : 0;
 }
 
 /* Removes the elements in the range that an EFFECT_REMOVE_RANGE describes. */
 static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
-                         const struct effect *cut, struct removal how)
+                         const struct effect *cut, struct removal_options options)
 {
-    const int64_t until_ms = hides_until(s, &sb->crdt, type, how);
+    const int64_t until_ms = hide_until_ms(s, &sb->crdt, type, options);
     struct buf field = buf_new(mem_temporary(s->config.mem));
-    struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
+    struct effect e = {.kind = EFFECT_REMOVE, .flags = options.is_by_client ? 0 : EFFECT_EXPIRED};
 
     if (until_ms != 0) e = (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = until_ms};
-    while (how.most-- > 0 &&
+    while (options.elements_max-- > 0 &&
            crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field))
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
     buf_free(&field);
@@ -228,41 +233,41 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum
 /* Removes the key's collection of one data type. The record with the collection's expiry
  * time (head) is removed last, because in an expired collection that time keeps the
  * remaining elements invisible. */
-static void remove_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
-                        struct removal how)
+static void remove_collection_of_type(struct shard *s, struct store_crdt_collection *sb,
+                                      enum item_type type, struct removal_options options)
 {
     const struct crdt_collection *b = &sb->crdt;
     const uint64_t count = crdt_collection_count(b, type);
-    const struct site_mass_options mass = {.until_ms = hides_until(s, b, type, how)};
+    const struct site_bulk_options bulk = {.until_ms = hide_until_ms(s, b, type, options)};
 
-    if (count > 0 && !(site_is_large(s, b, count) && site_mass_write(s, sb, type, mass))) {
-        remove_range(s, sb, type, &(struct effect){0}, how);
-        s->site->removed += count - crdt_collection_count(b, type);
+    if (count > 0 && !(site_needs_bulk_write(s, b, count) && site_bulk_write(s, sb, type, bulk))) {
+        remove_range(s, sb, type, &(struct effect){0}, options);
+        s->site->n_removed += count - crdt_collection_count(b, type);
     }
     if (crdt_collection_count(b, type) == 0 &&
         crdt_collection_visible_tree(b, type)->expires_at_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type}, (struct effect){.kind = EFFECT_REMOVE});
 }
 
-/* Removes the key's data of every type except `kept`. A write uses this to remove what
+/* Removes the key's data of every type except `retained`. A write uses this to remove what
  * its client could not see: other types and expired data. */
-static void remove_but(struct shard *s, struct store_crdt_collection *sb, enum item_type kept,
-                       struct removal how)
+static void remove_other_types(struct shard *s, struct store_crdt_collection *sb,
+                               enum item_type retained, struct removal_options options)
 {
-    if (kept != ITEM_STRING && sb->crdt.string == STRING_VALUE)
+    if (retained != ITEM_STRING && sb->crdt.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        if (type != kept) remove_type(s, sb, type, how);
+        if (type != retained) remove_collection_of_type(s, sb, type, options);
 }
 
 /* Adjusts `number`, the list position of the first element of a new list. The key may
  * still have invisible (hidden) elements of an expired list, which a concurrent TTL
  * extension can restore. The position is moved before those elements for LPUSH, and
  * otherwise after them, so that the list is in order if they are restored. */
-static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *number)
+static void skip_hidden_positions(struct shard *s, struct crdt_collection *b, uint8_t *number)
 {
     const bool left = s->site->intent.pushes_left;
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct cell_name end;
     struct encoded_cell bytes;
 
@@ -270,11 +275,11 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
         const uint64_t rank =
             left ? crdt_collection_cell_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
                  : crdt_collection_cell_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
-        if (crdt_collection_cell_at_rank(b, rank, &room, &end, &bytes) && end.type == ITEM_LIST &&
-            end.field.len > 0)
+        if (crdt_collection_cell_at_rank(b, rank, &scratch, &end, &bytes) &&
+            end.type == ITEM_LIST && end.field.len > 0)
             store_u64be(number, load_u64be(end.field.at + 1) + (left ? UINT64_MAX : 1));
     }
-    buf_free(&room);
+    buf_free(&scratch);
 }
 
 /* Writes one element. Two replicas may concurrently choose the same list position, so a
@@ -284,21 +289,22 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb, enu
 {
     enum { DOT_AT = CRDT_LIST_KEY_BYTES - sizeof(struct dot) };
     struct cell_name name = {type, e->field};
-    uint8_t place[CRDT_LIST_KEY_BYTES];
+    uint8_t position[CRDT_LIST_KEY_BYTES];
 
-    if (type == ITEM_LIST && e->field.len != sizeof place) {
+    if (type == ITEM_LIST && e->field.len != sizeof position) {
         check(e->field.len == DOT_AT);
-        site_put_stamp(s);
-        memcpy(place, e->field.at, DOT_AT);
-        if (crdt_collection_count(&sb->crdt, type) == 0) pass_hidden(s, &sb->crdt, place + 1);
-        store_u64be(place + DOT_AT, s->site->stamp.dot.writer);
-        store_u64be(place + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
-        name.field = (struct bytes){place, sizeof place};
+        site_stamp_entry(s);
+        memcpy(position, e->field.at, DOT_AT);
+        if (crdt_collection_count(&sb->crdt, type) == 0)
+            skip_hidden_positions(s, &sb->crdt, position + 1);
+        store_u64be(position + DOT_AT, s->site->stamp.dot.writer);
+        store_u64be(position + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
+        name.field = (struct bytes){position, sizeof position};
     }
     write_cell(s, sb, name, *e);
 }
 
-enum item_type site_shown_type(const struct shard *s, struct item item)
+enum item_type site_visible_type(const struct shard *s, struct item item)
 {
     return meta_is_crdt_collection(item.meta) &&
                    crdt_collection_to_visible_item(&item, s->site->now.ms)
@@ -311,27 +317,28 @@ enum item_type site_shown_type(const struct shard *s, struct item item)
  * still has open. */
 bool site_collection_emit(struct shard *s, const struct effect *e, const struct item *item)
 {
-    const enum item_type shown = site_shown_type(s, *item);
-    const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
+    const enum item_type visible_type = site_visible_type(s, *item);
+    const enum item_type type = e->type != ITEM_NONE ? e->type : visible_type;
     const bool clears = e->kind == EFFECT_DELETE && !e->has_context;
-    const bool begins = type != shown && type != ITEM_STRING;
-    const bool asked = shown != ITEM_STRING && (clears || type == ITEM_STRING);
+    const bool is_new = type != visible_type && type != ITEM_STRING;
+    const bool is_by_client = visible_type != ITEM_STRING && (clears || type == ITEM_STRING);
     const bool overwrites = s->site->intent.overwrites;
     struct store_crdt_collection sb;
 
     site_collection_open(s, &sb, e->key, s->next_index);
     /* Before setting a TTL, restore the elements that became invisible when the
      * collection expired but whose TTL another replica has extended (site_expiry.c). The
-     * new TTL replaces all earlier ones, including that extension. site_begun() handles
-     * the elements that remain. */
-    if (e->kind == EFFECT_EXPIRY && shown != ITEM_STRING)
-        (void)site_restore(s, &sb, (uint32_t)site_budget_step(s));
-    if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
+     * new TTL replaces all earlier ones, including that extension. site_collection_creation_time()
+     * handles the elements that remain. */
+    if (e->kind == EFFECT_EXPIRY && visible_type != ITEM_STRING)
+        (void)site_restore_hidden(s, &sb, (uint32_t)site_budget_step_units(s));
+    if (clears ? !e->emptied : overwrites && (is_new || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
-    remove_but(s, &sb, clears || begins ? ITEM_NONE : type,
-               (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, asked,
-                                begins && !overwrites && site_may_merge(s)});
-    if (asked && s->site->lww && !e->emptied)
+    remove_other_types(s, &sb, clears || is_new ? ITEM_NONE : type,
+                       (struct removal_options){
+                           clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, is_by_client,
+                           is_new && !overwrites && site_supports_merge_rules(s)});
+    if (is_by_client && s->site->is_lww && !e->emptied)
         write_cell(s, &sb, CELL_DELETE_TOMBSTONE, (struct effect){.kind = EFFECT_REMOVE});
     /* No collection data remains, so let the caller write a plain string. Log replay will
      * also find a plain string here. Replay then needs the logged flags that say how the
@@ -342,27 +349,28 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
         return false;
     }
     if (clears)
-        s->cleared = s->next_index;
+        s->last_delete_index = s->next_index;
     else if (type == ITEM_STRING)
         write_cell(s, &sb, CELL_STRING, *e);
     else if (e->kind == EFFECT_EXPIRY)
         write_head(s, &sb, type, e->expires_at_ms, false);
     else if (e->kind == EFFECT_REMOVE_RANGE)
-        remove_range(s, &sb, type, e, (struct removal){UINT64_MAX, true, false});
+        remove_range(s, &sb, type, e, (struct removal_options){UINT64_MAX, true, false});
     else
         write_element(s, &sb, type, e);
-    if (begins) write_head(s, &sb, type, 0, true);
+    if (is_new) write_head(s, &sb, type, 0, true);
     store_crdt_collection_stage(&sb);
     return true;
 }
 
-void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb, struct cell_name name)
+void site_collection_clean_element(struct shard *s, struct store_crdt_collection *sb,
+                                   struct cell_name name)
 {
     write_cell(s, sb, name, (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
 }
 
-void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
-                                enum item_type type, uint64_t most)
+void site_collection_remove_expired(struct shard *s, struct store_crdt_collection *sb,
+                                    enum item_type type, uint64_t elements_max)
 {
-    remove_type(s, sb, type, (struct removal){.most = most});
+    remove_collection_of_type(s, sb, type, (struct removal_options){.elements_max = elements_max});
 }

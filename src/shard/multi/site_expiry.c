@@ -32,42 +32,43 @@ enum {
 
 /* ---- one key ---- */
 
-static bool covers(const struct shard *s, const struct value_version *head,
-                   const struct crdt_hidden_element *x)
+static bool head_covers_element(const struct shard *s, const struct value_version *head,
+                                const struct crdt_hidden_element *x)
 {
     const struct crdt_collection_head h = crdt_collection_decode_head(head);
 
     return h.created_us / 1000 <= x->expires_at_ms && h.expires_at_ms >= x->hidden_at_ms &&
-           !s->config.bugs.never_restores;
+           !s->config.site_bugs.never_restores;
 }
 
 static const struct reg *load_head(struct shard *s, struct crdt_collection *b, enum item_type type)
 {
-    return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
+    return &site_collection_load_cell(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
 /* Finds an element that was made invisible (hidden) when its collection expired, but
  * whose TTL another replica has extended concurrently. Stores the element in `x`, or
  * returns false if there is none. For each concurrent version of the collection's TTL,
  * only the first candidate element is checked, so this takes O(log n). */
-static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
-                         struct buf *room, struct crdt_hidden_element *x)
+static bool find_restorable_element(struct shard *s, struct crdt_collection *b, enum item_type type,
+                                    struct buf *scratch, struct crdt_hidden_element *x)
 {
-    if (!crdt_collection_first_hidden(b, type, 0, room, x)) return false;
+    if (!crdt_collection_first_hidden(b, type, 0, scratch, x)) return false;
     const struct reg *head = load_head(s, b, type);
     for (uint32_t i = 0; i < head->n; i++) {
         const int64_t begun_ms = crdt_collection_decode_head(&head->at[i]).created_us / 1000;
 
-        if (crdt_collection_first_hidden(b, type, begun_ms, room, x) && covers(s, &head->at[i], x))
+        if (crdt_collection_first_hidden(b, type, begun_ms, scratch, x) &&
+            head_covers_element(s, &head->at[i], x))
             return true;
     }
     return false;
 }
 
-static void restore(struct shard *s, struct store_crdt_collection *sb,
-                    const struct crdt_hidden_element *x)
+static void restore_element(struct shard *s, struct store_crdt_collection *sb,
+                            const struct crdt_hidden_element *x)
 {
-    const struct cell *c = site_collection_load(s->site, &sb->crdt, x->name);
+    const struct cell *c = site_collection_load_cell(s->site, &sb->crdt, x->name);
     struct crdt_hidden_element part;
     /* A pending mass write may have removed the part that the index lists. The removal
      * below then affects nothing, and only updates the index. */
@@ -75,40 +76,43 @@ static void restore(struct shard *s, struct store_crdt_collection *sb,
                         part.expires_at_ms == x->expires_at_ms;
 
     site_collection_write_hidden(s, sb, x, exists ? EFFECT_EXPIRY : EFFECT_REMOVE);
-    if (notifications_is_tracked(s))
-        notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
+    if (notifications_is_tracking(s))
+        notifications_record_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
 }
 
-uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most)
+uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
+                             uint32_t elements_max)
 {
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct crdt_hidden_element x;
     uint32_t n = 0;
 
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        for (; n < most && find_covered(s, &sb->crdt, type, &room, &x); n++)
-            restore(s, sb, &x);
-    buf_free(&room);
+        for (; n < elements_max && find_restorable_element(s, &sb->crdt, type, &scratch, &x); n++)
+            restore_element(s, sb, &x);
+    buf_free(&scratch);
     return n;
 }
 
 /* Returns whether this version of the head covers an element that is still hidden, or
  * that a pending mass write hides. */
-static bool covers_any(struct shard *s, const struct crdt_collection *b, enum item_type type,
-                       const struct value_version *head)
+static bool head_covers_any_hidden(struct shard *s, const struct crdt_collection *b,
+                                   enum item_type type, const struct value_version *head)
 {
     const int64_t begun_ms = crdt_collection_decode_head(head).created_us / 1000;
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct crdt_hidden_element x;
-    bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) && covers(s, head, &x);
+    bool any = crdt_collection_first_hidden(b, type, begun_ms, &scratch, &x) &&
+               head_covers_element(s, head, &x);
 
     for (uint32_t i = 0; !any && crdt_bulk_find_pending_hide(b, type, i, &x); i++)
-        any = covers(s, head, &x);
-    buf_free(&room);
+        any = head_covers_element(s, head, &x);
+    buf_free(&scratch);
     return any;
 }
 
-int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type type)
+int64_t site_collection_creation_time(struct shard *s, struct crdt_collection *b,
+                                      enum item_type type)
 {
     int64_t begun = crdt_collection_visible_tree(b, type)->created_us;
 
@@ -117,31 +121,33 @@ int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type ty
     for (uint32_t i = 0; i < head->n; i++) {
         const int64_t other = crdt_collection_decode_head(&head->at[i]).created_us;
 
-        if (other < begun && covers_any(s, b, type, &head->at[i])) begun = other;
+        if (other < begun && head_covers_any_hidden(s, b, type, &head->at[i])) begun = other;
     }
     return begun;
 }
 
-static void discard_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
+static void discard_hidden_of_type(struct shard *s, struct store_crdt_collection *sb,
+                                   enum item_type type)
 {
     const struct crdt_collection *b = &sb->crdt;
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct crdt_hidden_element x;
 
     if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return;
     /* The index lacks the elements that a pending mass write hides. */
-    if ((b->bulk.n_pending > 0 || site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
-        site_mass_write(s, sb, type, (struct site_mass_options){.includes_hidden = true}))
+    if ((b->bulk.n_pending > 0 ||
+         site_needs_bulk_write(s, b, crdt_collection_count_hidden(b, type))) &&
+        site_bulk_write(s, sb, type, (struct site_bulk_options){.includes_hidden = true}))
         return;
-    for (; crdt_collection_first_hidden(b, type, 0, &room, &x); s->site->removed++)
+    for (; crdt_collection_first_hidden(b, type, 0, &scratch, &x); s->site->n_removed++)
         site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
-    buf_free(&room);
+    buf_free(&scratch);
 }
 
 void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
 {
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        discard_type(s, sb, type);
+        discard_hidden_of_type(s, sb, type);
 }
 
 bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, struct cell_name name)
@@ -150,13 +156,13 @@ bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, stru
     bool covered = false;
 
     if (name.field.len == 0 ||
-        !crdt_cell_next_hidden_expiry(site_collection_load(s->site, &sb->crdt, name), 0, &x))
+        !crdt_cell_next_hidden_expiry(site_collection_load_cell(s->site, &sb->crdt, name), 0, &x))
         return false;
     const struct reg *head = load_head(s, &sb->crdt, name.type);
     for (uint32_t i = 0; i < head->n; i++)
-        covered = covered || covers(s, &head->at[i], &x);
+        covered = covered || head_covers_element(s, &head->at[i], &x);
     if (covered)
-        restore(s, sb, &x);
+        restore_element(s, sb, &x);
     else
         site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
     return true;
@@ -189,51 +195,51 @@ static struct bytes pop_key(struct buf *queue)
     return (struct bytes){queue->at + queue->len, len};
 }
 
-void site_restore_later(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
+void site_queue_restore(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct crdt_hidden_element x;
 
-    if (crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x)) {
+    if (crdt_collection_first_hidden(&sb->crdt, type, 0, &scratch, &x)) {
         push_key(&s->site->to_restore, sb->key);
-        if (s->site->receiver != NULL) push_key(&s->site->to_restore_joined, sb->key);
+        if (s->site->receiver != NULL) push_key(&s->site->to_restore_after_transfer, sb->key);
     }
-    buf_free(&room);
+    buf_free(&scratch);
 }
 
-static uint32_t restore_key(struct shard *s, struct bytes key, uint32_t most)
+static uint32_t restore_hidden_of_key(struct shard *s, struct bytes key, uint32_t elements_max)
 {
     struct store_crdt_collection sb;
     struct shard_reply_condition condition;
     struct item item;
 
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return 0;
-    evaluation_begin(s, s->wall);
+    evaluation_begin_entry(s, s->wall);
     store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
-    const uint32_t n = site_restore(s, &sb, most);
+    const uint32_t n = site_restore_hidden(s, &sb, elements_max);
     if (n > 0)
         store_crdt_collection_stage(&sb);
     else
         crdt_collection_close(&sb.crdt);
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_end_entry(s, READ_ANY, &condition);
     return n;
 }
 
-bool site_restore_queued(struct shard *s)
+bool site_run_queued_restores(struct shard *s)
 {
     struct site *site = s->site;
     struct buf *queue = &site->to_restore;
-    uint32_t left = (uint32_t)site_budget_step(s);
+    uint32_t left = (uint32_t)site_budget_step_units(s);
 
-    if (queue->len == 0 && site->receiver == NULL && site->to_restore_joined.len > 0)
-        queue = &site->to_restore_joined;
+    if (queue->len == 0 && site->receiver == NULL && site->to_restore_after_transfer.len > 0)
+        queue = &site->to_restore_after_transfer;
     if (LIKELY(queue->len == 0)) return false;
     for (uint32_t n = 0; n < KEYS_PER_CALL && queue->len > 0 && left > 0; n++) {
         const size_t len = queue->len;
 
-        if (!site->ready || !site_may_log(s)) return false;
-        left -= restore_key(s, pop_key(queue), left);
+        if (!site->ready || !site_can_append(s)) return false;
+        left -= restore_hidden_of_key(s, pop_key(queue), left);
         /* This call's limit on restored elements is reached. Keep the key queued, because
          * it may have more elements to restore. */
         if (left == 0) queue->len = len;

@@ -20,7 +20,7 @@
  * applied to the versions that they missed, and are recorded as conflicts. */
 enum { EXTENSIONS_MAX = 1024 };
 
-struct site_extension {
+struct site_ttl_extension {
     struct buf key;
     /* When the TTL extension was written, and the expiry time that it sets (INT64_MAX for
      * PERSIST). */
@@ -30,10 +30,10 @@ struct site_extension {
     struct dot missed;
 };
 
-static struct site_extension *queued(const struct site *site, size_t *n)
+static struct site_ttl_extension *queued_extensions(const struct site *site, size_t *n)
 {
-    *n = site->extensions.len / sizeof(struct site_extension);
-    return (struct site_extension *)(void *)site->extensions.at;
+    *n = site->ttl_extensions.len / sizeof(struct site_ttl_extension);
+    return (struct site_ttl_extension *)(void *)site->ttl_extensions.at;
 }
 
 /* Returns a version in the key's CRDT state `c` that the TTL extension `x` should have
@@ -42,9 +42,9 @@ static struct site_extension *queued(const struct site *site, size_t *n)
  * or is x->missed. If `w` is not NULL, versions that the write `w` had seen are ignored.
  * Returns NULL if there is no such version, or if the key's versions cannot be merged
  * without loss. */
-static const struct value_version *find_missed(const struct shard *s, const struct cell *c,
-                                               const struct site_extension *x,
-                                               const struct cell_write *w)
+static const struct value_version *find_missed_version(const struct shard *s, const struct cell *c,
+                                                       const struct site_ttl_extension *x,
+                                                       const struct cell_write *w)
 {
     for (uint32_t i = 0; i < c->reg.n && c->counter.n == 0; i++) {
         const struct value_version *v = &c->reg.at[i];
@@ -59,18 +59,19 @@ static const struct value_version *find_missed(const struct shard *s, const stru
     return NULL;
 }
 
-bool site_extend_later(struct shard *s, const struct site_cell *at, const struct cell_write *w)
+bool site_queue_ttl_extension(struct shard *s, const struct site_named_cell *at,
+                              const struct cell_write *w)
 {
     const bool is_rewrite = w->kind == WRITE_PUT;
-    struct site_extension x = {.key = buf_new(s->config.mem),
-                               .written_ms = is_rewrite ? write_ttl_extended_at_ms(w)
-                                                        : w->time / 1000,
-                               .until_ms = w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX};
+    struct site_ttl_extension x = {
+        .key = buf_new(s->config.mem),
+        .written_ms = is_rewrite ? write_ttl_extended_at_ms(w) : w->time / 1000,
+        .until_ms = w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX};
     size_t n;
-    struct site_extension *all = queued(s->site, &n);
+    struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
-    if (s->config.bugs.never_extends) return false;
-    if (s->config.bugs.extends_once && is_rewrite) return false;
+    if (s->config.site_bugs.never_extends) return false;
+    if (s->config.site_bugs.extends_once && is_rewrite) return false;
     /* If an extension for this key is already queued, and had not expired when the new
      * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {
@@ -79,18 +80,18 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
         if (!is_rewrite || x.until_ms > all[i].until_ms) all[i].until_ms = x.until_ms;
         return true;
     }
-    const struct value_version *missed = find_missed(s, at->cell, &x, w);
-    if (n == EXTENSIONS_MAX || missed == NULL || !site_may_merge(s)) return false;
+    const struct value_version *missed = find_missed_version(s, at->cell, &x, w);
+    if (n == EXTENSIONS_MAX || missed == NULL || !site_supports_merge_rules(s)) return false;
     x.missed = missed->dot;
     buf_put(&x.key, at->key.at, at->key.len);
-    buf_put(&s->site->extensions, &x, sizeof x);
+    buf_put(&s->site->ttl_extensions, &x, sizeof x);
     return true;
 }
 
-void site_extend_follow(struct shard *s, struct bytes key, const struct cell_write *w)
+void site_retarget_ttl_extensions(struct shard *s, struct bytes key, const struct cell_write *w)
 {
     size_t n;
-    struct site_extension *all = queued(s->site, &n);
+    struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
     if (write_merge_rule(w).len == 0) return;
     for (size_t i = 0; i < n; i++)
@@ -98,70 +99,70 @@ void site_extend_follow(struct shard *s, struct bytes key, const struct cell_wri
             all[i].missed = w->dot;
 }
 
-static void rewrite(struct shard *s, const struct site_extension *x,
-                    const struct visible_state *shown)
+static void rewrite_with_longer_ttl(struct shard *s, const struct site_ttl_extension *x,
+                                    const struct visible_state *shown)
 {
     struct site *site = s->site;
     const struct wall_time now = site->now;
     struct buf copy = buf_new(mem_temporary(s->config.mem));
     struct bytes value = merged_cell_value(&site->cell, shown, ITEM_STRING, x->written_ms,
-                                           &site->shown);
+                                           &site->merged_value);
     const int64_t longest = shown->expires_at_ms > x->until_ms ? shown->expires_at_ms : x->until_ms;
 
-    site->intent.ranges.len = 0;
-    site_merge_by(s, merge_rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
-    site_read(s, buf_bytes(&x->key), &value);
+    site->intent.bit_ranges.len = 0;
+    site_set_merge_rule(s, merge_rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
+    site_read_large_value(s, buf_bytes(&x->key), &value);
     buf_put(&copy, value.at, value.len);
-    site_put_stamp(s);
+    site_stamp_entry(s);
     /* Evaluate the write at the time when the TTL extension was written, because the
      * versions to extend may have expired since. */
     site->now.ms = site->intent.extended_ms = x->written_ms;
-    shard_emit(s,
-               &(struct effect){
-                   .kind = EFFECT_PUT,
-                   .type = ITEM_STRING,
-                   .key = buf_bytes(&x->key),
-                   .expires_at_ms = shown->expires_at_ms == 0 || longest == INT64_MAX ? 0 : longest,
-                   .value = buf_bytes(&copy)});
+    shard_emit_effect(
+        s, &(struct effect){
+               .kind = EFFECT_PUT,
+               .type = ITEM_STRING,
+               .key = buf_bytes(&x->key),
+               .expires_at_ms = shown->expires_at_ms == 0 || longest == INT64_MAX ? 0 : longest,
+               .value = buf_bytes(&copy)});
     site->now = now;
     site->intent.extended_ms = 0;
     buf_free(&copy);
 }
 
-static void extend(struct shard *s, const struct site_extension *x)
+static void apply_extension(struct shard *s, const struct site_ttl_extension *x)
 {
     struct shard_reply_condition condition;
     struct visible_state shown;
     struct item item;
 
-    evaluation_begin(s, s->wall);
-    (void)site_load(s, buf_bytes(&x->key), &item);
-    if (site_shown_type(s, item) == ITEM_STRING &&
-        find_missed(s, &s->site->cell, x, NULL) != NULL &&
+    evaluation_begin_entry(s, s->wall);
+    (void)site_load_cell(s, buf_bytes(&x->key), &item);
+    if (site_visible_type(s, item) == ITEM_STRING &&
+        find_missed_version(s, &s->site->cell, x, NULL) != NULL &&
         cell_visible_state(&s->site->cell, x->written_ms, &shown))
-        rewrite(s, x, &shown);
-    evaluation_end(s, READ_ANY, &condition);
+        rewrite_with_longer_ttl(s, x, &shown);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
-void site_extend_queued(struct shard *s)
+void site_apply_ttl_extensions(struct shard *s)
 {
     enum { PER_CALL = 64 };
     size_t n;
-    struct site_extension *all = queued(s->site, &n);
+    struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
-    for (uint32_t i = 0; i < PER_CALL && n > 0 && site_may_log(s); i++) {
-        extend(s, &all[--n]);
+    for (uint32_t i = 0; i < PER_CALL && n > 0 && site_can_append(s); i++) {
+        apply_extension(s, &all[--n]);
         buf_free(&all[n].key);
-        s->site->extensions.len -= sizeof *all;
+        s->site->ttl_extensions.len -= sizeof *all;
     }
 }
 
-void site_extensions_free(struct shard *s)
+void site_ttl_extensions_free(struct shard *s)
 {
     size_t n;
-    struct site_extension *all = queued(s->site, &n);
+    struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
     while (n > 0)
         buf_free(&all[--n].key);
-    buf_free(&s->site->extensions);
+    buf_free(&s->site->ttl_extensions);
 }

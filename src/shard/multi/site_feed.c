@@ -14,23 +14,23 @@
 /* Returns a number that identifies this site's log until the next restart. */
 static uint32_t log_id(const struct shard *s)
 {
-    uint8_t start[sizeof s->config.causal.start];
+    uint8_t start[sizeof s->config.causal.incarnation];
 
-    store_u64le(start, s->config.causal.start);
+    store_u64le(start, s->config.causal.incarnation);
     return (uint32_t)hash64_seed((struct bytes){start, sizeof start}, s->config.self.v);
 }
 
 /* Makes this site's hint the cursor's first, and returns its index, which may be 0. */
-static struct log_index *take_hint(const struct shard *s, struct site_feed_cursor *c)
+static struct log_index *promote_own_hint(const struct shard *s, struct site_feed_cursor *c)
 {
-    struct site_feed_hint own = {.log = log_id(s)};
+    struct site_feed_hint own = {.log_id = log_id(s)};
     uint32_t i = 0;
 
-    while (i < c->n_hints && c->hints[i].log != own.log)
+    while (i < c->n_hints && c->hints[i].log_id != own.log_id)
         i++;
     if (i < c->n_hints)
         own = c->hints[i];
-    else if (c->n_hints < SITE_FEED_HINTS)
+    else if (c->n_hints < SITE_FEED_HINTS_MAX)
         c->n_hints++;
     else
         i--;
@@ -41,27 +41,27 @@ static struct log_index *take_hint(const struct shard *s, struct site_feed_curso
 
 /* Sets the cursor's first hint to an index at or before the first log entry that c->done
  * lacks. Returns false if the log does not go back far enough. */
-static bool find_start(const struct shard *s, struct site_feed_cursor *c)
+static bool find_start_index(const struct shard *s, struct site_feed_cursor *c)
 {
     const struct causal *core = s->site->causal;
-    const struct log_index first = causal_first_unseen(core, &c->done);
-    struct log_index *next = take_hint(s, c);
+    const struct log_index first = causal_first_unseen_index(core, &c->done);
+    struct log_index *next = promote_own_hint(s, c);
 
     /* The core drops its index of the log in whole ranges, so the entries from a hint on may
      * still exist. Gaps are then found while the log is read. */
-    if (!version_vector_covers(&c->done, causal_before_log(core))) return next->v > 0;
+    if (!version_vector_covers(&c->done, causal_compacted_vector(core))) return next->v > 0;
     if (next->v < first.v) *next = first;
     return true;
 }
 
-static bool has_whole_log(const struct site_feed_cursor *c)
+static bool has_reported_all_log(const struct site_feed_cursor *c)
 {
     return version_vector_covers(&c->done, &c->shown);
 }
 
-static bool may_go_on(const struct site_feed_build *b)
+static bool can_add_more(const struct site_feed_builder *b)
 {
-    return site_feed_has_room(b) && !site_feed_is_inside_key(&b->cursor);
+    return site_feed_has_budget(b) && !site_feed_is_in_large_key(&b->cursor);
 }
 
 /* Returns whether `e` can be an effect of a replicated entry. The offset of the effect may
@@ -69,23 +69,24 @@ static bool may_go_on(const struct site_feed_build *b)
 static bool is_replicated_effect(const struct shard *s, const struct effect *e,
                                  const struct stamp *stamp)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || !site_is_collection_key(e) || site_is_mass(e))
+    if ((e->flags & EFFECT_SYSTEM) != 0 || !site_is_collection_effect(e) || site_is_bulk_effect(e))
         return true;
-    return site_collection_takes(e, site_write_of(e, stamp), s->site->lww);
+    return site_collection_effect_is_valid(e, site_effect_to_write(e, stamp), s->site->is_lww);
 }
 
 static void remove_offset(struct version_vector *partial, uint64_t writer)
 {
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
     for (uint32_t i = 0; i < partial->n; i++)
-        if (partial->at[i].writer != writer) partial->at[kept++] = partial->at[i];
-    partial->n = kept;
+        if (partial->at[i].writer != writer) partial->at[n_retained++] = partial->at[i];
+    partial->n = n_retained;
 }
 
 /* Reports effects of an unreported log entry, and advances the cursor past them. Returns false
  * if the cursor's offset in the entry is invalid. */
-static bool put_effects(struct site_feed_build *b, struct bytes payload, const struct stamp *stamp)
+static bool report_effects(struct site_feed_builder *b, struct bytes payload,
+                           const struct stamp *stamp)
 {
     struct site_feed_cursor *c = &b->cursor;
     const uint64_t offset = version_vector_get(&c->partial, stamp->dot.writer);
@@ -94,10 +95,10 @@ static bool put_effects(struct site_feed_build *b, struct bytes payload, const s
 
     if (offset > payload.len) return false;
     if (offset > 0) in.at = payload.at + offset;
-    for (; cursor_remaining(&in) > 0 && may_go_on(b); b->units--) {
+    for (; cursor_remaining(&in) > 0 && can_add_more(b); b->units_left--) {
         if (effect_decode(&in, &e) != EFFECT_OK) return false;
         if (offset > 0 && !is_replicated_effect(b->shard, &e, stamp)) return false;
-        site_feed_put_effect(b, &e, stamp->dot);
+        site_feed_report_effect(b, &e, stamp->dot);
     }
     if (cursor_remaining(&in) > 0) {
         version_vector_advance(&c->partial,
@@ -105,12 +106,12 @@ static bool put_effects(struct site_feed_build *b, struct bytes payload, const s
         return true;
     }
     remove_offset(&c->partial, stamp->dot.writer);
-    version_vector_advance(&c->done, stamp_last(stamp));
+    version_vector_advance(&c->done, stamp_last_dot(stamp));
     return true;
 }
 
 /* Reports the log entry at the cursor's first hint, or a part of that entry. */
-static enum site_feed_result put_log_entry(struct site_feed_build *b)
+static enum site_feed_result report_log_entry(struct site_feed_builder *b)
 {
     struct shard *s = b->shard;
     struct site_feed_cursor *c = &b->cursor;
@@ -120,35 +121,36 @@ static enum site_feed_result put_log_entry(struct site_feed_build *b)
     struct stamp stamp;
 
     /* The writes that are still missing came with a state transfer. */
-    if (next->v > raft_last(s->raft).v) return SITE_FEED_GONE;
-    if (!site_entry(s, *next, &entry)) {
-        if (next->v <= s->site->feed.gone.v) return SITE_FEED_GONE;
-        if (next->v != s->site->feed.running.v) s->site->feed.wanted = *next;
-        return SITE_FEED_LOADS;
+    if (next->v > raft_last_index(s->raft).v) return SITE_FEED_TRIMMED;
+    if (!site_get_log_entry(s, *next, &entry)) {
+        if (next->v <= s->site->feed_load.last_unreadable.v) return SITE_FEED_TRIMMED;
+        if (next->v != s->site->feed_load.running.v) s->site->feed_load.wanted = *next;
+        return SITE_FEED_NEEDS_WAL_READ;
     }
     if (entry.kind == RAFT_COMMAND) (void)entry_effects_cursor(entry.payload, &meta);
-    if (meta.len > 0) check(stamp_decode(meta, &s->site->grew, &stamp));
+    if (meta.len > 0) check(stamp_decode(meta, &s->site->stamp_deltas, &stamp));
     if (meta.len > 0 && !version_vector_includes(&c->done, stamp.dot)) {
-        if (!version_vector_is_next(&c->done, stamp.dot)) return SITE_FEED_GONE;
-        if (s->config.bugs.feed_skips && next->v > s->applied.v)
-            version_vector_advance(&c->done, stamp_last(&stamp));
-        else if (!put_effects(b, entry.payload, &stamp))
+        if (!version_vector_is_next(&c->done, stamp.dot)) return SITE_FEED_TRIMMED;
+        if (s->config.site_bugs.feed_skips && next->v > s->applied.v)
+            version_vector_advance(&c->done, stamp_last_dot(&stamp));
+        else if (!report_effects(b, entry.payload, &stamp))
             return SITE_FEED_MALFORMED;
         if (!version_vector_includes(&c->done, stamp.dot)) return SITE_FEED_ENTRY;
     }
-    b->units--;
+    b->units_left--;
     next->v++;
     return SITE_FEED_ENTRY;
 }
 
-static enum site_feed_result put_log(struct site_feed_build *b)
+static enum site_feed_result report_log(struct site_feed_builder *b)
 {
     enum site_feed_result result = SITE_FEED_ENTRY;
 
-    while (result == SITE_FEED_ENTRY && may_go_on(b) && !has_whole_log(&b->cursor))
-        result = put_log_entry(b);
+    while (result == SITE_FEED_ENTRY && can_add_more(b) && !has_reported_all_log(&b->cursor))
+        result = report_log_entry(b);
     site_feed_close_key(b);
-    if (has_whole_log(&b->cursor)) b->cursor.hints[0].index.v = raft_last(b->shard->raft).v + 1;
+    if (has_reported_all_log(&b->cursor))
+        b->cursor.hints[0].index.v = raft_last_index(b->shard->raft).v + 1;
     return result;
 }
 
@@ -156,23 +158,24 @@ static enum site_feed_result put_log(struct site_feed_build *b)
 
 void site_feed_on_iteration(struct shard *s, struct shard_out *out)
 {
-    struct site_feed_load *load = &s->site->feed;
+    struct site_feed_load *load = &s->site->feed_load;
 
     out->progressed = out->progressed || load->has_ended;
     load->has_ended = false;
-    if (LIKELY(load->wanted.v == 0) || s->site->loading) return;
-    site_load_log(s, load->wanted, out);
+    if (LIKELY(load->wanted.v == 0) || s->site->is_reading_wal) return;
+    site_request_wal_read(s, load->wanted, out);
     load->running = load->wanted;
     load->wanted.v = 0;
 }
 
-void site_feed_loaded(struct shard *s)
+void site_feed_on_wal_read(struct shard *s)
 {
-    struct site_feed_load *load = &s->site->feed;
-    const struct site_back *back = &s->site->back;
+    struct site_feed_load *load = &s->site->feed_load;
+    const struct site_wal_cache *back = &s->site->wal_cache;
 
-    if ((back->n == 0 || back->from.v != load->running.v) && load->running.v > load->gone.v)
-        load->gone = load->running;
+    if ((back->n == 0 || back->first_index.v != load->running.v) &&
+        load->running.v > load->last_unreadable.v)
+        load->last_unreadable = load->running;
     load->running.v = 0;
     load->has_ended = true;
 }
@@ -180,7 +183,7 @@ void site_feed_loaded(struct shard *s)
 /* ---- the scan of a snapshot ---- */
 
 /* Starts the scan's place again if the keys at that place have changed. */
-static void check_skip(struct store *store, struct site_feed_scan *scan)
+static void revalidate_scan_position(struct store *store, struct site_feed_scan *scan)
 {
     struct key_position place;
     struct bytes key;
@@ -196,7 +199,7 @@ static void check_skip(struct store *store, struct site_feed_scan *scan)
 }
 
 /* The walk includes tombstones, so that they count as work. */
-static void put_scanned_keys(struct site_feed_build *b)
+static void report_scanned_keys(struct site_feed_builder *b)
 {
     struct site_feed_scan *scan = &b->cursor.scan;
     struct store *store = b->shard->store;
@@ -204,67 +207,68 @@ static void put_scanned_keys(struct site_feed_build *b)
     struct bytes key;
     struct item item;
 
-    check_skip(store, scan);
+    revalidate_scan_position(store, scan);
     while (scan->place.v != SITE_FEED_SCAN_END) {
         if (!store_next_key_or_tombstone(store, scan->place, scan->skip, &place, &key, &item))
             place.v = SITE_FEED_SCAN_END;
         if (place.v != scan->place.v) scan->skip = 0;
         scan->place = place;
-        if (place.v == SITE_FEED_SCAN_END || !may_go_on(b)) return;
+        if (place.v == SITE_FEED_SCAN_END || !can_add_more(b)) return;
         scan->skip++;
         scan->last_key = hash128(key);
-        b->units--;
-        if (item.type != ITEM_TOMBSTONE) site_feed_put_found(b, key);
+        b->units_left--;
+        if (item.type != ITEM_TOMBSTONE) site_feed_report_scanned_key(b, key);
     }
 }
 
 /* ---- one entry ---- */
 
-struct fill_call {
-    struct site_feed_build *build;
+struct fill_entry_args {
+    struct site_feed_builder *build;
     enum site_feed_result *result;
 };
 
 static void fill_entry(const void *arg)
 {
-    const struct fill_call *call = arg;
-    struct site_feed_build *b = call->build;
+    const struct fill_entry_args *call = arg;
+    struct site_feed_builder *b = call->build;
     struct site_feed_cursor *c = &b->cursor;
     const bool scans = c->scan.is_active && c->scan.place.v != SITE_FEED_SCAN_END;
-    const bool continues = site_feed_is_inside_key(c);
-    const int64_t step = (int64_t)site_budget_step(b->shard);
+    const bool continues = site_feed_is_in_large_key(c);
+    const int64_t step = (int64_t)site_budget_step_units(b->shard);
 
-    b->units = step;
-    if (continues) site_feed_continue_key(b);
-    *call->result = put_log(b);
-    if (*call->result == SITE_FEED_LOADS && (scans || continues || b->units < step))
+    b->units_left = step;
+    if (continues) site_feed_continue_large_key(b);
+    *call->result = report_log(b);
+    if (*call->result == SITE_FEED_NEEDS_WAL_READ && (scans || continues || b->units_left < step))
         *call->result = SITE_FEED_ENTRY;
     if (*call->result != SITE_FEED_ENTRY || !scans) return;
     /* The scan advances even if the log has used all of the entry's work. */
-    if (b->units <= step / 4) b->units = step / 4 + 1;
-    put_scanned_keys(b);
+    if (b->units_left <= step / 4) b->units_left = step / 4 + 1;
+    report_scanned_keys(b);
 }
 
 /* Returns SITE_FEED_ENTRY if this site has all writes that the reader may have seen. */
-static enum site_feed_result check_shown(const struct shard *s, const struct version_vector *shown)
+static enum site_feed_result check_reader_not_ahead(const struct shard *s,
+                                                    const struct version_vector *shown)
 {
-    const struct dot own = causal_last(s->site->causal);
+    const struct dot own = causal_last_own_dot(s->site->causal);
     enum site_feed_result result = SITE_FEED_ENTRY;
 
     if (own.n > 0 && version_vector_get(shown, own.writer) > own.n) return SITE_FEED_FUTURE;
     for (uint32_t i = 0; i < shown->n; i++) {
         const struct shard_position p = {.index = {shown->at[i].n}, .term = {shown->at[i].writer}};
-        const enum shard_position_state state = site_position_state(s, &p);
+        const enum shard_position_state state = site_check_position(s, &p);
 
         if (state == POSITION_LOST) return SITE_FEED_LOST;
-        if (state != POSITION_HERE) result = SITE_FEED_BEHIND;
+        if (state != POSITION_REACHED) result = SITE_FEED_BEHIND;
     }
     return result;
 }
 
 /* Sets the cursor from the requested id. Returns SITE_FEED_ENTRY if an entry is due. */
-static enum site_feed_result start(struct shard *s, struct bytes id, struct site_feed_cursor *c,
-                                   struct site_feed_entry *out)
+static enum site_feed_result init_cursor(struct shard *s, struct bytes id,
+                                         struct site_feed_cursor *c, struct site_feed_entry *out)
 {
     const struct site *site = s->site;
 
@@ -272,37 +276,39 @@ static enum site_feed_result start(struct shard *s, struct bytes id, struct site
     const bool is_new = out->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
     if (!is_new && !site_feed_cursor_parse(id, s->config.group, c)) return SITE_FEED_MALFORMED;
     if (store_corruption_status(s->store).is_halted) return SITE_FEED_CORRUPT;
-    if (!s->ready || s->withholds || !site->begun || !site->ready || site->switches ||
-        site_is_applying(s))
+    if (!s->is_ready || s->is_withheld || !site->has_started || !site->ready ||
+        site->is_switching_store || site_has_partial_entry(s))
         return SITE_FEED_BUSY;
-    evaluation_close(s);
-    const enum site_feed_result result = check_shown(s, &c->shown);
+    evaluation_flush_shared_entry(s);
+    const enum site_feed_result result = check_reader_not_ahead(s, &c->shown);
     if (result != SITE_FEED_ENTRY) return result;
-    version_vector_merge(&c->shown, causal_vector(site->causal));
+    version_vector_merge(&c->shown, causal_logged_vector(site->causal));
     if (is_new) {
         version_vector_merge(&c->done, &c->shown);
         c->scan.is_active = out->begins_snapshot;
-    } else if (has_whole_log(c) && !c->scan.is_active && !site_feed_is_inside_key(c)) {
+    } else if (has_reported_all_log(c) && !c->scan.is_active && !site_feed_is_in_large_key(c)) {
         return SITE_FEED_IDLE;
     }
-    return find_start(s, c) ? SITE_FEED_ENTRY : SITE_FEED_GONE;
+    return find_start_index(s, c) ? SITE_FEED_ENTRY : SITE_FEED_TRIMMED;
 }
 
-static enum site_feed_result build_entry(struct site_feed_build *b, struct site_feed_entry *out)
+static enum site_feed_result build_entry(struct site_feed_builder *b, struct site_feed_entry *out)
 {
     struct shard *s = b->shard;
     struct site_feed_cursor *c = &b->cursor;
     const uint64_t failures = store_read_failure_count(s->store);
     enum site_feed_result result = SITE_FEED_CORRUPT;
 
-    (void)store_try_read(s->store, fill_entry, &(struct fill_call){b, &result});
+    (void)store_try_read(s->store, fill_entry, &(struct fill_entry_args){b, &result});
     s->site->has_found = false;
     if (store_clear_failures_since(s->store, failures)) return SITE_FEED_CORRUPT;
     if (result != SITE_FEED_ENTRY) return result;
 
-    if (!site_feed_is_inside_key(c) && version_vector_covers(&c->done, &c->large.began))
-        c->large.is_set = false;
-    out->is_current = !out->begins_snapshot && has_whole_log(c) && !site_feed_is_inside_key(c) &&
+    if (!site_feed_is_in_large_key(c) &&
+        version_vector_covers(&c->done, &c->large_key.start_vector))
+        c->large_key.is_set = false;
+    out->is_current = !out->begins_snapshot && has_reported_all_log(c) &&
+                      !site_feed_is_in_large_key(c) &&
                       (!c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END);
     out->ends_snapshot = c->scan.is_active && out->is_current;
     if (out->ends_snapshot) {
@@ -310,8 +316,8 @@ static enum site_feed_result build_entry(struct site_feed_build *b, struct site_
         c->scan.is_active = false;
     }
     buf_put_u8(&out->changes, ']');
-    site_feed_cursor_put(&out->id, c, s->config.group);
-    out->hold = (struct site_feed_hold){.index = raft_last(s->raft)};
+    site_feed_cursor_format(&out->id, c, s->config.group);
+    out->sync_point = (struct site_feed_sync_point){.index = raft_last_index(s->raft)};
     return SITE_FEED_ENTRY;
 }
 
@@ -319,13 +325,13 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
                                      struct site_feed_entry *out)
 {
     struct mem *mem = s->config.mem;
-    struct site_feed_build b = {.shard = s,
-                                .filter = request->filter,
-                                .cursor = site_feed_cursor_new(mem),
-                                .changes = &out->changes,
-                                .reported = hmap_new(mem),
-                                .scratch = buf_new(mem)};
-    enum site_feed_result result = start(s, request->id, &b.cursor, out);
+    struct site_feed_builder b = {.shard = s,
+                                  .filter = request->filter,
+                                  .cursor = site_feed_cursor_new(mem),
+                                  .changes = &out->changes,
+                                  .reported = hmap_new(mem),
+                                  .scratch = buf_new(mem)};
+    enum site_feed_result result = init_cursor(s, request->id, &b.cursor, out);
 
     out->id.len = out->changes.len = 0;
     if (result == SITE_FEED_ENTRY) {
@@ -334,7 +340,7 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
 
         buf_put_u8(&out->changes, '[');
         if (out->begins_snapshot) feed_change_write(&out->changes, &flush);
-        site_begin(s, request->now);
+        site_begin_entry(s, request->now);
         result = build_entry(&b, out);
     }
     site_feed_cursor_free(&b.cursor);
@@ -345,11 +351,12 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
 
 /* Under DURABILITY memory, an applied entry is only written. A power failure could remove
  * the entry, and the site could then use the entry's dot for another write. */
-bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold, struct lsn synced)
+bool site_feed_is_durable(const struct shard *s, struct site_feed_sync_point *sync_point,
+                          struct lsn synced)
 {
-    if (s->applied.v < hold->index.v) return false;
-    if (s->unsynced && hold->end.v == 0) hold->end = s->appended;
-    return synced.v >= hold->end.v;
+    if (s->applied.v < sync_point->index.v) return false;
+    if (s->may_lose_commits && sync_point->end.v == 0) sync_point->end = s->appended_lsn;
+    return synced.v >= sync_point->end.v;
 }
 
 static void put_id(struct shard *s, const struct version_vector *done, struct buf *out)
@@ -358,12 +365,12 @@ static void put_id(struct shard *s, const struct version_vector *done, struct bu
 
     version_vector_merge(&c.done, done);
     version_vector_merge(&c.shown, done);
-    site_feed_cursor_put(out, &c, s->config.group);
+    site_feed_cursor_format(out, &c, s->config.group);
     site_feed_cursor_free(&c);
 }
 
-void site_feed_put_range(struct shard *s, struct buf *first, struct buf *last)
+void site_feed_put_id_range(struct shard *s, struct buf *first, struct buf *last)
 {
-    put_id(s, causal_before_log(s->site->causal), first);
+    put_id(s, causal_compacted_vector(s->site->causal), first);
     put_id(s, causal_durable_vector(s->site->causal), last);
 }

@@ -10,7 +10,7 @@
  * snapshot or a large collection, and is valid at every site (site_feed_cursor.h).
  *
  *      if (site_feed_read(s, &request, &entry) == SITE_FEED_ENTRY)
- *          send the entry once site_feed_is_durable(s, &entry.hold, wal_durable_lsn(wal))
+ *          send the entry once site_feed_is_durable(s, &entry.sync_point, wal_durable_lsn(wal))
  *
  * tests/model/multi/feed.py is the model. */
 #pragma once
@@ -26,7 +26,7 @@ struct site_feed_request {
 };
 
 /* The part of the log that must be on disk before an entry is sent. */
-struct site_feed_hold {
+struct site_feed_sync_point {
     struct log_index index;
     struct lsn end; /* 0 until the log entry `index` is in the write-ahead log. */
 };
@@ -35,7 +35,7 @@ struct site_feed_entry {
     struct buf id, changes;              /* The caller initializes and frees both. */
     bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
     bool is_current;                     /* After this entry, the reader has the site's state. */
-    struct site_feed_hold hold;
+    struct site_feed_sync_point sync_point;
 };
 
 enum site_feed_result {
@@ -46,13 +46,13 @@ enum site_feed_result {
     SITE_FEED_BUSY,
     /* The site must read its log from disk. Give the shard an iteration, and read again when
      * the shard has progressed. */
-    SITE_FEED_LOADS,
+    SITE_FEED_NEEDS_WAL_READ,
     /* The site lacks writes that the reader has seen. Read again when the shard has
      * progressed, and reply STALE after a timeout. */
     SITE_FEED_BEHIND,
     SITE_FEED_MALFORMED,
     SITE_FEED_FUTURE,  /* The id includes writes that this site has not made yet. */
-    SITE_FEED_GONE,    /* The site's log lacks writes that the reader needs. */
+    SITE_FEED_TRIMMED, /* The site's log lacks writes that the reader needs. */
     SITE_FEED_LOST,    /* The reader has seen writes that no site has any more. */
     SITE_FEED_CORRUPT, /* A key that the reader needs is corrupt at this site. */
 };
@@ -64,7 +64,8 @@ MUST_USE enum site_feed_result site_feed_read(struct shard *s,
                                               struct site_feed_entry *out);
 /* Returns whether an entry with this hold may be sent, because its data is on the site's
  * disk. The write-ahead log is synced up to `synced`. */
-bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold, struct lsn synced);
+bool site_feed_is_durable(const struct shard *s, struct site_feed_sync_point *sync_point,
+                          struct lsn synced);
 /* Appends the oldest id that the site is known to serve to `first`, and the id of the
  * site's durable writes to `last`. */
-void site_feed_put_range(struct shard *s, struct buf *first, struct buf *last);
+void site_feed_put_id_range(struct shard *s, struct buf *first, struct buf *last);

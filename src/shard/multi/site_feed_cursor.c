@@ -5,7 +5,7 @@
 
 #include <inttypes.h>
 
-enum { HAS_SCAN = 1, HAS_LARGE = 2, FLAGS_END = 4 };
+enum { HAS_SCAN = 1, HAS_LARGE_KEY = 2, FLAGS_END = 4 };
 enum { PAIR_DIGITS = 5, BYTE_DIGITS = 3, CHECKSUM_BYTES = 4, ID_BYTES_MAX = 1 << 20 };
 
 struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
@@ -14,7 +14,9 @@ struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
         .done = version_vector_new(mem),
         .shown = version_vector_new(mem),
         .partial = version_vector_new(mem),
-        .large = {.key = buf_new(mem), .position = buf_new(mem), .began = version_vector_new(mem)},
+        .large_key = {.key = buf_new(mem),
+                      .position = buf_new(mem),
+                      .start_vector = version_vector_new(mem)},
     };
 }
 
@@ -23,18 +25,18 @@ void site_feed_cursor_free(struct site_feed_cursor *c)
     version_vector_free(&c->done);
     version_vector_free(&c->shown);
     version_vector_free(&c->partial);
-    buf_free(&c->large.key);
-    buf_free(&c->large.position);
-    version_vector_free(&c->large.began);
+    buf_free(&c->large_key.key);
+    buf_free(&c->large_key.position);
+    version_vector_free(&c->large_key.start_vector);
 }
 
-static uint32_t checksum(struct bytes body, struct group_id group)
+static uint32_t cursor_checksum(struct bytes body, struct group_id group)
 {
     return (uint32_t)hash64_seed(body, group.v);
 }
 
 /* Appends the part of the id that precedes the encoded bytes. */
-static void put_prefix(struct buf *out, const struct site_feed_cursor *c)
+static void put_id_prefix(struct buf *out, const struct site_feed_cursor *c)
 {
     uint64_t count = 1;
 
@@ -45,23 +47,23 @@ static void put_prefix(struct buf *out, const struct site_feed_cursor *c)
 
 /* ---- encoding ---- */
 
-static void put_distances(struct buf *out, const struct version_vector *v,
-                          const struct version_vector *shown)
+static void encode_vector_deltas(struct buf *out, const struct version_vector *v,
+                                 const struct version_vector *shown)
 {
     for (uint32_t i = 0; i < shown->n; i++)
         buf_put_varint(out, shown->at[i].n - version_vector_get(v, shown->at[i].writer));
 }
 
-static void encode(struct buf *out, const struct site_feed_cursor *c)
+static void encode_cursor(struct buf *out, const struct site_feed_cursor *c)
 {
-    buf_put_u8(out,
-               (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) | (c->large.is_set ? HAS_LARGE : 0)));
+    buf_put_u8(out, (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) |
+                              (c->large_key.is_set ? HAS_LARGE_KEY : 0)));
     version_vector_encode(out, &c->shown);
-    put_distances(out, &c->done, &c->shown);
+    encode_vector_deltas(out, &c->done, &c->shown);
     version_vector_encode(out, &c->partial);
     buf_put_u8(out, c->n_hints);
     for (uint32_t i = 0; i < c->n_hints; i++) {
-        buf_put_u32(out, c->hints[i].log);
+        buf_put_u32(out, c->hints[i].log_id);
         buf_put_varint(out, c->hints[i].index.v);
     }
     if (c->scan.is_active) {
@@ -72,11 +74,11 @@ static void encode(struct buf *out, const struct site_feed_cursor *c)
         buf_put_u64(out, c->scan.last_key.lo);
         buf_put_u64(out, c->scan.last_key.hi);
     }
-    if (c->large.is_set) {
-        buf_put_blob(out, buf_bytes(&c->large.key));
-        buf_put_u8(out, (uint8_t)c->large.type);
-        buf_put_blob(out, buf_bytes(&c->large.position));
-        put_distances(out, &c->large.began, &c->shown);
+    if (c->large_key.is_set) {
+        buf_put_blob(out, buf_bytes(&c->large_key.key));
+        buf_put_u8(out, (uint8_t)c->large_key.type);
+        buf_put_blob(out, buf_bytes(&c->large_key.position));
+        encode_vector_deltas(out, &c->large_key.start_vector, &c->shown);
     }
 }
 
@@ -88,14 +90,15 @@ static void put_digits(struct buf *out, uint32_t number, uint32_t digits)
         at[--digits] = (uint8_t)('0' + number % 10);
 }
 
-void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, struct group_id group)
+void site_feed_cursor_format(struct buf *out, const struct site_feed_cursor *c,
+                             struct group_id group)
 {
     struct buf body = buf_new(c->done.mem);
     size_t i = 0;
 
-    encode(&body, c);
-    buf_put_u32(&body, checksum(buf_bytes(&body), group));
-    put_prefix(out, c);
+    encode_cursor(&body, c);
+    buf_put_u32(&body, cursor_checksum(buf_bytes(&body), group));
+    put_id_prefix(out, c);
     for (; i + 2 <= body.len; i += 2)
         put_digits(out, load_u16le(body.at + i), PAIR_DIGITS);
     if (i < body.len) put_digits(out, body.at[i], BYTE_DIGITS);
@@ -104,8 +107,8 @@ void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, str
 
 /* ---- decoding ---- */
 
-static bool get_distances(struct cursor *in, const struct version_vector *shown,
-                          struct version_vector *out)
+static bool decode_vector_deltas(struct cursor *in, const struct version_vector *shown,
+                                 struct version_vector *out)
 {
     uint64_t distance;
 
@@ -119,7 +122,7 @@ static bool get_distances(struct cursor *in, const struct version_vector *shown,
     return true;
 }
 
-static bool get_scan(struct cursor *in, struct site_feed_scan *scan)
+static bool decode_scan(struct cursor *in, struct site_feed_scan *scan)
 {
     uint64_t skip;
 
@@ -132,8 +135,8 @@ static bool get_scan(struct cursor *in, struct site_feed_scan *scan)
            (skip == 0 || (get_u64(in, &scan->last_key.lo) && get_u64(in, &scan->last_key.hi)));
 }
 
-static bool get_large(struct cursor *in, const struct version_vector *shown,
-                      struct site_feed_large *large)
+static bool decode_large_key(struct cursor *in, const struct version_vector *shown,
+                             struct site_feed_large_key *large)
 {
     struct bytes key, position;
     uint8_t type;
@@ -145,26 +148,29 @@ static bool get_large(struct cursor *in, const struct version_vector *shown,
     large->type = type;
     buf_put(&large->key, key.at, key.len);
     buf_put(&large->position, position.at, position.len);
-    return get_distances(in, shown, &large->began);
+    return decode_vector_deltas(in, shown, &large->start_vector);
 }
 
-static bool decode(struct cursor in, struct site_feed_cursor *c)
+static bool decode_cursor(struct cursor in, struct site_feed_cursor *c)
 {
     uint8_t flags;
 
     if (!get_u8(&in, &flags) || flags >= FLAGS_END || !version_vector_decode(&in, &c->shown) ||
-        !get_distances(&in, &c->shown, &c->done) || !version_vector_decode(&in, &c->partial) ||
-        !get_u8(&in, &c->n_hints) || c->n_hints > SITE_FEED_HINTS)
+        !decode_vector_deltas(&in, &c->shown, &c->done) ||
+        !version_vector_decode(&in, &c->partial) || !get_u8(&in, &c->n_hints) ||
+        c->n_hints > SITE_FEED_HINTS_MAX)
         return false;
     for (uint32_t i = 0; i < c->n_hints; i++)
-        if (!get_u32(&in, &c->hints[i].log) || !get_varint(&in, &c->hints[i].index.v)) return false;
-    if ((flags & HAS_SCAN) != 0 && !get_scan(&in, &c->scan)) return false;
-    if ((flags & HAS_LARGE) != 0 && !get_large(&in, &c->shown, &c->large)) return false;
+        if (!get_u32(&in, &c->hints[i].log_id) || !get_varint(&in, &c->hints[i].index.v))
+            return false;
+    if ((flags & HAS_SCAN) != 0 && !decode_scan(&in, &c->scan)) return false;
+    if ((flags & HAS_LARGE_KEY) != 0 && !decode_large_key(&in, &c->shown, &c->large_key))
+        return false;
     return cursor_remaining(&in) == 0;
 }
 
 /* Converts the remaining digits of an id to bytes. */
-static bool get_digits(struct cursor in, struct buf *out)
+static bool digits_to_bytes(struct cursor in, struct buf *out)
 {
     struct bytes digits;
 
@@ -191,16 +197,16 @@ bool site_feed_cursor_parse(struct bytes id, struct group_id group, struct site_
     if (dash == NULL || id.len > ID_BYTES_MAX) return false;
     const struct bytes prefix = {id.at, (size_t)(dash - id.at) + 2};
     struct buf body = buf_new(out->done.mem);
-    bool ok = get_digits((struct cursor){dash + 2, id.at + id.len}, &body) &&
+    bool ok = digits_to_bytes((struct cursor){dash + 2, id.at + id.len}, &body) &&
               body.len > CHECKSUM_BYTES;
 
     if (ok) {
         const struct bytes fields = {body.at, body.len - CHECKSUM_BYTES};
-        ok = load_u32le(fields.at + fields.len) == checksum(fields, group) &&
-             decode(cursor_of(fields), out);
+        ok = load_u32le(fields.at + fields.len) == cursor_checksum(fields, group) &&
+             decode_cursor(cursor_of(fields), out);
     }
     body.len = 0;
-    put_prefix(&body, out);
+    put_id_prefix(&body, out);
     ok = ok && bytes_equal(buf_bytes(&body), prefix);
     buf_free(&body);
     return ok;

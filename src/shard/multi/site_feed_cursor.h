@@ -13,10 +13,10 @@
  *      u8 flags, `shown` (version_vector_encode()), `done`, `partial` (version_vector_encode()),
  *      u8 count, and for each hint u32 log, varint index
  *      flag 1   varint place, varint skip, and u64 u64 last_key if skip is not 0
- *      flag 2   blob key, u8 type, blob position, `began`
+ *      flag 2   blob key, u8 type, blob position, `start_vector`
  *      u32 checksum of the preceding bytes and the shard's group id
  *
- * `done` and `began` are one varint for each writer in `shown`: the distance to `shown`. */
+ * `done` and `start_vector` are one varint for each writer in `shown`: the distance to `shown`. */
 #pragma once
 
 #include "base/hash.h"
@@ -36,7 +36,7 @@ struct site_feed_scan {
 #define SITE_FEED_SCAN_END UINT64_MAX
 
 /* The last key whose whole value did not fit into one feed entry. */
-struct site_feed_large {
+struct site_feed_large_key {
     bool is_set;
     struct buf key;
     enum item_type type; /* ITEM_NONE once the whole value has been reported. */
@@ -44,16 +44,16 @@ struct site_feed_large {
     struct buf position;
     /* The site's version vector when the first part was read. The value includes these
      * writes, so their log entries need not be reported for this key. */
-    struct version_vector began;
+    struct version_vector start_vector;
 };
 
-/* The cursor's `done` includes all entries before `index` in the log that `log` identifies.
+/* The cursor's `done` includes all entries before `index` in the log that `log_id` identifies.
  * That site can then skip the search for the first unreported entry. */
 struct site_feed_hint {
-    uint32_t log;
+    uint32_t log_id;
     struct log_index index;
 };
-enum { SITE_FEED_HINTS = 5 };
+enum { SITE_FEED_HINTS_MAX = 5 };
 
 struct site_feed_cursor {
     struct version_vector done, shown;
@@ -62,10 +62,10 @@ struct site_feed_cursor {
     struct version_vector partial;
     /* The hints of the last sites that served the cursor, most recent first. With only one
      * hint, a reader that alternates between sites could search forever. */
-    struct site_feed_hint hints[SITE_FEED_HINTS];
+    struct site_feed_hint hints[SITE_FEED_HINTS_MAX];
     uint8_t n_hints;
     struct site_feed_scan scan;
-    struct site_feed_large large;
+    struct site_feed_large_key large_key;
 };
 
 /* Returns a cursor that has seen nothing. */
@@ -73,8 +73,9 @@ struct site_feed_cursor site_feed_cursor_new(struct mem *mem);
 /* Frees the cursor's memory. */
 void site_feed_cursor_free(struct site_feed_cursor *c);
 /* Appends the id of `c`, a cursor of the shard `group`. c->shown must include c->done
- * and c->large.began. */
-void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, struct group_id group);
+ * and c->large_key.start_vector. */
+void site_feed_cursor_format(struct buf *out, const struct site_feed_cursor *c,
+                             struct group_id group);
 /* Parses an id into the new cursor `out`. Returns false if the id is malformed or belongs
  * to another shard. */
 MUST_USE bool site_feed_cursor_parse(struct bytes id, struct group_id group,

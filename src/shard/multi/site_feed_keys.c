@@ -10,17 +10,17 @@ enum {
     MERGE_UNITS = 32, /* The cost of running the keyspace's merge script. */
 };
 
-bool site_feed_has_room(const struct site_feed_build *b)
+bool site_feed_has_budget(const struct site_feed_builder *b)
 {
-    return b->units > 0 && b->changes->len < ENTRY_BYTES;
+    return b->units_left > 0 && b->changes->len < ENTRY_BYTES;
 }
 
-bool site_feed_is_inside_key(const struct site_feed_cursor *c)
+bool site_feed_is_in_large_key(const struct site_feed_cursor *c)
 {
-    return c->large.is_set && c->large.type != ITEM_NONE;
+    return c->large_key.is_set && c->large_key.type != ITEM_NONE;
 }
 
-static bool may_read(const struct site_feed_build *b, struct bytes key)
+static bool reader_may_see_key(const struct site_feed_builder *b, struct bytes key)
 {
     return b->filter.includes_key == NULL || b->filter.includes_key(b->filter.ctx, key);
 }
@@ -36,38 +36,38 @@ static struct hash128 name_hash(struct bytes key, struct bytes field)
     return (struct hash128){hash64_seed(field, hash.lo), hash64_seed(field, hash.hi)};
 }
 
-static bool was_reported(const struct site_feed_build *b, struct hash128 name)
+static bool was_reported(const struct site_feed_builder *b, struct hash128 name)
 {
     return (uintptr_t)hmap_find(&b->reported, name.lo) == (uintptr_t)(name.hi | 1);
 }
 
-static void note_reported(struct site_feed_build *b, struct hash128 name)
+static void mark_reported(struct site_feed_builder *b, struct hash128 name)
 {
     (void)hmap_put(&b->reported, name.lo, (void *)(uintptr_t)(name.hi | 1));
 }
 
 /* ---- the open key ---- */
 
-static void put_change(struct site_feed_build *b, struct feed_change change)
+static void put_change(struct site_feed_builder *b, struct feed_change change)
 {
     change.key = b->key.name;
     feed_change_write(b->changes, &change);
 }
 
-void site_feed_close_key(struct site_feed_build *b)
+void site_feed_close_key(struct site_feed_builder *b)
 {
     struct site_feed_key *k = &b->key;
 
-    if (k->owes_expiry)
+    if (k->needs_expire_change)
         put_change(b,
                    (struct feed_change){.op = FEED_EXPIRE,
                                         .expire_at_ms = k->expire_at_ms,
                                         .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
     if (k->is_collection) crdt_collection_close(&k->stored.crdt);
-    k->is_open = k->is_collection = k->owes_expiry = false;
+    k->is_open = k->is_collection = k->needs_expire_change = false;
 }
 
-static void open_key(struct site_feed_build *b, struct bytes name)
+static void open_key(struct site_feed_builder *b, struct bytes name)
 {
     struct site_feed_key *k = &b->key;
     struct item item;
@@ -92,16 +92,16 @@ static void open_key(struct site_feed_build *b, struct bytes name)
 }
 
 /* Records that the open key continues at `position` in the next feed entry. */
-static void pause_key(struct site_feed_build *b, struct bytes position)
+static void pause_large_key(struct site_feed_builder *b, struct bytes position)
 {
-    struct site_feed_large *large = &b->cursor.large;
+    struct site_feed_large_key *large = &b->cursor.large_key;
 
-    if (!site_feed_is_inside_key(&b->cursor)) {
+    if (!site_feed_is_in_large_key(&b->cursor)) {
         large->is_set = true;
         large->type = b->key.type;
-        large->key.len = large->began.n = 0;
+        large->key.len = large->start_vector.n = 0;
         buf_put(&large->key, b->key.name.at, b->key.name.len);
-        version_vector_merge(&large->began, &b->cursor.shown);
+        version_vector_merge(&large->start_vector, &b->cursor.shown);
     }
     large->position.len = 0;
     buf_put(&large->position, position.at, position.len);
@@ -109,7 +109,7 @@ static void pause_key(struct site_feed_build *b, struct bytes position)
 
 /* ---- strings ---- */
 
-/* Returns when the string that site_find() has found changes without a write, because some
+/* Returns when the string that site_find_key() has found changes without a write, because some
  * of its concurrent values or increments expire before the others. Returns 0 for never. */
 static int64_t reread_at_ms(const struct site *site, const struct item *item)
 {
@@ -120,7 +120,8 @@ static int64_t reread_at_ms(const struct site *site, const struct item *item)
     return first.expires_at_ms == item->expires_at_ms ? 0 : first.expires_at_ms;
 }
 
-static struct bytes string_piece(struct site_feed_build *b, struct bytes value, uint64_t offset)
+static struct bytes read_string_piece(struct site_feed_builder *b, struct bytes value,
+                                      uint64_t offset)
 {
     const size_t len = value.len - offset < ENTRY_BYTES ? value.len - offset : ENTRY_BYTES;
 
@@ -131,22 +132,23 @@ static struct bytes string_piece(struct site_feed_build *b, struct bytes value, 
 }
 
 /* Finds the string of the open key as clients see it. Returns false if it has expired. */
-static bool find_string(struct site_feed_build *b, struct item *item)
+static bool find_string(struct site_feed_builder *b, struct item *item)
 {
     const struct site *site = b->shard->site;
 
-    if (!site_find(b->shard, b->key.name, item)) return false;
-    if (site->script.len > 0 && site->has_cell) b->units -= MERGE_UNITS;
+    if (!site_find_key(b->shard, b->key.name, item)) return false;
+    if (site->merge_source.len > 0 && site->has_cell) b->units_left -= MERGE_UNITS;
     return item->expires_at_ms == 0 || item->expires_at_ms >= site->now.ms;
 }
 
 /* Reports the piece of the string at `offset`. Returns whether that piece is the last. */
-static bool put_string(struct site_feed_build *b, const struct item *item, uint64_t offset)
+static bool report_string_piece(struct site_feed_builder *b, const struct item *item,
+                                uint64_t offset)
 {
     uint8_t next[sizeof offset];
     struct feed_change change = {.op = FEED_PUT,
                                  .type = ITEM_CHUNKED_STRING,
-                                 .value = string_piece(b, item->value, offset),
+                                 .value = read_string_piece(b, item->value, offset),
                                  .offset = offset};
 
     if (offset == 0) {
@@ -162,19 +164,19 @@ static bool put_string(struct site_feed_build *b, const struct item *item, uint6
                                            .reread_at_ms = reread_at_ms(b->shard->site, item)});
     if (offset + change.value.len == item->value.len) return true;
     store_u64le(next, offset + change.value.len);
-    pause_key(b, (struct bytes){next, sizeof next});
+    pause_large_key(b, (struct bytes){next, sizeof next});
     return false;
 }
 
 /* ---- collections ---- */
 
-static const struct collection *open_collection(const struct site_feed_build *b)
+static const struct collection *current_collection(const struct site_feed_builder *b)
 {
     return &crdt_collection_visible_tree(&b->key.stored.crdt, b->key.type)->c;
 }
 
 /* Returns a change of the element with this tree key. */
-static struct feed_change element_change(const struct site_feed_build *b, enum feed_op op,
+static struct feed_change element_change(const struct site_feed_builder *b, enum feed_op op,
                                          struct bytes tree_key)
 {
     struct feed_change change = {.op = op, .type = b->key.type};
@@ -189,7 +191,7 @@ static struct feed_change element_change(const struct site_feed_build *b, enum f
     return change;
 }
 
-static void put_stored_element(struct site_feed_build *b, const struct tree_element *e)
+static void report_stored_element(struct site_feed_builder *b, const struct tree_element *e)
 {
     struct feed_change change = element_change(b, FEED_PUT, e->key);
 
@@ -199,17 +201,17 @@ static void put_stored_element(struct site_feed_build *b, const struct tree_elem
                                                    : score_decode(e->value.at);
     } else if (e->value.at == NULL && e->value.len > 0) {
         b->scratch.len = 0;
-        store_read_page(b->shard->store, open_collection(b)->id, e->external_page, &b->scratch);
+        store_read_page(b->shard->store, current_collection(b)->id, e->external_page, &b->scratch);
         change.value = buf_bytes(&b->scratch);
     }
     put_change(b, change);
-    b->key.owes_expiry |= b->key.expire_at_ms != 0;
+    b->key.needs_expire_change |= b->key.expire_at_ms != 0;
 }
 
 /* Reports the element of the open collection whose cell has this field. */
-static void put_element(struct site_feed_build *b, struct bytes field)
+static void report_element(struct site_feed_builder *b, struct bytes field)
 {
-    const struct collection *c = open_collection(b);
+    const struct collection *c = current_collection(b);
     uint8_t score_bytes[SCORE_BYTES];
     struct tree_element e = {0};
     double score;
@@ -224,7 +226,7 @@ static void put_element(struct site_feed_build *b, struct bytes field)
     }
     e.key = field;
     if (exists)
-        put_stored_element(b, &e);
+        report_stored_element(b, &e);
     else
         put_change(b, element_change(b, FEED_REMOVE, field));
 }
@@ -232,9 +234,9 @@ static void put_element(struct site_feed_build *b, struct bytes field)
 /* Reports the elements of the open collection from the tree key `from` on. Returns whether
  * the last element was reached. A sorted set is read by name, because a write moves a member
  * in the order by score. A sorted set without an index by name has only one page. */
-static bool put_elements(struct site_feed_build *b, struct bytes from)
+static bool report_elements(struct site_feed_builder *b, struct bytes from)
 {
-    const struct collection *c = open_collection(b);
+    const struct collection *c = current_collection(b);
     const bool is_by_score = b->key.type == ITEM_ZSET && !c->has_name_index;
     const uint8_t part = is_by_score                ? PART_SCORES
                          : b->key.type == ITEM_LIST ? PART_LIST
@@ -246,13 +248,13 @@ static bool put_elements(struct site_feed_build *b, struct bytes from)
     if (is_by_score || from.len == 0 || from.at[0] != part) from = (struct bytes){&part, 1};
     tree_seek(&walk, &c->tree, from);
     for (bool is_first = true; tree_next(&walk, &e) && e.key.at[0] == part; is_first = false) {
-        if (!is_first && !is_by_score && !site_feed_has_room(b)) {
-            pause_key(b, e.key);
+        if (!is_first && !is_by_score && !site_feed_has_budget(b)) {
+            pause_large_key(b, e.key);
             is_complete = false;
             break;
         }
-        put_stored_element(b, &e);
-        b->units--;
+        report_stored_element(b, &e);
+        b->units_left--;
     }
     tree_iter_close(&walk);
     return is_complete;
@@ -261,44 +263,44 @@ static bool put_elements(struct site_feed_build *b, struct bytes from)
 /* ---- whole keys ---- */
 
 /* Reports the whole open key. `replaces` means that the reader may hold an older value. */
-static void put_key(struct site_feed_build *b, bool replaces)
+static void report_entire_key(struct site_feed_builder *b, bool replaces)
 {
     const struct bytes none = {NULL, 0};
     struct item item;
 
-    note_reported(b, name_hash(b->key.name, none));
+    mark_reported(b, name_hash(b->key.name, none));
     if (b->key.type == ITEM_STRING && find_string(b, &item)) {
-        (void)put_string(b, &item, 0);
+        (void)report_string_piece(b, &item, 0);
         return;
     }
     if (replaces)
         put_change(b,
                    (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
-    if (b->key.is_collection) (void)put_elements(b, none);
+    if (b->key.is_collection) (void)report_elements(b, none);
 }
 
-void site_feed_put_found(struct site_feed_build *b, struct bytes key)
+void site_feed_report_scanned_key(struct site_feed_builder *b, struct bytes key)
 {
-    if (!may_read(b, key)) return;
+    if (!reader_may_see_key(b, key)) return;
     open_key(b, key);
-    put_key(b, false);
+    report_entire_key(b, false);
     site_feed_close_key(b);
 }
 
 /* If the key has changed its type or become shorter, the rest is omitted. The log entry
  * with that change is still to be reported. */
-void site_feed_continue_key(struct site_feed_build *b)
+void site_feed_continue_large_key(struct site_feed_builder *b)
 {
-    struct site_feed_large *large = &b->cursor.large;
+    struct site_feed_large_key *large = &b->cursor.large_key;
     bool is_complete = true;
     struct item item;
 
     open_key(b, buf_bytes(&large->key));
-    if (b->key.type == large->type && may_read(b, b->key.name)) {
+    if (b->key.type == large->type && reader_may_see_key(b, b->key.name)) {
         if (b->key.is_collection)
-            is_complete = put_elements(b, buf_bytes(&large->position));
+            is_complete = report_elements(b, buf_bytes(&large->position));
         else if (find_string(b, &item) && load_u64le(large->position.at) < item.value.len)
-            is_complete = put_string(b, &item, load_u64le(large->position.at));
+            is_complete = report_string_piece(b, &item, load_u64le(large->position.at));
     }
     site_feed_close_key(b);
     if (!is_complete) return;
@@ -310,36 +312,36 @@ void site_feed_continue_key(struct site_feed_build *b)
 
 /* Returns whether the reader gets the result of the log entry `dot` for this key in another
  * way, or must not get it. */
-static bool may_omit(const struct site_feed_build *b, struct bytes key, struct dot dot)
+static bool can_omit_key(const struct site_feed_builder *b, struct bytes key, struct dot dot)
 {
     const struct site_feed_cursor *c = &b->cursor;
 
     if (c->scan.is_active && key_position_of(key).v > c->scan.place.v) return true;
-    if (c->large.is_set && version_vector_includes(&c->large.began, dot) &&
-        bytes_equal(buf_bytes(&c->large.key), key))
+    if (c->large_key.is_set && version_vector_includes(&c->large_key.start_vector, dot) &&
+        bytes_equal(buf_bytes(&c->large_key.key), key))
         return true;
-    return was_reported(b, name_hash(key, (struct bytes){NULL, 0})) || !may_read(b, key);
+    return was_reported(b, name_hash(key, (struct bytes){NULL, 0})) || !reader_may_see_key(b, key);
 }
 
 /* Returns whether `e` changes only one element, or the TTL, of the open key. */
-static bool is_confined(const struct site_feed_key *k, const struct effect *e)
+static bool is_element_or_ttl_change(const struct site_feed_key *k, const struct effect *e)
 {
     struct cell_write unused = {0};
 
-    return k->is_collection && !k->has_other_types && !site_is_mass(e) &&
-           site_cell_name(e, &unused).type == k->type;
+    return k->is_collection && !k->has_other_types && !site_is_bulk_effect(e) &&
+           site_effect_cell_name(e, &unused).type == k->type;
 }
 
-void site_feed_put_effect(struct site_feed_build *b, const struct effect *e, struct dot dot)
+void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e, struct dot dot)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || may_omit(b, e->key, dot)) return;
+    if ((e->flags & EFFECT_SYSTEM) != 0 || can_omit_key(b, e->key, dot)) return;
     open_key(b, e->key);
-    if (!is_confined(&b->key, e)) {
-        put_key(b, true);
+    if (!is_element_or_ttl_change(&b->key, e)) {
+        report_entire_key(b, true);
     } else if (e->field.len == 0) {
-        b->key.owes_expiry = true;
+        b->key.needs_expire_change = true;
     } else if (!was_reported(b, name_hash(e->key, e->field))) {
-        note_reported(b, name_hash(e->key, e->field));
-        put_element(b, e->field);
+        mark_reported(b, name_hash(e->key, e->field));
+        report_element(b, e->field);
     }
 }

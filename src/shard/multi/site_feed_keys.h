@@ -17,13 +17,13 @@
 #include "shard/multi/site_feed_cursor.h"
 
 /* The state of building one feed entry. */
-struct site_feed_build {
+struct site_feed_builder {
     struct shard *shard;
     struct feed_filter filter;
     struct site_feed_cursor cursor;
     struct buf *changes;
     /* The work that the entry may still do, in effects, keys and elements. */
-    int64_t units;
+    int64_t units_left;
     /* The hashes of the keys and elements that the entry has reported. */
     struct hmap reported;
     struct buf scratch;
@@ -37,21 +37,22 @@ struct site_feed_build {
         enum item_type type;
         bool has_other_types;
         int64_t expire_at_ms;
-        bool owes_expiry; /* An `expire` must follow the changes of the key's elements. */
+        /* An `remove_expired_locks` must follow the changes of the key's elements. */
+        bool needs_expire_change;
     } key;
 };
 
 /* Returns whether the entry may do more work. */
-bool site_feed_has_room(const struct site_feed_build *b);
+bool site_feed_has_budget(const struct site_feed_builder *b);
 /* Returns whether a large key is reported in part. Nothing else may be reported until
- * site_feed_continue_key() has completed that key. */
-bool site_feed_is_inside_key(const struct site_feed_cursor *c);
+ * site_feed_continue_large_key() has completed that key. */
+bool site_feed_is_in_large_key(const struct site_feed_cursor *c);
 /* Reports the key or element that the effect `e` of the log entry `dot` has changed. Call
  * site_feed_close_key() after the last effect. */
-void site_feed_put_effect(struct site_feed_build *b, const struct effect *e, struct dot dot);
+void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e, struct dot dot);
 /* Completes the changes of the key that was reported last. */
-void site_feed_close_key(struct site_feed_build *b);
+void site_feed_close_key(struct site_feed_builder *b);
 /* Reports a key that a snapshot has found, unless the key is deleted. */
-void site_feed_put_found(struct site_feed_build *b, struct bytes key);
+void site_feed_report_scanned_key(struct site_feed_builder *b, struct bytes key);
 /* Reports the next part of the large key that is reported in part. */
-void site_feed_continue_key(struct site_feed_build *b);
+void site_feed_continue_large_key(struct site_feed_builder *b);

@@ -21,36 +21,37 @@ struct site_holdings {
 /* ---- on a member ---- */
 
 /* Returns whether the report for `to` covers the other site `peer`. */
-static bool is_covered(const struct shard *s, struct server_id peer, struct server_id to)
+static bool report_covers_peer(const struct shard *s, struct server_id peer, struct server_id to)
 {
-    return peer.v != to.v && (s->config.meta == NULL || !meta_was_removed(s->config.meta, peer));
+    return peer.v != to.v &&
+           (s->config.meta == NULL || !meta_server_was_removed(s->config.meta, peer));
 }
 
-bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
+bool shard_encode_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
 {
-    if (!s->site->begun || shard_is_corrupt(s) || site_is_applying(s)) return false;
+    if (!s->site->has_started || shard_is_corrupt(s) || site_has_partial_entry(s)) return false;
     const struct causal *core = s->site->causal;
     struct version_vector vector = version_vector_copy(s->config.mem, causal_durable_vector(core));
-    struct causal_site peer;
+    struct causal_peer_status peer;
 
-    for (uint32_t i = 0; causal_site(core, i, s->now, &peer); i++)
-        if (peer.up && is_covered(s, peer.id, to))
+    for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &peer); i++)
+        if (peer.is_connected && report_covers_peer(s, peer.id, to))
             version_vector_merge(&vector, causal_peer_vector(core, i));
     version_vector_encode(out, &vector);
-    version_vector_merge(&vector, causal_vector(core));
+    version_vector_merge(&vector, causal_logged_vector(core));
     version_vector_encode(out, &vector);
     version_vector_free(&vector);
-    for (uint32_t i = 0; causal_site(core, i, s->now, &peer); i++) {
-        if (!is_covered(s, peer.id, to)) continue;
+    for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &peer); i++) {
+        if (!report_covers_peer(s, peer.id, to)) continue;
         buf_put_u32(out, peer.id.v);
-        buf_put_u8(out, peer.up && peer.follows);
+        buf_put_u8(out, peer.is_connected && peer.has_same_members);
     }
     return true;
 }
 
 /* ---- on the site that is being removed ---- */
 
-static struct site_holdings *holdings_of(struct shard *s)
+static struct site_holdings *get_or_create_holdings(struct shard *s)
 {
     struct site *site = s->site;
 
@@ -105,7 +106,7 @@ static void add_members(struct shard *s, struct cursor in)
         add_member(s->site->holdings, id, is_connected && !was_peer(s->site, id));
 }
 
-bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report)
+bool shard_record_site_holdings(struct shard *s, struct server_id from, struct bytes report)
 {
     struct version_vector durable = version_vector_new(s->config.mem), received = durable;
     struct cursor in = cursor_of(report);
@@ -114,7 +115,7 @@ bool shard_note_site_holdings(struct shard *s, struct server_id from, struct byt
                           cursor_remaining(&in) % MEMBER_BYTES == 0;
 
     if (is_valid && s->site != NULL) {
-        struct site_holdings *h = holdings_of(s);
+        struct site_holdings *h = get_or_create_holdings(s);
         version_vector_merge(&h->durable, &durable);
         version_vector_merge(&h->received, &received);
         version_vector_merge(&s->site->replicated.vector, &durable);
@@ -126,7 +127,7 @@ bool shard_note_site_holdings(struct shard *s, struct server_id from, struct byt
     return is_valid;
 }
 
-const struct version_vector *site_holdings_of_all(const struct shard *s)
+const struct version_vector *site_holdings_durable_vector(const struct shard *s)
 {
     const struct site_holdings *h = s->site->holdings;
 
@@ -137,11 +138,11 @@ bool shard_awaits_site_holdings(const struct shard *s)
 {
     if (s->site == NULL) return false;
     const struct site_holdings *h = s->site->holdings;
-    const struct version_vector *own = causal_vector(s->site->causal);
+    const struct version_vector *own = causal_logged_vector(s->site->causal);
 
     if (h == NULL) return true;
-    if (site_holdings_of_all(s) == NULL)
-        return s->applied.v < raft_last(s->raft).v || s->site->recovery != NULL ||
+    if (site_holdings_durable_vector(s) == NULL)
+        return s->applied.v < raft_last_index(s->raft).v || s->site->recovery != NULL ||
                shard_has_lost_checkpoint(s) || !version_vector_covers(&h->durable, own);
     /* Wait for the writes of this site that a member is still syncing. */
     for (uint32_t i = 0; i < own->n; i++) {
@@ -156,11 +157,11 @@ bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry)
     struct stamp stamp;
     struct bytes meta;
 
-    if (s->site == NULL || site_holdings_of_all(s) == NULL) return false;
+    if (s->site == NULL || site_holdings_durable_vector(s) == NULL) return false;
     (void)entry_effects_cursor(entry->payload, &meta);
-    if (!stamp_decode(meta, &s->site->grew, &stamp)) return false;
-    const struct dot dot = stamp_last(&stamp);
+    if (!stamp_decode(meta, &s->site->stamp_deltas, &stamp)) return false;
+    const struct dot dot = stamp_last_dot(&stamp);
     const struct shard_position position = {.term = {dot.writer}};
-    return position_site(&position).v == s->config.self.v &&
+    return position_origin_server(&position).v == s->config.self.v &&
            !version_vector_includes(&s->site->holdings->received, dot);
 }

@@ -12,9 +12,10 @@
 
 /* Appends this site's report for server `to`. Returns false if the site is corrupt, or does
  * not know its writes yet. */
-bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out);
+bool shard_encode_site_holdings(const struct shard *s, struct server_id to, struct buf *out);
 /* Records the report of server `from`. Returns false if the report is malformed. */
-MUST_USE bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report);
+MUST_USE bool shard_record_site_holdings(struct shard *s, struct server_id from,
+                                         struct bytes report);
 /* Returns whether further reports could change which writes belong in rollback/. */
 bool shard_awaits_site_holdings(const struct shard *s);
 /* Returns whether `entry` is a write of this site that certainly no member has. Another
@@ -23,6 +24,6 @@ bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry);
 
 /* ---- for use within src/shard ---- */
 /* Returns the writes that the members have, or NULL unless all members have reported. */
-const struct version_vector *site_holdings_of_all(const struct shard *s);
+const struct version_vector *site_holdings_durable_vector(const struct shard *s);
 /* Frees the reports. */
 void site_holdings_free(struct shard *s);

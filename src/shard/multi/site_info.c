@@ -3,13 +3,14 @@
  * replica of a MODE multi shard) for status output. */
 #include "shard/multi/site.h"
 
-/* Maximum number of log entries that oldest_missing_us() searches backwards. */
-enum { LOOK_BACK = 4096 };
+/* Maximum number of log entries that oldest_missing_write_us() searches backwards. */
+enum { LOOKBACK_ENTRIES_MAX = 4096 };
 
 /* Returns the time of this server's oldest write that the version vector `peer` lacks, or 0
  * if there is none. If that write is too far back in the log, returns the time of a newer
  * one. `n` is the number of changes that the peer lacks, of any writer. */
-static int64_t oldest_missing_us(struct shard *s, const struct version_vector *peer, uint64_t n)
+static int64_t oldest_missing_write_us(struct shard *s, const struct version_vector *peer,
+                                       uint64_t n)
 {
     struct log_index at = s->applied;
     struct raft_entry e;
@@ -17,56 +18,57 @@ static int64_t oldest_missing_us(struct shard *s, const struct version_vector *p
     struct bytes meta;
     int64_t time = 0;
 
-    for (uint32_t steps = 0; n > 0 && steps < LOOK_BACK && at.v > 0; steps++, at.v--) {
-        if (!site_entry(s, at, &e)) break;
+    for (uint32_t steps = 0; n > 0 && steps < LOOKBACK_ENTRIES_MAX && at.v > 0; steps++, at.v--) {
+        if (!site_get_log_entry(s, at, &e)) break;
         if (e.kind != RAFT_COMMAND) continue;
         (void)entry_effects_cursor(e.payload, &meta);
-        if (meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp)) continue;
-        if (version_vector_includes(peer, stamp_last(&stamp))) continue;
+        if (meta.len == 0 || !stamp_decode(meta, &s->site->stamp_deltas, &stamp)) continue;
+        if (version_vector_includes(peer, stamp_last_dot(&stamp))) continue;
         /* Another server's write may have been old when it arrived here. */
         if (stamp.dot.writer >> 32 == s->config.self.v) time = stamp.time;
-        n -= stamp.changes < n ? stamp.changes : n;
+        n -= stamp.n_changes < n ? stamp.n_changes : n;
     }
     return time;
 }
 
-/* causal_site() measures the replication lag by timing one sample entry at a time. While
+/* causal_get_peer_status() measures the replication lag by timing one sample entry at a time. While
  * entries keep flowing, that sample is often replaced and understates the lag. So this
  * function also considers the write time of the oldest unsent change. */
-bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
-                struct causal_site *out)
+bool shard_get_site_status(struct shard *s, uint32_t i, struct instant now, struct wall_time wall,
+                           struct causal_peer_status *out)
 {
     if (s->site == NULL) return false;
-    if (!causal_site(s->site->causal, i, now, out)) return false;
-    if (out->to_send == 0 || !out->up) return true;
-    const int64_t since_us = oldest_missing_us(s, causal_peer_vector(s->site->causal, i),
-                                               out->to_send);
+    if (!causal_get_peer_status(s->site->causal, i, now, out)) return false;
+    if (out->n_to_send == 0 || !out->is_connected) return true;
+    const int64_t since_us = oldest_missing_write_us(s, causal_peer_vector(s->site->causal, i),
+                                                     out->n_to_send);
     const int64_t behind_ms = since_us == 0 ? 0 : wall.ms - since_us / 1000;
-    if (behind_ms > 0 && (uint64_t)behind_ms * NS_PER_MS > out->behind_ns)
-        out->behind_ns = (uint64_t)behind_ms * NS_PER_MS;
+    if (behind_ms > 0 && (uint64_t)behind_ms * NS_PER_MS > out->lag_ns)
+        out->lag_ns = (uint64_t)behind_ms * NS_PER_MS;
     return true;
 }
 
 bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
                           struct server_id *from, uint64_t *ns)
 {
-    return s->site != NULL && causal_missing(s->site->causal, i, now, from, ns);
+    return s->site != NULL && causal_get_inbound_lag(s->site->causal, i, now, from, ns);
 }
 
-struct shard_site_info shard_site_info(struct shard *s, struct wall_time now, uint64_t count_most)
+struct shard_site_stats shard_get_site_stats(struct shard *s, struct wall_time now,
+                                             uint64_t count_max)
 {
-    if (s->site == NULL) return (struct shard_site_info){0};
+    if (s->site == NULL) return (struct shard_site_stats){0};
     struct site *site = s->site;
-    struct shard_site_info info = {
+    struct shard_site_stats info = {
         .conflicts = site->conflicts.n,
-        .conflicts_lately = minute_counter_estimate(site->conflicts.lately, now.ms),
+        .recent_conflicts = minute_counter_estimate(site->conflicts.last_minute, now.ms),
     };
     struct wall_time due;
 
     if (!store_next_expiry_time(s->store, &due) || due.ms > now.ms) return info;
-    info.to_forget = store_count_expired(s->store, now, count_most);
+    info.n_tombstones = store_count_expired(s->store, now, count_max);
     /* The cleanup time of a key that needs background work is not a point in time. */
-    if (due.ms > CRDT_WORK_NONE) info.to_forget_ms = (uint64_t)(now.ms - due.ms);
-    info.waits_for = causal_waits_for(site->causal);
+    if (due.ms > CRDT_WORK_NONE) info.oldest_tombstone_ms = (uint64_t)(now.ms - due.ms);
+    info.waits_for = causal_stability_blocker(site->causal);
     return info;
 }

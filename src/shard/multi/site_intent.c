@@ -11,29 +11,29 @@
 #include "meta/meta.h"
 #include "shard/multi/site.h"
 
-bool site_may_merge(const struct shard *s)
+bool site_supports_merge_rules(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return m == NULL || m->cluster.feature >= META_FEATURE_MERGE;
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE;
 }
 
-void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits)
+void site_set_merge_rule(void *ctx, enum merge_rule rule, const struct bit_range *bits)
 {
     struct site_intent *intent = &((struct shard *)ctx)->site->intent;
 
     intent->rule = rule;
-    if (bits != NULL && intent->ranges.len <= EDITS_MAX * sizeof *bits)
-        buf_put(&intent->ranges, bits, sizeof *bits);
+    if (bits != NULL && intent->bit_ranges.len <= EDITS_MAX * sizeof *bits)
+        buf_put(&intent->bit_ranges, bits, sizeof *bits);
 }
 
 /* Appends to `rule` the history of the bit ranges that the write `w`, such as a SETBIT,
  * and its predecessors have changed. Replicas use that history to combine concurrent
  * changes to different bits. */
-static void put_edits(struct shard *s, const struct cell *c, const struct cell_write *w,
-                      struct buf *rule)
+static void encode_bit_edits(struct shard *s, const struct cell *c, const struct cell_write *w,
+                             struct buf *rule)
 {
-    const struct buf *ranges = &s->site->intent.ranges;
+    const struct buf *ranges = &s->site->intent.bit_ranges;
     const uint32_t n = (uint32_t)(ranges->len / sizeof(struct bit_range));
     struct mem *mem = s->config.mem;
     struct visible_state shown;
@@ -49,39 +49,40 @@ static void put_edits(struct shard *s, const struct cell *c, const struct cell_w
     mem_free(mem, at, c->reg.n * sizeof *at);
 }
 
-static struct bytes rule_of(struct shard *s, const struct cell *c, const struct cell_write *w,
-                            enum item_type type)
+static struct bytes encode_merge_rule(struct shard *s, const struct cell *c,
+                                      const struct cell_write *w, enum item_type type)
 {
     struct site_intent *intent = &s->site->intent;
-    const bool of_score = intent->rule == MERGE_MAX || intent->rule == MERGE_MIN;
+    const bool is_score = intent->rule == MERGE_MAX || intent->rule == MERGE_MIN;
     const struct value_version *own = reg_find_version(&c->reg, w->dot);
 
     intent->encoded.len = 0;
-    if (type != (of_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
+    if (type != (is_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
     /* Use no merge rule. An earlier write in the same log entry has overwritten the key
      * and so replaced all older versions. Those versions must also lose at a replica that
      * receives them later, instead of being merged in. */
     if (c->reg.lww && own != NULL && own->rule.len == 0) return (struct bytes){NULL, 0};
     if (intent->rule == MERGE_BITS)
-        put_edits(s, c, w, &intent->encoded);
+        encode_bit_edits(s, c, w, &intent->encoded);
     else
         buf_put_u8(&intent->encoded, (uint8_t)intent->rule);
     return buf_bytes(&intent->encoded);
 }
 
-void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
-                         struct cell_write *w)
+void site_set_write_options(struct shard *s, const struct cell *c, enum item_type type,
+                            struct cell_write *w)
 {
     const bool merges = w->kind == WRITE_PUT && s->site->intent.rule != MERGE_NONE;
 
-    if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
-    if (merges) w->rule = rule_of(s, c, w, type);
+    if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_supports_merge_rules(s)) return;
+    if (merges) w->rule = encode_merge_rule(s, c, w, type);
     w->ttl_extended_at_ms = s->site->intent.extended_ms;
     /* All writes that any replica made before `settled_ms` have arrived here. So a TTL
      * that ended before that time can no longer be extended by a concurrent write. */
-    const int64_t settled_ms = causal_settled(s->site->causal).time_ms - s->config.clock_skew_ms;
+    const int64_t settled_ms = causal_stable_point(s->site->causal).time_ms -
+                               s->config.clock_skew_ms;
     w->retain_expired_from_ms = settled_ms > 0 ? settled_ms : 1;
-    if (s->config.bugs.drops_rows) w->retain_expired_from_ms = INT64_MAX;
+    if (s->config.site_bugs.drops_expired_increments) w->retain_expired_from_ms = INT64_MAX;
 }
 
 /* Returns whether `v` is an integer small enough that sums of a few such values are exact
@@ -95,27 +96,28 @@ static bool is_small_integer(double v)
  * after the increment `e`. */
 static bool sum_is_exact(const struct cell *c, const struct effect *e)
 {
-    const bool of_score = e->type == ITEM_ZSET;
+    const bool is_score = e->type == ITEM_ZSET;
 
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
         if (counter_row_is_fully_reset(row)) continue;
         if (row->float_result.len > 0) return false;
-        if (of_score ? !is_small_integer(row->total.sum.floating) : row->total.sum.floating != 0)
+        if (is_score ? !is_small_integer(row->total.sum.floating) : row->total.sum.floating != 0)
             return false;
     }
-    for (uint32_t i = 0; of_score && i < c->reg.n; i++)
+    for (uint32_t i = 0; is_score && i < c->reg.n; i++)
         if (!is_small_integer(score_decode(c->reg.at[i].value.at))) return false;
-    return of_score ? is_small_integer(e->float_delta) : e->float_delta == 0;
+    return is_score ? is_small_integer(e->float_delta) : e->float_delta == 0;
 }
 
-struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct cell_write *w,
-                               const struct effect *e, int64_t now_ms)
+struct bytes site_exact_increment_result(struct shard *s, const struct cell *c,
+                                         const struct cell_write *w, const struct effect *e,
+                                         int64_t now_ms)
 {
     struct buf *out = &s->site->intent.encoded;
 
-    if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
+    if (LIKELY(sum_is_exact(c, e)) || !site_supports_merge_rules(s)) return (struct bytes){NULL, 0};
     struct cell after = cell_new(mem_temporary(s->config.mem), false);
     const struct version_vector nothing = version_vector_new(mem_temporary(s->config.mem));
     /* Copy the CRDT state `c` into `after`; merging a state with itself yields a copy. */

@@ -19,7 +19,7 @@
 
 /* Size of the table of recent deletes. A newer delete replaces an older one in the same
  * table slot. */
-enum { DELETES = 1024 };
+enum { RECENT_DELETES_MAX = 1024 };
 
 struct site_delete {
     /* Hash of the deleted key, its data type and, in a collection, the element's name. */
@@ -30,90 +30,94 @@ struct site_delete {
     struct dot removed;
     /* The latest wall-clock time at which some replica is known not to have received this
      * delete. */
-    int64_t lacked_us;
+    int64_t unreplicated_at_us;
     bool popped; /* A client of this replica received the removed element. */
 };
 
-void site_losses_free(struct shard *s)
+void site_recent_deletes_free(struct shard *s)
 {
-    if (s->site->deletes != NULL)
-        mem_free(s->config.mem, s->site->deletes, DELETES * sizeof *s->site->deletes);
+    if (s->site->recent_deletes != NULL)
+        mem_free(s->config.mem, s->site->recent_deletes,
+                 RECENT_DELETES_MAX * sizeof *s->site->recent_deletes);
 }
 
 /* ---- recent deletes ---- */
 
-static uint64_t hash_of(const struct site_cell *at)
+static uint64_t hash_cell_name(const struct site_named_cell *at)
 {
     return hash64_seed(at->key, hash64_seed(at->name.field, at->name.type));
 }
 
 /* Returns whether `name` is a string value or an element, as opposed to a collection's
  * TTL record (head) or the tombstone of a DEL. */
-static bool holds_values(struct cell_name name)
+static bool is_value_cell(struct cell_name name)
 {
     return name.type == ITEM_STRING || name.field.len > 0;
 }
 
-void site_note_delete(struct shard *s, const struct site_cell *at, const struct cell_write *w,
-                      bool popped)
+void site_remember_delete(struct shard *s, const struct site_named_cell *at,
+                          const struct cell_write *w, bool popped)
 {
     struct site *site = s->site;
 
-    if (w->kind != WRITE_REMOVE || w->removes_only_seen || !holds_values(at->name)) return;
-    if (site->deletes == NULL)
-        site->deletes = mem_alloc_zeroed(s->config.mem, DELETES * sizeof *site->deletes);
-    const uint64_t hash = hash_of(at);
-    site->deletes[hash % DELETES] = (struct site_delete){hash, w->dot, write_first_seen_version(w),
-                                                         w->time, popped};
+    if (w->kind != WRITE_REMOVE || w->removes_only_seen || !is_value_cell(at->name)) return;
+    if (site->recent_deletes == NULL)
+        site->recent_deletes = mem_alloc_zeroed(s->config.mem,
+                                                RECENT_DELETES_MAX * sizeof *site->recent_deletes);
+    const uint64_t hash = hash_cell_name(at);
+    site->recent_deletes[hash % RECENT_DELETES_MAX] = (struct site_delete){
+        hash, w->dot, write_first_seen_version(w), w->time, popped};
 }
 
-void site_note_lacked_deletes(struct shard *s)
+void site_mark_unreplicated_deletes(struct shard *s)
 {
     const struct site *site = s->site;
 
-    for (uint32_t i = 0; site->deletes != NULL && i < DELETES; i++) {
-        struct site_delete *d = &site->deletes[i];
+    for (uint32_t i = 0; site->recent_deletes != NULL && i < RECENT_DELETES_MAX; i++) {
+        struct site_delete *d = &site->recent_deletes[i];
 
-        if (d->removed.n != 0 && causal_copies(site->causal, d->dot) + 1 < site->n_ids)
-            d->lacked_us = s->wall.ms * 1000;
+        if (d->removed.n != 0 && causal_count_acks(site->causal, d->dot) + 1 < site->n_ids)
+            d->unreplicated_at_us = s->wall.ms * 1000;
     }
 }
 
-static struct site_delete *find_delete(const struct shard *s, const struct site_cell *at)
+static struct site_delete *find_delete(const struct shard *s, const struct site_named_cell *at)
 {
-    if (s->site->deletes == NULL) return NULL;
-    const uint64_t hash = hash_of(at);
-    struct site_delete *d = &s->site->deletes[hash % DELETES];
+    if (s->site->recent_deletes == NULL) return NULL;
+    const uint64_t hash = hash_cell_name(at);
+    struct site_delete *d = &s->site->recent_deletes[hash % RECENT_DELETES_MAX];
     return d->hash == hash && d->removed.n != 0 ? d : NULL;
 }
 
 /* ---- recording ---- */
 
-static void record(struct shard *s, const struct site_cell *at, struct value_version lost)
+static void record_conflict(struct shard *s, const struct site_named_cell *at,
+                            struct value_version lost)
 {
-    if (!(lost.is_tombstone && s->config.bugs.hides_deletes))
+    if (!(lost.is_tombstone && s->config.site_bugs.hides_deletes))
         site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 
-static void record_text(struct shard *s, const struct site_cell *at, struct dot dot,
-                        struct buf *text)
+static void record_lost_command(struct shard *s, const struct site_named_cell *at, struct dot dot,
+                                struct buf *text)
 {
-    record(s, at, (struct value_version){.dot = dot, .value = buf_bytes(text)});
+    record_conflict(s, at, (struct value_version){.dot = dot, .value = buf_bytes(text)});
     buf_free(text);
 }
 
-static void record_delete(struct shard *s, const struct site_cell *at, struct site_delete *d)
+static void record_lost_delete(struct shard *s, const struct site_named_cell *at,
+                               struct site_delete *d)
 {
-    record(s, at, (struct value_version){.dot = d->dot, .is_tombstone = true});
+    record_conflict(s, at, (struct value_version){.dot = d->dot, .is_tombstone = true});
     d->removed.n = 0;
 }
 
-static int64_t time_of(const struct shard *s, const struct site_cell *at)
+static int64_t visibility_time_ms(const struct shard *s, const struct site_named_cell *at)
 {
     return at->name.type == ITEM_STRING ? s->wall.ms : CRDT_COLLECTION_NOW_MS;
 }
 
-static bool all_equal(const struct reg *r, struct value_version lost)
+static bool all_values_are_equal(const struct reg *r, struct value_version lost)
 {
     const struct bytes value = lost.dot.n != 0 ? lost.value : r->at[0].value;
 
@@ -124,22 +128,22 @@ static bool all_equal(const struct reg *r, struct value_version lost)
 
 /* Records a conflict between concurrent versions, unless the versions that are alive at
  * `at_ms` can be combined without loss. Returns whether a conflict was recorded. */
-static bool record_clash(struct shard *s, const struct site_cell *at, struct value_version lost,
-                         int64_t at_ms)
+static bool record_conflict_if_lossy(struct shard *s, const struct site_named_cell *at,
+                                     struct value_version lost, int64_t at_ms)
 {
     const struct reg *r = &at->cell->reg;
 
     /* Adding a member twice, or with the same score, loses nothing. */
-    if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_equal(r, lost))
+    if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_values_are_equal(r, lost))
         return false;
     if (lost.dot.n == 0 && merged_value_is_lossless(r, at_ms)) return false;
-    record(s, at, lost);
+    record_conflict(s, at, lost);
     return true;
 }
 
 /* Records a conflict if concurrent increments are invisible to clients because the value
  * that they would be added to is not a number. */
-static void check_increments(struct shard *s, const struct site_cell *at)
+static void check_hidden_increments(struct shard *s, const struct site_named_cell *at)
 {
     const struct cell *c = at->cell;
     struct buf text = buf_new(s->config.mem);
@@ -147,7 +151,7 @@ static void check_increments(struct shard *s, const struct site_cell *at)
     uint32_t i = 0;
 
     if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
-    if (!cell_visible_state(c, time_of(s, at), &shown) || !shown.has_increments ||
+    if (!cell_visible_state(c, visibility_time_ms(s, at), &shown) || !shown.has_increments ||
         shown.value == NULL)
         return;
     const struct bytes base = shown.value->value;
@@ -160,12 +164,13 @@ static void check_increments(struct shard *s, const struct site_cell *at)
         i++;
     buf_putf(&text, "INCRBY ");
     check(number_format_counter(&text, (struct bytes){NULL, 0}, shown.sum));
-    record_text(s, at, counter_row_dot(&c->counter.at[i]), &text);
+    record_lost_command(s, at, counter_row_dot(&c->counter.at[i]), &text);
 }
 
 /* Records a conflict if the TTL extension `w` was meant for a string value that a
  * concurrent write has replaced. */
-static void check_ttl(struct shard *s, const struct site_cell *at, const struct cell_write *w)
+static void check_lost_ttl_extension(struct shard *s, const struct site_named_cell *at,
+                                     const struct cell_write *w)
 {
     struct buf text = buf_new(s->config.mem);
     struct visible_state shown;
@@ -185,47 +190,49 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
         buf_putf(&text, "PERSIST");
     else
         buf_putf(&text, "PEXPIREAT %" PRId64, w->expires_at_ms);
-    record_text(s, at, w->dot, &text);
+    record_lost_command(s, at, w->dot, &text);
 }
 
 /* Records a conflict for an element that two replicas removed concurrently, after this
  * replica returned the element to a client. */
-static void record_double_pop(struct shard *s, const struct site_cell *at,
+static void record_double_pop(struct shard *s, const struct site_named_cell *at,
                               const struct cell_write *w, struct site_delete *d)
 {
     struct value_version first = {.dot = d->dot, .is_tombstone = true};
-    const struct reg kept = {.n = 1, .at = &first};
+    const struct reg winner = {.n = 1, .at = &first};
 
-    site_record_conflict(s, at->key, at->name, &kept,
+    site_record_conflict(s, at->key, at->name, &winner,
                          &(struct value_version){.dot = w->dot, .is_tombstone = true});
     d->popped = false;
 }
 
-void site_check_write(struct shard *s, const struct site_cell *at, const struct cell_write *w,
-                      const struct write_conflict *clash)
+void site_check_write_conflict(struct shard *s, const struct site_named_cell *at,
+                               const struct cell_write *w, const struct write_conflict *clash)
 {
-    if (!holds_values(at->name) || w->removes_only_seen) return;
+    if (!is_value_cell(at->name) || w->removes_only_seen) return;
     if (w->kind == WRITE_EXPIRY) {
         if (at->name.type != ITEM_STRING) return;
         const bool is_own = w->dot.writer >> 32 == s->config.self.v;
-        if ((is_own || !site_extend_later(s, at, w)) && clash->has_conflict) check_ttl(s, at, w);
+        if ((is_own || !site_queue_ttl_extension(s, at, w)) && clash->has_conflict)
+            check_lost_ttl_extension(s, at, w);
         return;
     }
-    if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
+    if (UNLIKELY(s->site->ttl_extensions.len > 0)) site_retarget_ttl_extensions(s, at->key, w);
     if (w->dot.writer >> 32 != s->config.self.v && UNLIKELY(write_ttl_extended_at_ms(w) != 0))
-        (void)site_extend_later(s, at, w);
-    check_increments(s, at);
+        (void)site_queue_ttl_extension(s, at, w);
+    check_hidden_increments(s, at);
     if (w->kind == WRITE_ADD) return;
     /* Decide which versions are unexpired as of the time when the write was made, because
      * versions may have expired while the write was in transit. */
     const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : CRDT_COLLECTION_NOW_MS;
-    if (UNLIKELY(clash->has_conflict) && record_clash(s, at, clash->loser, at_ms)) return;
+    if (UNLIKELY(clash->has_conflict) && record_conflict_if_lossy(s, at, clash->loser, at_ms))
+        return;
     if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
 
     struct site_delete *d = find_delete(s, at);
     if (d == NULL || !write_has_seen(w, d->removed)) return;
     if (w->kind == WRITE_PUT)
-        record_delete(s, at, d);
+        record_lost_delete(s, at, d);
     else if (d->popped)
         record_double_pop(s, at, w, d);
 }
@@ -234,8 +241,9 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
 
 /* Returns the latest unexpired version in `side` that the replica `other` has not seen,
  * or NULL. */
-static const struct value_version *latest_unseen(const struct site_side *side,
-                                                 const struct site_side *other, int64_t now_ms)
+static const struct value_version *latest_unseen_version(const struct site_merge_side *side,
+                                                         const struct site_merge_side *other,
+                                                         int64_t now_ms)
 {
     const struct reg *r = &side->cell->reg;
     const struct value_version *latest = NULL;
@@ -250,7 +258,8 @@ static const struct value_version *latest_unseen(const struct site_side *side,
     return latest;
 }
 
-static bool has_unseen_rows(const struct site_side *side, const struct site_side *other)
+static bool has_unseen_counter_rows(const struct site_merge_side *side,
+                                    const struct site_merge_side *other)
 {
     const struct counter *c = &side->cell->counter;
 
@@ -261,29 +270,32 @@ static bool has_unseen_rows(const struct site_side *side, const struct site_side
     return false;
 }
 
-bool site_check_join(struct shard *s, const struct site_cell *joined, const struct site_side *ours,
-                     const struct site_side *theirs)
+bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *merged,
+                               const struct site_merge_side *ours,
+                               const struct site_merge_side *theirs)
 {
-    if (!holds_values(joined->name)) return false;
-    const struct value_version *a = latest_unseen(ours, theirs, time_of(s, joined));
-    const struct value_version *b = latest_unseen(theirs, ours, time_of(s, joined));
-    const bool ours_is_new = a != NULL || has_unseen_rows(ours, theirs);
-    const bool theirs_is_new = b != NULL || has_unseen_rows(theirs, ours);
+    if (!is_value_cell(merged->name)) return false;
+    const struct value_version *a = latest_unseen_version(ours, theirs,
+                                                          visibility_time_ms(s, merged));
+    const struct value_version *b = latest_unseen_version(theirs, ours,
+                                                          visibility_time_ms(s, merged));
+    const bool ours_is_new = a != NULL || has_unseen_counter_rows(ours, theirs);
+    const bool theirs_is_new = b != NULL || has_unseen_counter_rows(theirs, ours);
     struct value_version lost = {.dot.n = 0};
 
-    if (ours_is_new && theirs_is_new) check_increments(s, joined);
+    if (ours_is_new && theirs_is_new) check_hidden_increments(s, merged);
     if (a != NULL && b != NULL && !(a->is_tombstone && b->is_tombstone)) {
-        if (joined->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
+        if (merged->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
             lost = version_is_later(a, b) ? *b : *a;
-        if (record_clash(s, joined, lost, time_of(s, joined))) return true;
+        if (record_conflict_if_lossy(s, merged, lost, visibility_time_ms(s, merged))) return true;
     }
-    struct site_delete *d = b != NULL && !b->is_tombstone ? find_delete(s, joined) : NULL;
+    struct site_delete *d = b != NULL && !b->is_tombstone ? find_delete(s, merged) : NULL;
     /* A write of the other replica conflicts with our delete if the write was made
      * without knowing the delete. The other replica's version vector alone does not show
      * that, because that replica may have merged our state after making the write. So
      * also count a write from a time when some replica still lacked the delete. */
     if (d != NULL && version_vector_includes(ours->seen, d->dot) &&
-        (!version_vector_includes(theirs->seen, d->dot) || b->time <= d->lacked_us))
-        record_delete(s, joined, d);
+        (!version_vector_includes(theirs->seen, d->dot) || b->time <= d->unreplicated_at_us))
+        record_lost_delete(s, merged, d);
     return ours_is_new || theirs_is_new;
 }

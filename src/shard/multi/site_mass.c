@@ -11,7 +11,7 @@
  * entries of the same writer wait too.
  *
  * All effects of this file are REMOVE effects without a field. Their meta is u8 type with
- * the flag SITE_MASS, and then:
+ * the flag SITE_META_BULK, and then:
  *
  *    replicated entry   bulk_write_encode(), the mass write
  *    local entry        varint cells, then bulk_write_encode() for a step of that write's scan
@@ -22,9 +22,9 @@
 
 enum {
     /* One background step handles this fraction of the threshold. */
-    STEP_PART = 4,
+    STEP_DIVISOR = 4,
     /* A collection below this fraction of the threshold never gets a mass write. */
-    SMALL_PART = 32,
+    SMALL_COLLECTION_DIVISOR = 32,
     /* Each of these many pending writes adds the threshold once more for a key. This
      * slows down a client that fills and deletes a key faster than the pass proceeds. */
     PENDING_PER_RAISE = 8,
@@ -36,88 +36,89 @@ enum {
     META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
 };
 
-static struct cell_format format_of(const struct shard *s)
+static struct cell_format site_cell_format(const struct shard *s)
 {
-    return (struct cell_format){causal_writers(s->site->causal), s->site->lww};
+    return (struct cell_format){causal_writers(s->site->causal), s->site->is_lww};
 }
 
-static uint64_t step_cells(const struct shard *s)
+static uint64_t cells_per_step(const struct shard *s)
 {
-    return site_budget_step(s) / STEP_PART + 1;
+    return site_budget_step_units(s) / STEP_DIVISOR + 1;
 }
 
 /* ---- effects ---- */
 
-bool site_is_mass(const struct effect *e)
+bool site_is_bulk_effect(const struct effect *e)
 {
-    return e->kind == EFFECT_REMOVE && e->meta.len > 0 && (e->meta.at[0] & SITE_MASS) != 0;
+    return e->kind == EFFECT_REMOVE && e->meta.len > 0 && (e->meta.at[0] & SITE_META_BULK) != 0;
 }
 
-static enum item_type type_of(const struct effect *e)
+static enum item_type bulk_effect_type(const struct effect *e)
 {
-    return (enum item_type)(e->meta.at[0] & ~SITE_MASS);
+    return (enum item_type)(e->meta.at[0] & ~SITE_META_BULK);
 }
 
-static struct cursor body_of(const struct effect *e)
+static struct cursor bulk_effect_body(const struct effect *e)
 {
     return cursor_of((struct bytes){e->meta.at + 1, e->meta.len - 1});
 }
 
-bool site_mass_decode(const struct effect *e, struct bulk_write *out)
+bool site_bulk_decode(const struct effect *e, struct bulk_write *out)
 {
-    struct cursor in = body_of(e);
+    struct cursor in = bulk_effect_body(e);
 
-    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) &&
+    return e->field.len == 0 && crdt_collection_has_type(bulk_effect_type(e)) &&
            bulk_write_decode(&in, out) && cursor_remaining(&in) == 0;
 }
 
-bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp)
+bool site_bulk_is_valid(struct shard *s, const struct effect *e, const struct stamp *stamp)
 {
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
-    const bool ok = site_mass_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
+    const bool ok = site_bulk_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
                     dot_equal(w.dot, stamp->dot) && w.time == stamp->time;
 
     bulk_write_free(&w);
     return ok;
 }
 
-void site_mass_join(struct shard *s, struct store_crdt_collection *sb, const struct effect *e)
+void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const struct effect *e)
 {
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
-    check(site_mass_decode(e, &w));
-    crdt_bulk_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned, format_of(s));
+    check(site_bulk_decode(e, &w));
+    crdt_bulk_apply(&sb->crdt, bulk_effect_type(e), &w, s->config.site_bugs.bulk_unscanned,
+                    site_cell_format(s));
     bulk_write_free(&w);
 }
 
 /* ---- local mass writes ---- */
 
-bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t count)
+bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count)
 {
-    const uint64_t most = site_budget_step(s);
+    const uint64_t threshold = site_budget_step_units(s);
 
-    return count > most / SMALL_PART && site_may_merge(s) &&
-           count + s->site->removed > most * (1 + b->bulk.n_pending / PENDING_PER_RAISE);
+    return count > threshold / SMALL_COLLECTION_DIVISOR && site_supports_merge_rules(s) &&
+           count + s->site->n_removed > threshold * (1 + b->bulk.n_pending / PENDING_PER_RAISE);
 }
 
-bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
-                     struct site_mass_options options)
+bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                     struct site_bulk_options options)
 {
     struct crdt_collection *b = &sb->crdt;
     struct site *site = s->site;
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
-    site_put_stamp(s);
+    site_stamp_entry(s);
     w.dot = site->stamp.dot;
     w.time = site->stamp.time;
     w.expires_at_ms = options.until_ms;
     if (!options.includes_hidden) version_vector_merge(&w.after, &b->bulk.hidden[type - ITEM_HASH]);
-    version_vector_merge(&w.upto, causal_vector(site->causal));
+    version_vector_merge(&w.upto, causal_logged_vector(site->causal));
     /* A removal includes the earlier writes of its own entry. An expired collection has
      * no such writes, and the hidden range must not include the new elements. */
     if (w.expires_at_ms == 0) version_vector_advance(&w.upto, w.dot);
     site->seen.len = 0;
-    buf_put_u8(&site->seen, (uint8_t)type | SITE_MASS);
+    buf_put_u8(&site->seen, (uint8_t)type | SITE_META_BULK);
     bulk_write_encode(&site->seen, &w);
 
     /* The range fails to cover the visible elements if some of them were restored while
@@ -127,11 +128,12 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum ite
                                ? w.after.n == 0
                                : crdt_bulk_covers_all_elements(b, type, &w));
     if (possible) {
-        site->changes++;
+        site->n_changes++;
         site->has_found = false;
-        shard_log(s, &(struct effect){
-                         .kind = EFFECT_REMOVE, .key = sb->key, .meta = buf_bytes(&site->seen)});
-        crdt_bulk_apply(b, type, &w, true, format_of(s));
+        shard_append_effect(s, &(struct effect){.kind = EFFECT_REMOVE,
+                                                .key = sb->key,
+                                                .meta = buf_bytes(&site->seen)});
+        crdt_bulk_apply(b, type, &w, true, site_cell_format(s));
     }
     bulk_write_free(&w);
     return possible;
@@ -140,65 +142,66 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum ite
 /* ---- steps ---- */
 
 /* Returns the effect for one step on `key`, and stores its meta in site->seen. */
-static struct effect step_of(struct shard *s, struct bytes key, enum item_type type,
-                             struct bytes rest)
+static struct effect make_step_effect(struct shard *s, struct bytes key, enum item_type type,
+                                      struct bytes rest)
 {
     struct buf *meta = &s->site->seen;
 
     meta->len = 0;
-    buf_put_u8(meta, (uint8_t)type | SITE_MASS);
-    buf_put_varint(meta, step_cells(s));
+    buf_put_u8(meta, (uint8_t)type | SITE_META_BULK);
+    buf_put_varint(meta, cells_per_step(s));
     buf_put(meta, rest.at, rest.len);
     return (struct effect){.kind = EFFECT_REMOVE, .key = key, .meta = buf_bytes(meta)};
 }
 
-static struct effect scan_step_of(struct shard *s, const struct effect *mass)
+static struct effect make_scan_step_effect(struct shard *s, const struct effect *bulk)
 {
-    return step_of(s, mass->key, type_of(mass),
-                   (struct bytes){mass->meta.at + 1, mass->meta.len - 1});
+    return make_step_effect(s, bulk->key, bulk_effect_type(bulk),
+                            (struct bytes){bulk->meta.at + 1, bulk->meta.len - 1});
 }
 
-static bool scans_for(const struct crdt_collection *b, struct dot entry)
+static bool is_scanning_for_entry(const struct crdt_collection *b, struct dot entry)
 {
     return b->bulk.scan != NULL && dot_equal(b->bulk.scan->write.dot, entry);
 }
 
-static void apply_step(struct shard *s, struct log_index index, const struct effect *e)
+static void apply_bulk_step(struct shard *s, struct log_index index, const struct effect *e)
 {
     struct store_crdt_collection sb;
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
-    struct cursor in = body_of(e);
+    struct cursor in = bulk_effect_body(e);
     uint64_t cells, stable_ms;
 
     s->site->has_found = false;
     site_collection_open(s, &sb, e->key, index);
     check(get_varint(&in, &cells));
-    if (type_of(e) == ITEM_NONE) {
+    if (bulk_effect_type(e) == ITEM_NONE) {
         check(get_u64(&in, &stable_ms));
-        crdt_bulk_continue_pass(&sb.crdt, cells, (int64_t)stable_ms, format_of(s));
+        crdt_bulk_continue_pass(&sb.crdt, cells, (int64_t)stable_ms, site_cell_format(s));
     } else {
         check(bulk_write_decode(&in, &w));
-        if (!scans_for(&sb.crdt, w.dot)) crdt_bulk_begin_scan(&sb.crdt, type_of(e), &w);
-        crdt_bulk_continue_scan(&sb.crdt, cells, format_of(s));
+        if (!is_scanning_for_entry(&sb.crdt, w.dot))
+            crdt_bulk_begin_scan(&sb.crdt, bulk_effect_type(e), &w);
+        crdt_bulk_continue_scan(&sb.crdt, cells, site_cell_format(s));
     }
     store_crdt_collection_stage(&sb);
     bulk_write_free(&w);
 }
 
-void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e)
+void site_bulk_replay_step(struct shard *s, struct log_index index, const struct effect *e)
 {
-    apply_step(s, index, e);
+    apply_bulk_step(s, index, e);
     store_commit(s->store, index);
 }
 
-static void log_step(struct shard *s, struct effect e)
+static void log_bulk_step(struct shard *s, struct effect e)
 {
     struct shard_reply_condition condition;
 
-    evaluation_begin(s, s->wall);
-    shard_log(s, &e);
-    apply_step(s, s->next_index, &e);
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_begin_entry(s, s->wall);
+    shard_append_effect(s, &e);
+    apply_bulk_step(s, s->next_index, &e);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
 /* ---- entries that wait for a scan ---- */
@@ -212,14 +215,14 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     struct item item;
     bool needs = false;
 
-    if (s->config.bugs.mass_unscanned) return false;
+    if (s->config.site_bugs.bulk_unscanned) return false;
     if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta)) return false;
-    check(site_mass_decode(e, &w));
+    check(site_bulk_decode(e, &w));
     store_crdt_collection_open_item(&sb, s->store, &item);
-    if (!crdt_bulk_covers_all_elements(&sb.crdt, type_of(e), &w)) {
-        const uint64_t count = crdt_collection_count(&sb.crdt, type_of(e));
+    if (!crdt_bulk_covers_all_elements(&sb.crdt, bulk_effect_type(e), &w)) {
+        const uint64_t count = crdt_collection_count(&sb.crdt, bulk_effect_type(e));
 
-        if (scans_for(&sb.crdt, w.dot))
+        if (is_scanning_for_entry(&sb.crdt, w.dot))
             needs = !sb.crdt.bulk.scan->is_done;
         else if (count > *budget)
             needs = true;
@@ -233,84 +236,85 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
 
 /* Returns whether the entry `dot` may scan. A key has one scan, so entries take turns.
  * Otherwise two entries could replace each other's scans forever. */
-static bool takes_turn(struct shard *s, struct dot dot)
+static bool try_acquire_scan(struct shard *s, struct dot dot)
 {
     struct site *site = s->site;
 
-    if (!dot_equal(site->scanner, dot) &&
-        !version_vector_includes(causal_vector(site->causal), site->scanner) &&
+    if (!dot_equal(site->scanning_entry, dot) &&
+        !version_vector_includes(causal_logged_vector(site->causal), site->scanning_entry) &&
         site->n_scans_refused++ < SCAN_REFUSALS_MAX)
         return false;
-    site->scanner = dot;
+    site->scanning_entry = dot;
     site->n_scans_refused = 0;
     return true;
 }
 
-bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes)
+bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes)
 {
-    uint64_t budget = site_budget_step(s);
+    uint64_t budget = site_budget_step_units(s);
     struct effect e;
 
-    evaluation_close(s);
+    evaluation_flush_shared_entry(s);
     while (effect_decode(&writes, &e) == EFFECT_OK) {
         if (!needs_scan(s, &e, &budget)) continue;
-        const bool has_turn = takes_turn(s, entry);
-        if (has_turn) log_step(s, scan_step_of(s, &e));
-        site_budget_spend(s, has_turn ? step_cells(s) : 1);
+        const bool has_turn = try_acquire_scan(s, entry);
+        if (has_turn) log_bulk_step(s, make_scan_step_effect(s, &e));
+        site_budget_spend(s, has_turn ? cells_per_step(s) : 1);
         return false;
     }
-    site_budget_spend(s, site_budget_step(s) - budget);
+    site_budget_spend(s, site_budget_step_units(s) - budget);
     return true;
 }
 
 /* The new store has no log of its own. The steps count as changes of the entry. */
-uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index, const struct effect *e)
+uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
+                                        const struct effect *e)
 {
     uint64_t budget = 0;
 
     if (!needs_scan(s, e, &budget)) return 0;
-    const struct effect step = scan_step_of(s, e);
-    site_mass_replay(s, index, &step);
-    return step_cells(s);
+    const struct effect step = make_scan_step_effect(s, e);
+    site_bulk_replay_step(s, index, &step);
+    return cells_per_step(s);
 }
 
 /* ---- background work ---- */
 
 /* Replicates the resets of some counter rows that have grown since, because other sites
  * may know only a mass write (crdt/mass.h). */
-static void repeat_resets(struct shard *s, struct bytes key)
+static void replicate_counter_resets(struct shard *s, struct bytes key)
 {
     struct shard_reply_condition condition;
     struct store_crdt_collection sb;
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct site *site = s->site;
     struct cell_name name;
 
-    evaluation_begin(s, s->wall);
-    site_put_stamp(s);
+    evaluation_begin_entry(s, s->wall);
+    site_stamp_entry(s);
     site_collection_open(s, &sb, key, s->next_index);
-    for (uint64_t n = step_cells(s); n > 0 && crdt_collection_pop_reset(&sb.crdt, &room, &name);
-         n--) {
+    for (uint64_t n = cells_per_step(s);
+         n > 0 && crdt_collection_pop_reset(&sb.crdt, &scratch, &name); n--) {
         const struct cell_write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
-        const struct cell *c = site_collection_load(site, &sb.crdt, name);
+        const struct cell *c = site_collection_load_cell(site, &sb.crdt, name);
 
         site->seen.len = 0;
-        buf_put_u8(&site->seen, (uint8_t)name.type | SITE_ONLY_SEEN);
-        if (!s->config.bugs.mass_unreset) cell_list_partial_resets(&site->seen, c, &w);
-        site->changes++;
-        shard_log(s, &(struct effect){.kind = EFFECT_REMOVE,
-                                      .key = key,
-                                      .field = name.field,
-                                      .meta = buf_bytes(&site->seen)});
+        buf_put_u8(&site->seen, (uint8_t)name.type | SITE_META_ONLY_SEEN);
+        if (!s->config.site_bugs.bulk_unreset) cell_list_partial_resets(&site->seen, c, &w);
+        site->n_changes++;
+        shard_append_effect(s, &(struct effect){.kind = EFFECT_REMOVE,
+                                                .key = key,
+                                                .field = name.field,
+                                                .meta = buf_bytes(&site->seen)});
     }
     store_crdt_collection_stage(&sb);
-    evaluation_end(s, READ_ANY, &condition);
-    buf_free(&room);
+    evaluation_end_entry(s, READ_ANY, &condition);
+    buf_free(&scratch);
 }
 
 /* Makes one step of the key's pass. Hidden elements that the pass has reached may have to
  * be restored. */
-static void advance_pass(struct shard *s, struct bytes key, struct settled settled)
+static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_point settled)
 {
     struct store_crdt_collection sb;
     uint8_t stable_ms[sizeof settled.time_ms];
@@ -320,42 +324,44 @@ static void advance_pass(struct shard *s, struct bytes key, struct settled settl
                            sb.crdt.bulk.applied_at.ms < settled.time_ms;
     crdt_collection_close(&sb.crdt);
     store_u64le(stable_ms, is_stable ? (uint64_t)settled.time_ms : 0);
-    log_step(s, step_of(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
+    log_bulk_step(s,
+                  make_step_effect(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
 
     site_collection_open(s, &sb, key, s->next_index);
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        site_restore_later(s, &sb, type);
+        site_queue_restore(s, &sb, type);
     crdt_collection_close(&sb.crdt);
 }
 
 /* Frees some pages of the ordinary collections that mass writes have replaced. */
-static bool free_pages(struct shard *s)
+static bool free_replaced_pages(struct shard *s)
 {
     struct shard_reply_condition condition;
     uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes key;
 
-    if (!site_may_log(s) || !store_find_deleted_tree(s->store, &key)) return false;
+    if (!site_can_append(s) || !store_find_deleted_tree(s->store, &key)) return false;
     key.at = memcpy(copy, key.at, key.len);
-    evaluation_begin(s, s->wall);
-    site_stays_here(s);
-    shard_emit(s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
-    evaluation_end(s, READ_ANY, &condition);
-    s->tidying = s->next_index;
-    s->config.budget->cleaned += SWEEP_UNITS;
+    evaluation_begin_entry(s, s->wall);
+    site_mark_entry_local(s);
+    shard_emit_effect(
+        s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
+    evaluation_end_entry(s, READ_ANY, &condition);
+    s->cleanup_index = s->next_index;
+    s->config.budget->cleanup_units += SWEEP_UNITS;
     return true;
 }
 
-bool site_mass_work(struct shard *s, struct settled settled)
+bool site_bulk_run_background_step(struct shard *s, struct stable_point settled)
 {
     enum { SEARCH_STEPS = 512 };
     uint32_t steps = SEARCH_STEPS;
     struct bytes found;
     struct item item;
 
-    const bool freed = free_pages(s);
-    if (!site_may_log(s)) return freed;
-    evaluation_close(s);
+    const bool freed = free_replaced_pages(s);
+    if (!site_can_append(s)) return freed;
+    evaluation_flush_shared_entry(s);
     if (!store_next_expired_key(s->store, (struct wall_time){CRDT_WORK_NONE - 1}, &steps, &found))
         return freed || steps == 0;
     struct buf key = buf_new(mem_temporary(s->config.mem));
@@ -364,10 +370,10 @@ bool site_mass_work(struct shard *s, struct settled settled)
                        meta_is_crdt_collection(item.meta) &&
                        (item.expires_at_ms != CRDT_WORK_RESETS || s->site->ready);
     if (works && item.expires_at_ms == CRDT_WORK_RESETS)
-        repeat_resets(s, buf_bytes(&key));
+        replicate_counter_resets(s, buf_bytes(&key));
     else if (works)
-        advance_pass(s, buf_bytes(&key), settled);
-    if (works) s->config.budget->cleaned += step_cells(s);
+        advance_bulk_pass(s, buf_bytes(&key), settled);
+    if (works) s->config.budget->cleanup_units += cells_per_step(s);
     buf_free(&key);
     return freed || works;
 }

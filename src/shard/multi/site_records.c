@@ -4,25 +4,25 @@
 
 #include "base/check.h"
 
-struct site_records site_records_new(struct mem *mem, struct store *store,
-                                     struct cell_format format)
+struct site_record_reader site_records_new(struct mem *mem, struct store *store,
+                                           struct cell_format format)
 {
-    return (struct site_records){.store = store,
-                                 .format = format,
-                                 .cell = cell_new(mem, format.lww),
-                                 .record = buf_new(mem),
-                                 .whole = buf_new(mem),
-                                 .meta = buf_new(mem),
-                                 .packed = buf_new(mem)};
+    return (struct site_record_reader){.store = store,
+                                       .format = format,
+                                       .cell = cell_new(mem, format.lww),
+                                       .record = buf_new(mem),
+                                       .value_buf = buf_new(mem),
+                                       .meta = buf_new(mem),
+                                       .value_encoded = buf_new(mem)};
 }
 
-void site_records_free(struct site_records *r)
+void site_records_free(struct site_record_reader *r)
 {
     cell_free(&r->cell);
     buf_free(&r->record);
-    buf_free(&r->whole);
+    buf_free(&r->value_buf);
     buf_free(&r->meta);
-    buf_free(&r->packed);
+    buf_free(&r->value_encoded);
 }
 
 void site_records_add_writers(struct writer_table *to, const struct writer_table *from)
@@ -31,21 +31,22 @@ void site_records_add_writers(struct writer_table *to, const struct writer_table
         (void)writer_table_intern(to, from->at[i]);
 }
 
-static void translate_writers(struct site_records *r, struct stored_cell *cell)
+static void translate_writers(struct site_record_reader *r, struct stored_cell *cell)
 {
     r->cell.reg.lww = cell_name_is_lww(cell->name, r->format.lww);
     check(cell_decode(cell->bytes.meta, cell->bytes.value, r->format.writers, &r->cell));
     r->meta.len = 0;
-    cell->bytes.value = cell_encode(&r->meta, &r->packed, &r->cell, r->writers);
+    cell->bytes.value = cell_encode(&r->meta, &r->value_encoded, &r->cell, r->writers);
     cell->bytes.meta = buf_bytes(&r->meta);
 }
 
-bool site_records_put(struct site_records *r, struct buf *out, struct stored_cell *cell)
+bool site_records_append_next(struct site_record_reader *r, struct buf *out,
+                              struct stored_cell *cell)
 {
-    r->has_ended = !store_next_cell(r->store, &r->at, &r->whole, cell);
+    r->has_ended = !store_next_cell(r->store, &r->walk, &r->value_buf, cell);
     if (r->has_ended) return false;
     r->count++;
-    store_cell_apply_bulk_writes(r->store, cell, r->format, &r->whole);
+    store_cell_apply_bulk_writes(r->store, cell, r->format, &r->value_buf);
     if (r->writers != NULL) translate_writers(r, cell);
     buf_put_u8(out, (uint8_t)cell->name.type);
     buf_put_blob(out, cell->key);
@@ -57,7 +58,7 @@ bool site_records_put(struct site_records *r, struct buf *out, struct stored_cel
 
 static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
 {
-    struct site_records *r = ctx;
+    struct site_record_reader *r = ctx;
     struct stored_cell cell;
 
     *place = 0;
@@ -65,13 +66,13 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     r->first.len = 0;
     if (record->len > 0) return true;
     r->record.len = 0;
-    if (!site_records_put(r, &r->record, &cell)) return false;
-    *place = r->at.position.v;
+    if (!site_records_append_next(r, &r->record, &cell)) return false;
+    *place = r->walk.position.v;
     *record = buf_bytes(&r->record);
     return true;
 }
 
-struct record_source site_records_source(struct site_records *r)
+struct record_source site_records_source(struct site_record_reader *r)
 {
     return (struct record_source){next_record, r};
 }

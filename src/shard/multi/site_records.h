@@ -13,28 +13,29 @@
 #include "shard/catch_up/ranges.h"
 #include "store/multi/crdt_collections.h"
 
-struct site_records {
+struct site_record_reader {
     struct store *store;
     struct cell_format format; /* The format of the stored cells. */
     /* The table for the records, or NULL to use the table of the stored cells. */
     struct writer_table *writers;
     struct bytes first; /* A record that precedes the cells, or empty. */
-    struct cell_iter at;
+    struct cell_iter walk;
     uint64_t count; /* The number of cells that were read. */
     bool has_ended;
     struct cell cell;
-    struct buf record, whole, meta, packed;
+    struct buf record, value_buf, meta, value_encoded;
 };
 
 /* Returns a reader at the first cell of `store`. */
-struct site_records site_records_new(struct mem *mem, struct store *store,
-                                     struct cell_format format);
+struct site_record_reader site_records_new(struct mem *mem, struct store *store,
+                                           struct cell_format format);
 /* Frees the reader's buffers. */
-void site_records_free(struct site_records *r);
+void site_records_free(struct site_record_reader *r);
 /* Appends the next cell's record to `out`, and sets *cell to that cell. Returns false at
  * the end. */
-bool site_records_put(struct site_records *r, struct buf *out, struct stored_cell *cell);
+bool site_records_append_next(struct site_record_reader *r, struct buf *out,
+                              struct stored_cell *cell);
 /* Returns a source of the reader's records. */
-struct record_source site_records_source(struct site_records *r);
+struct record_source site_records_source(struct site_record_reader *r);
 /* Adds to `to` the writers of `from` that it lacks, in their order. */
 void site_records_add_writers(struct writer_table *to, const struct writer_table *from);

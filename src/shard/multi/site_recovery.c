@@ -16,7 +16,7 @@ enum { CHECKPOINT_WAIT_MS = 5000 };
 
 struct site_recovery {
     bool has_ended;
-    struct instant began, first_report;
+    struct instant started_at, first_report_at;
     /* The writes to wait for: those that `n_reports` connected peers had. */
     struct version_vector target;
     uint32_t n_reports;
@@ -32,7 +32,7 @@ void site_recovery_begin(struct shard *s)
 
     if (site->recovery != NULL) return;
     site->recovery = mem_alloc_zeroed(s->config.mem, sizeof *site->recovery);
-    site->recovery->began = s->now;
+    site->recovery->started_at = s->now;
     site->recovery->target = version_vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
     /* Clients and readers of the change feed may have seen the ids of the lost writes. */
@@ -66,39 +66,39 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
     buf_put(&r->payloads, entry->payload.at, entry->payload.len);
 }
 
-static bool is_active(const struct shard *s)
+static bool is_recovery_active(const struct shard *s)
 {
     return s->site != NULL && s->site->recovery != NULL && !s->site->recovery->has_ended;
 }
 
 bool site_has_orphans(const struct shard *s)
 {
-    return is_active(s) && s->site->recovery->n_orphans > 0;
+    return is_recovery_active(s) && s->site->recovery->n_orphans > 0;
 }
 
 bool shard_is_recovering(const struct shard *s)
 {
-    return is_active(s) && s->site->n_ids > 1;
+    return is_recovery_active(s) && s->site->n_ids > 1;
 }
 
-void site_recovery_on_sites(struct shard *s)
+void site_recovery_on_members_changed(struct shard *s)
 {
     const bool has_peers = s->site->n_ids > 1;
 
-    if (raft_is_damaged(s->raft) && s->applied.v == 0) {
+    if (raft_is_corrupt(s->raft) && s->applied.v == 0) {
         /* Without a checkpoint nothing can continue. The server creates the site again. */
         s->site->ready = false;
-    } else if (!raft_is_damaged(s->raft)) {
+    } else if (!raft_is_corrupt(s->raft)) {
         if (!has_peers && !site_has_orphans(s)) site_recovery_free(s);
     } else if (has_peers && !shard_is_halted(s)) {
         site_recovery_begin(s);
-        raft_accept_loss(s->raft);
+        raft_accept_data_loss(s->raft);
     }
 }
 
 /* Sets `*out` to the orphans that no other replica is known to have, and returns their number.
  * The site then has no orphans. */
-static uint32_t take_orphans(struct shard *s, const struct raft_entry **out)
+static uint32_t drain_unreplicated_orphans(struct shard *s, const struct raft_entry **out)
 {
     struct site_recovery *r = s->site->recovery;
     size_t offset = 0;
@@ -108,7 +108,7 @@ static uint32_t take_orphans(struct shard *s, const struct raft_entry **out)
         struct raft_entry e = r->orphans[i];
         e.payload.at = r->payloads.at + offset;
         offset += e.payload.len;
-        if (!shard_is_replicated(s, &e)) r->orphans[n++] = e;
+        if (!shard_entry_is_replicated(s, &e)) r->orphans[n++] = e;
     }
     r->n_orphans = 0;
     *out = r->orphans;
@@ -117,27 +117,28 @@ static uint32_t take_orphans(struct shard *s, const struct raft_entry **out)
 
 uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
 {
-    if (!is_active(s)) return 0;
+    if (!is_recovery_active(s)) return 0;
     s->site->recovery->has_ended = true;
-    return take_orphans(s, out);
+    return drain_unreplicated_orphans(s, out);
 }
 
 static void report_orphans(struct shard *s, struct shard_out *out)
 {
     if (!site_has_orphans(s)) return;
-    out->discarded_are_lost = site_have_all_reported(s);
-    out->n_discarded = take_orphans(s, &out->discarded);
+    out->discarded_are_lost = site_all_peers_have_reported(s);
+    out->n_discarded = drain_unreplicated_orphans(s, &out->discarded);
 }
 
 bool site_recovery_delays_checkpoint(const struct shard *s)
 {
     return site_has_orphans(s) &&
-           s->now.ns < s->site->recovery->began.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
+           s->now.ns < s->site->recovery->started_at.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
 }
 
 void site_recovery_before_job(struct shard *s, struct shard_out *out)
 {
-    if (out->job != NULL && (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE))
+    if (out->job != NULL &&
+        (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE_TRANSFER))
         report_orphans(s, out);
 }
 
@@ -145,21 +146,21 @@ void site_recovery_before_job(struct shard *s, struct shard_out *out)
 static bool has_caught_up(struct shard *s, struct site_recovery *r, struct shard_out *out)
 {
     const struct causal *core = s->site->causal;
-    struct causal_site peer;
+    struct causal_peer_status peer;
     uint32_t n_peers = 0, n_reports = 0;
 
-    for (; causal_site(core, n_peers, s->now, &peer); n_peers++)
-        n_reports += peer.up && peer.follows;
+    for (; causal_get_peer_status(core, n_peers, s->now, &peer); n_peers++)
+        n_reports += peer.is_connected && peer.has_same_members;
     if (n_reports != r->n_reports) {
         r->n_reports = n_reports;
         r->target.n = 0;
         causal_join_peer_vectors(core, true, &r->target);
     }
     if (n_reports == 0) return false;
-    if (r->first_report.ns == 0) r->first_report = s->now;
-    const struct instant until = {r->first_report.ns + rtt_timeout_ns(PEERS_WAIT_MS * NS_PER_MS,
-                                                                      PEERS_WAIT_ROUND_TRIPS,
-                                                                      shard_rtt_ns(s))};
+    if (r->first_report_at.ns == 0) r->first_report_at = s->now;
+    const struct instant until = {r->first_report_at.ns + rtt_timeout_ns(PEERS_WAIT_MS * NS_PER_MS,
+                                                                         PEERS_WAIT_ROUND_TRIPS,
+                                                                         shard_rtt_ns(s))};
     if (n_reports < n_peers && s->now.ns < until.ns) {
         if (out->wake.ns == 0 || until.ns < out->wake.ns) out->wake = until;
         return false;
@@ -177,9 +178,9 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     site_recovery_before_job(s, out);
-    if (!s->ready) return;
-    if (site_have_all_reported(s)) report_orphans(s, out);
-    if (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log || has_caught_up(s, r, out)) {
+    if (!s->is_ready) return;
+    if (site_all_peers_have_reported(s)) report_orphans(s, out);
+    if (s->site->n_ids == 1 || s->config.site_bugs.ignores_lost_log || has_caught_up(s, r, out)) {
         report_orphans(s, out);
         r->has_ended = true;
         /* After a checkpoint, a restart no longer finds the gap and the orphans. */

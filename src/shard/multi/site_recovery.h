@@ -26,7 +26,7 @@ void site_recovery_begin(struct shard *s);
 /* Keeps a copy of `entry`, which follows a gap in the log. */
 void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
 /* Lets the site continue if it has peers. Call this after the list of sites has changed. */
-void site_recovery_on_sites(struct shard *s);
+void site_recovery_on_members_changed(struct shard *s);
 /* Returns whether the site has orphans. */
 bool site_has_orphans(const struct shard *s);
 /* Returns whether a checkpoint should wait for the peers to report which orphans they have.

@@ -15,19 +15,19 @@ enum {
     SAVED_WRITERS_MAX = 256,
 };
 
-bool site_have_all_reported(const struct shard *s)
+bool site_all_peers_have_reported(const struct shard *s)
 {
-    struct causal_site peer;
+    struct causal_peer_status peer;
 
-    for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, &peer); i++)
-        if (!peer.up || !peer.follows) return false;
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
+        if (!peer.is_connected || !peer.has_same_members) return false;
     return s->site->n_ids > 0;
 }
 
 /* Returns the version vector of the writes that another replica is known to have. */
 static const struct version_vector *replicated_vector(struct shard *s)
 {
-    const struct version_vector *reported = site_holdings_of_all(s);
+    const struct version_vector *reported = site_holdings_durable_vector(s);
 
     /* The replica that once acknowledged a write may have been removed too. */
     if (reported != NULL) return reported;
@@ -35,7 +35,7 @@ static const struct version_vector *replicated_vector(struct shard *s)
     return &s->site->replicated.vector;
 }
 
-bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
+bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry)
 {
     struct stamp stamp;
     struct bytes meta;
@@ -44,8 +44,8 @@ bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
     const struct cursor effects = entry_effects_cursor(entry->payload, &meta);
     /* An entry without a stamp is local work, such as the removal of tombstones. */
     if (meta.len == 0 || cursor_remaining(&effects) == 0) return true;
-    return stamp_decode(meta, &s->site->grew, &stamp) &&
-           version_vector_includes(replicated_vector(s), stamp_last(&stamp));
+    return stamp_decode(meta, &s->site->stamp_deltas, &stamp) &&
+           version_vector_includes(replicated_vector(s), stamp_last_dot(&stamp));
 }
 
 bool shard_has_lost_checkpoint(const struct shard *s)
@@ -57,18 +57,18 @@ bool shard_may_have_unreplicated(struct shard *s)
 {
     /* In MODE paxos every acknowledged write is on a majority. */
     if (s->site == NULL) return false;
-    return s->applied.v < raft_last(s->raft).v || site_has_orphans(s) ||
+    return s->applied.v < raft_last_index(s->raft).v || site_has_orphans(s) ||
            shard_has_lost_checkpoint(s) ||
-           !version_vector_covers(replicated_vector(s), causal_vector(s->site->causal));
+           !version_vector_covers(replicated_vector(s), causal_logged_vector(s->site->causal));
 }
 
 struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
 {
     const struct version_vector *replicated = replicated_vector(s);
 
-    causal_durable(s->site->causal, s->applied);
-    *is_complete = version_vector_covers(replicated, causal_before_log(s->site->causal));
-    return causal_first_unseen(s->site->causal, replicated);
+    causal_on_durable(s->site->causal, s->applied);
+    *is_complete = version_vector_covers(replicated, causal_compacted_vector(s->site->causal));
+    return causal_first_unseen_index(s->site->causal, replicated);
 }
 
 void site_replicated_restore(struct shard *s, struct bytes body)
@@ -88,7 +88,8 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     struct site_replicated *r = &s->site->replicated;
     const struct meta *m = s->config.meta;
 
-    if (!r->may_have_changed || m == NULL || m->cluster.feature < META_FEATURE_REPLICATED) return;
+    if (!r->may_have_changed || m == NULL || m->cluster.feature_level < META_FEATURE_REPLICATED)
+        return;
     if (s->now.ns < r->save_at.ns) {
         if (out->wake.ns == 0 || r->save_at.ns < out->wake.ns) out->wake = r->save_at;
         return;
@@ -97,7 +98,7 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     r->may_have_changed = false;
     r->save_at.ns = s->now.ns + SAVE_EVERY_MS * NS_PER_MS;
     /* Forget what only a former peer had, or what a peer has lost. */
-    if (site_have_all_reported(s)) r->vector.n = 0;
+    if (site_all_peers_have_reported(s)) r->vector.n = 0;
     if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
     s->scratch.len = 0;
     buf_put_u8(&s->scratch, 0);

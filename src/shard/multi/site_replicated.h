@@ -17,7 +17,7 @@
 bool shard_has_lost_checkpoint(const struct shard *s);
 /* Returns whether `entry` of a MODE multi log has no write that the other replicas may lack.
  * Returns false in the other modes. */
-bool shard_is_replicated(struct shard *s, const struct raft_entry *entry);
+bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry);
 /* Returns whether a MODE multi replica may have a write that no other replica has. */
 bool shard_may_have_unreplicated(struct shard *s);
 /* Returns a log index at or before the first such write, or the index after the log. Sets
@@ -27,7 +27,7 @@ struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
 
 /* ---- for use within src/shard ---- */
 /* Returns whether every peer is connected and has reported its version vector. */
-bool site_have_all_reported(const struct shard *s);
+bool site_all_peers_have_reported(const struct shard *s);
 /* Restores the knowledge from the body of a WAL_BASE record. */
 void site_replicated_restore(struct shard *s, struct bytes body);
 /* Appends a WAL_BASE record if the knowledge has changed and a record is due. */

@@ -28,7 +28,7 @@
  * until the receiver's messages stop.
  *
  * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
- * site_state_step() does that work. site_state_on_iteration() starts the storage jobs.
+ * site_transfer_step() does that work. site_transfer_on_iteration() starts the storage jobs.
  *
  * This header is private to the files site_state*.c. site.h has their public functions. */
 #pragma once
@@ -40,58 +40,59 @@
 enum {
     /* These message kinds are higher than all those in causal.h, so that the first byte of
      * a message distinguishes the two protocols. */
-    STATE_WANT = 0x40,
-    STATE_PART,
-    STATE_SUMMARIES,
-    STATE_EDITS,
-    SEND_UNITS = 2, /* The cost of reading a cell for another replica (site_budget.h). */
+    TRANSFER_MSG_WANT = 0x40,
+    TRANSFER_MSG_PART,
+    TRANSFER_MSG_SUMMARIES,
+    TRANSFER_MSG_EDITS,
+    TRANSFER_SEND_UNITS = 2, /* The cost of reading a cell for another replica (site_budget.h). */
 };
 
 /* The steps in which a replica fetches another replica's whole state. The "merged store"
  * is a temporary store that receives the data of both replicas, and finally replaces the
  * "live store" that serves clients. */
-enum state_step {
+enum site_transfer_phase {
     /* Delete the temporary store that an earlier transfer attempt left behind. */
-    STATE_CLEARS = 0,
-    STATE_MARKS, /* Wait until this replica has written a checkpoint of its own data. */
+    TRANSFER_DROP_LEFTOVER = 0,
+    /* Wait until this replica has written a checkpoint of its own data. */
+    TRANSFER_AWAIT_CHECKPOINT,
     /* Receive and merge the sender's keys and elements. */
-    STATE_TAKES,
+    TRANSFER_RECEIVE,
     /* Add to the temporary store the keys and elements that only this replica has. */
-    STATE_ADDS,
-    STATE_ADDS_SYSTEM, /* Add this replica's system items, such as request ids. */
-    STATE_KEEPS,       /* Write the temporary store with both replicas' merged data to disk. */
+    TRANSFER_COPY_LOCAL_CELLS,
+    TRANSFER_COPY_SYSTEM_ITEMS, /* Add this replica's system items, such as request ids. */
+    TRANSFER_WRITE_MERGED, /* Write the temporary store with both replicas' merged data to disk. */
     /* Replay this replica's log entries after its checkpoint into the temporary store. */
-    STATE_REPLAYS,
+    TRANSFER_REPLAY_LOG,
     /* Replace the store that serves clients with the temporary store. */
-    STATE_SWITCHES,
+    TRANSFER_SWITCH_STORE,
 };
 
 struct site_receiver {
-    enum state_step step;
+    enum site_transfer_phase phase;
     struct server_id from;
-    uint64_t number, taken;
-    bool ended;
-    struct instant asked, heard;
-    struct store *next, *own;
+    uint64_t transfer_id, n_received;
+    bool has_received_all;
+    struct instant requested_at, received_at;
+    struct store *merged_store, *local_checkpoint;
     /* Replication state (version vector and table of writers) of the merged data
-     * (`joined`), of this replica's checkpoint (`ours`), and of the sender's checkpoint
-     * (`theirs`). */
-    struct causal *joined, *ours, *theirs;
+     * (`merged_core`), of this replica's checkpoint (`local_core`), and of the sender's checkpoint
+     * (`sender_core`). */
+    struct causal *merged_core, *local_core, *sender_core;
     struct writer_table writers; /* The table to which the received records refer. */
     /* From feature level 4, the session and its two scans of this replica's checkpoint.
      * The session remains after the last record, for the final report. */
     struct catch_up *session;
-    struct site_records old[2];
-    uint64_t shared;     /* The number of received cells that this replica has too. */
-    struct cell_iter at; /* Position of the scan over this replica's own checkpoint. */
-    /* Last entry of this replica's log that the new, merged store (`next`) contains. */
+    struct site_record_reader local_scans[2];
+    uint64_t n_shared_cells;     /* The number of received cells that this replica has too. */
+    struct cell_iter local_walk; /* Position of the scan over this replica's own checkpoint. */
+    /* Last entry of this replica's log that the new, merged store (`merged_store`) contains. */
     struct log_index applied;
     struct term applied_term;
-    struct cell mine, other;
+    struct cell local_cell, sender_cell;
     /* Hash of the last merged key for which one of the two replicas had a write that the
      * other lacked. Only such a key can have a new conflict between data types. */
-    uint64_t new_key;
-    struct buf room, whole;
+    uint64_t diverged_key_hash;
+    struct buf scratch, value_buf;
     /* The items of the received part that are not merged yet (`items`), the buffer that
      * holds them, and whether the part is the last one. `part` is NULL between parts. */
     struct cursor items;
@@ -101,60 +102,60 @@ struct site_receiver {
     struct key_position system_from;
     uint32_t system_skip;
     /* Bytes of the entry after `applied` that are already replayed. */
-    size_t replayed;
+    size_t replayed_bytes;
     bool caught_up; /* The last replay step reached the end of the durable log. */
     struct kv_job *job;
-    bool loads; /* The next entry to replay must be read from the WAL. */
+    bool needs_wal_read; /* The next entry to replay must be read from the WAL. */
     /* The new, merged store has caught up with the log once, and a checkpoint of it was
      * requested. Requests may now be paused for the final switch to that store. */
-    bool near;
+    bool is_ready_to_switch;
     /* The transfer has failed, and is aborted as soon as none of its storage jobs
      * runs. */
     bool failed;
 };
 
 /* Returns the value of the server's work counter at which a step that starts now ends. */
-static inline uint64_t site_step_end(const struct shard *s)
+static inline uint64_t site_budget_step_end(const struct shard *s)
 {
-    return s->config.budget->work + site_budget_step(s);
+    return s->config.budget->total_units + site_budget_step_units(s);
 }
 
 /* Returns whether the step that ends at the counter value `end` may continue. */
-static inline bool site_is_in_step(const struct shard *s, uint64_t end)
+static inline bool site_step_has_budget(const struct shard *s, uint64_t end)
 {
-    return s->config.budget->work < end;
+    return s->config.budget->total_units < end;
 }
 
 /* ---- site_state.c ---- */
 
 /* Opens a store that stays at the current checkpoint, even after newer checkpoints are
  * written. */
-struct store *site_state_open_store(const struct shard *s, uint32_t bits, bool *found);
+struct store *site_transfer_open_store(const struct shard *s, uint32_t group_bits, bool *found);
 /* Replaces the contents of `out` with the first three fields of a message. */
-void site_state_put_head(struct buf *out, uint8_t kind, uint64_t number, uint64_t count);
+void site_transfer_put_header(struct buf *out, uint8_t kind, uint64_t transfer_id, uint64_t count);
 /* Sends the session's next messages, each after the bytes that `head` contains. */
-void site_state_send_session(struct shard *s, struct catch_up *session, struct server_id to,
-                             struct buf *head);
+void site_transfer_send_messages(struct shard *s, struct catch_up *session, struct server_id to,
+                                 struct buf *head);
 /* Lets the session work for one step. */
-void site_state_step_session(struct shard *s, struct catch_up *session);
+void site_transfer_step_session(struct shard *s, struct catch_up *session);
 
 /* ---- site_state_sender.c ---- */
 
-/* Handles a request (STATE_WANT) for the next part of this replica's state. Only one
+/* Handles a request (TRANSFER_MSG_WANT) for the next part of this replica's state. Only one
  * replica is served at a time, because each transfer keeps the storage engine from
  * reclaiming space. */
-void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number, uint64_t taken,
-                         bool all);
-/* Handles STATE_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns
+void site_sender_on_part_request(struct shard *s, struct server_id from, uint64_t transfer_id,
+                                 uint64_t n_received, bool is_done);
+/* Handles TRANSFER_MSG_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns
  * false if the message is malformed. */
-bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t number,
+bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t transfer_id,
                               uint64_t listed, struct cursor *in);
 /* Returns whether site_sender_step() can make progress. Accepts NULL. */
 bool site_sender_can_work(const struct site_sender *g);
 /* Does one step of the sender's work. */
 void site_sender_step(struct shard *s, struct site_sender *g);
 /* Returns when the sender needs an event loop iteration, or 0 for never. */
-struct instant site_sender_wake(const struct site_sender *g);
+struct instant site_sender_wake_at(const struct site_sender *g);
 /* Sends the messages that are due, or ends a transfer that has failed or timed out. */
 void site_sender_on_iteration(struct shard *s, struct site_sender *g);
 /* Ends the transfer and frees the sender. */
@@ -168,7 +169,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
 /* Copies the keys and elements that only this replica has to the new store that the state
  * transfer builds. All other keys and elements were merged when they arrived from the
  * sender. */
-void site_merge_own_cells(struct shard *s, struct site_receiver *t);
+void site_merge_local_cells(struct shard *s, struct site_receiver *t);
 /* Copies the shard's internal records (system items), such as request ids, to the new
  * store that the state transfer builds. */
 void site_merge_system_items(struct shard *s, struct site_receiver *t);

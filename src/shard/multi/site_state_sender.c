@@ -12,22 +12,22 @@ enum {
 
 struct site_sender {
     struct server_id to;
-    uint64_t number;
+    uint64_t transfer_id;
     struct store *store;
     struct cell_decoder *cells; /* Has the checkpoint's table of writers. */
-    struct site_records records;
+    struct site_record_reader records;
     /* From feature level 4, the session, and the table of writers for its records. */
     struct catch_up *session;
     struct writer_table writers;
-    struct cell_iter before; /* The position in `records` of the last part. */
+    struct cell_iter last_part_position; /* The position in `records` of the last part. */
     /* Number of records before the next part and before the last part. */
-    uint64_t given, given_before;
-    struct instant asked;
+    uint64_t n_sent, n_sent_before_last;
+    struct instant requested_at;
     /* The next message, and the number of collection elements in that message. */
     struct buf part;
-    uint32_t elements;
-    size_t last_at; /* Offset in `part` of the byte that marks the last part. */
-    bool fills;     /* The message was requested and is not complete yet. */
+    uint32_t n_elements;
+    size_t last_flag_offset; /* Offset in `part` of the byte that marks the last part. */
+    bool is_filling_part;    /* The message was requested and is not complete yet. */
 };
 
 void site_sender_end(struct shard *s, struct site_sender *g)
@@ -46,14 +46,15 @@ static void begin_part(struct site_sender *g)
 {
     struct buf *out = &g->part;
 
-    g->before = g->records.at;
-    g->given_before = g->given;
-    g->elements = 0;
-    g->fills = true;
-    site_state_put_head(out, STATE_PART, g->number, g->given);
-    g->last_at = out->len;
+    g->last_part_position = g->records.walk;
+    g->n_sent_before_last = g->n_sent;
+    g->n_elements = 0;
+    g->is_filling_part = true;
+    site_transfer_put_header(out, TRANSFER_MSG_PART, g->transfer_id, g->n_sent);
+    g->last_flag_offset = out->len;
     buf_put_u8(out, 0);
-    if (g->given == 0) buf_put_blob(out, site_saved(store_checkpoint_base(g->store).extra));
+    if (g->n_sent == 0)
+        buf_put_blob(out, site_saved_core_state(store_checkpoint_base(g->store).extra));
 }
 
 /* Adds one step's items to the requested part, and sends the part if it is complete. */
@@ -61,25 +62,26 @@ static void fill_part(struct shard *s, struct site_sender *g)
 {
     struct stored_cell cell;
 
-    for (const uint64_t end = site_step_end(s); g->fills && site_is_in_step(s, end);) {
-        if (!site_records_put(&g->records, &g->part, &cell)) {
-            g->part.at[g->last_at] = 1;
-            g->fills = false;
+    for (const uint64_t end = site_budget_step_end(s);
+         g->is_filling_part && site_step_has_budget(s, end);) {
+        if (!site_records_append_next(&g->records, &g->part, &cell)) {
+            g->part.at[g->last_flag_offset] = 1;
+            g->is_filling_part = false;
             break;
         }
-        site_budget_spend(s, SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
-        g->elements += cell.name.type != ITEM_STRING;
-        g->given++;
-        g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
+        site_budget_spend(s, TRANSFER_SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
+        g->n_elements += cell.name.type != ITEM_STRING;
+        g->n_sent++;
+        g->is_filling_part = g->part.len < PART_BYTES && g->n_elements < PART_ELEMENTS;
     }
-    if (g->fills || store_read_failure_count(g->store) > 0) return;
+    if (g->is_filling_part || store_read_failure_count(g->store) > 0) return;
     site_send(s, g->to, buf_bytes(&g->part));
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += g->part.len;
 }
 
 /* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written
  * or still has a corrupt record that was overwritten since. The receiver will ask again. */
-static struct site_sender *sender_new(struct shard *s, struct server_id to, uint64_t number)
+static struct site_sender *sender_new(struct shard *s, struct server_id to, uint64_t transfer_id)
 {
     struct term term;
     bool found;
@@ -89,7 +91,7 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to, uint
         s->want_checkpoint = true;
         return NULL;
     }
-    struct store *store = site_state_open_store(s, 0, &found);
+    struct store *store = site_transfer_open_store(s, 0, &found);
     if (store_corruption_status(store).is_halted) {
         store_halt(s->store);
         store_free(store);
@@ -97,42 +99,42 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to, uint
     }
     struct site_sender *g = s->site->sender = mem_alloc_zeroed(s->config.mem, sizeof *g);
     g->to = to;
-    g->number = number;
+    g->transfer_id = transfer_id;
     g->part = buf_new(s->config.mem);
     g->store = store;
     const struct store_base base = store_checkpoint_base(g->store);
-    g->cells = site_cells(s, &base);
+    g->cells = site_cell_decoder_new(s, &base);
     g->records = site_records_new(s->config.mem, g->store,
-                                  (struct cell_format){&g->cells->writers, s->site->lww});
+                                  (struct cell_format){&g->cells->writers, s->site->is_lww});
     g->writers = writer_table_new(s->config.mem);
-    site_note_lacked_deletes(s);
+    site_mark_unreplicated_deletes(s);
     if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     return g;
 }
 
-void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number, uint64_t taken,
-                         bool all)
+void site_sender_on_part_request(struct shard *s, struct server_id from, uint64_t transfer_id,
+                                 uint64_t n_received, bool is_done)
 {
     struct site *site = s->site;
     struct site_sender *g = site->sender;
 
     if (g != NULL && g->to.v != from.v) return;
-    if (g != NULL && (g->number != number || all)) {
+    if (g != NULL && (g->transfer_id != transfer_id || is_done)) {
         site_sender_end(s, g);
         g = NULL;
     }
-    if (all) return;
+    if (is_done) return;
     /* Ignore a request to continue a transfer that this replica does not know. */
-    if (g == NULL && taken == 0) g = sender_new(s, from, number);
+    if (g == NULL && n_received == 0) g = sender_new(s, from, transfer_id);
     if (g == NULL || g->session != NULL) return;
-    g->asked = s->now;
+    g->requested_at = s->now;
     /* The receiver asks again for the part that was sent last, so that message was lost.
      * Rewind the scan to send the part again. */
-    if (taken == g->given_before && g->given > 0) {
-        g->records.at = g->before;
-        g->given = g->given_before;
+    if (n_received == g->n_sent_before_last && g->n_sent > 0) {
+        g->records.walk = g->last_part_position;
+        g->n_sent = g->n_sent_before_last;
     }
-    if (taken != g->given) return;
+    if (n_received != g->n_sent) return;
     begin_part(g);
 }
 
@@ -145,17 +147,17 @@ static bool begin_sending(struct shard *s, struct site_sender *g, struct bytes i
             return false;
     site_records_add_writers(&g->writers, &g->cells->writers);
     g->records.writers = &g->writers;
-    g->records.first = site_saved(store_checkpoint_base(g->store).extra);
+    g->records.first = site_saved_core_state(store_checkpoint_base(g->store).extra);
     g->session = catch_up_new(s, &(struct catch_up_config){
                                      .peer = g->to,
-                                     .seed = g->number,
+                                     .seed = g->transfer_id,
                                      .is_sender = true,
                                      .records = site_records_source(&g->records),
                                  });
     return true;
 }
 
-bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t number,
+bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t transfer_id,
                               uint64_t listed, struct cursor *in)
 {
     struct site_sender *g = s->site->sender;
@@ -165,10 +167,10 @@ bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t n
         (listed > 0 && !get_bytes(in, (size_t)(listed - 1) * sizeof(uint64_t), &ids)))
         return false;
     if (g != NULL && g->to.v != from.v) return true;
-    if (g == NULL || g->number != number || g->session == NULL) {
+    if (g == NULL || g->transfer_id != transfer_id || g->session == NULL) {
         if (listed == 0) return true;
         if (g != NULL) site_sender_end(s, g);
-        g = sender_new(s, from, number);
+        g = sender_new(s, from, transfer_id);
         if (g == NULL) return true;
     }
     if ((g->session != NULL || begin_sending(s, g, ids)) &&
@@ -180,35 +182,36 @@ bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t n
 
 bool site_sender_can_work(const struct site_sender *g)
 {
-    return g != NULL && (g->session != NULL ? catch_up_can_work(g->session) : g->fills);
+    return g != NULL && (g->session != NULL ? catch_up_can_scan(g->session) : g->is_filling_part);
 }
 
 void site_sender_on_iteration(struct shard *s, struct site_sender *g)
 {
     if (g->session == NULL) {
-        if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to)) site_sender_end(s, g);
+        if (s->now.ns > g->requested_at.ns + catch_up_timeout_ns(s, g->to)) site_sender_end(s, g);
     } else if (catch_up_state(g->session) != CATCH_UP_RUNNING) {
         site_sender_end(s, g);
     } else {
-        site_state_put_head(&g->part, STATE_EDITS, g->number, 0);
-        site_state_send_session(s, g->session, g->to, &g->part);
+        site_transfer_put_header(&g->part, TRANSFER_MSG_EDITS, g->transfer_id, 0);
+        site_transfer_send_messages(s, g->session, g->to, &g->part);
     }
 }
 
-static void run_step(const void *arg)
+static void run_sender_step(const void *arg)
 {
     struct shard *s = *(struct shard *const *)arg;
     struct site_sender *g = s->site->sender;
 
     if (g->session != NULL)
-        site_state_step_session(s, g->session);
+        site_transfer_step_session(s, g->session);
     else
         fill_part(s, g);
 }
 
 void site_sender_step(struct shard *s, struct site_sender *g)
 {
-    if (store_try_read(g->store, run_step, &s) && store_read_failure_count(g->store) == 0) return;
+    if (store_try_read(g->store, run_sender_step, &s) && store_read_failure_count(g->store) == 0)
+        return;
     /* The scan has skipped a corrupt key, which the receiver would take for a delete. The
      * scan changes nothing, so the replica need not halt. A scrub finds the record if it
      * has not been overwritten since the transfer began. */
@@ -216,7 +219,7 @@ void site_sender_step(struct shard *s, struct site_sender *g)
     if (!store_is_scrubbing(s->store)) store_scrub_start(s->store);
 }
 
-struct instant site_sender_wake(const struct site_sender *g)
+struct instant site_sender_wake_at(const struct site_sender *g)
 {
-    return g->session != NULL ? catch_up_wake(g->session) : (struct instant){0};
+    return g->session != NULL ? catch_up_wake_time(g->session) : (struct instant){0};
 }

@@ -15,33 +15,34 @@
  * collection within one event loop iteration. */
 #include "shard/multi/site.h"
 
-enum { FORGET_CELLS = 16 }; /* Maximum elements cleaned up per log entry. */
+enum { CLEANUP_CELLS_PER_ENTRY = 16 }; /* Maximum elements cleaned up per log entry. */
 
 /* ---- tombstones ---- */
 
-static void forget(struct site *site, struct crdt_collection *b, const struct effect *e)
+static void remove_cell_tombstones(struct site *site, struct crdt_collection *b,
+                                   const struct effect *e)
 {
     const struct cell_name name = {e->meta.at[0], e->field};
-    struct cell *c = site_collection_load(site, b, name);
+    struct cell *c = site_collection_load_cell(site, b, name);
 
     cell_remove_garbage(c, (int64_t)load_u64le(e->meta.at + 1));
     crdt_collection_put_cell(b, name, c, causal_writers(site->causal));
 }
 
-void site_collection_forget_again(struct shard *s, struct log_index index, const struct effect *e)
+void site_collection_replay_cleanup(struct shard *s, struct log_index index, const struct effect *e)
 {
     struct store_crdt_collection sb;
 
     store_crdt_collection_open(&sb, s->store, e->key, index, s->site->now);
-    forget(s->site, &sb.crdt, e);
+    remove_cell_tombstones(s->site, &sb.crdt, e);
     store_crdt_collection_stage(&sb);
     store_commit(s->store, index);
 }
 
-static bool next_due(const struct crdt_collection *b, struct settled settled, struct buf *room,
-                     struct crdt_cleanup_entry *due)
+static bool next_stable_cleanup(const struct crdt_collection *b, struct stable_point settled,
+                                struct buf *scratch, struct crdt_cleanup_entry *due)
 {
-    return crdt_collection_next_cleanup(b, room, due) && due->cleanup_ms < settled.time_ms &&
+    return crdt_collection_next_cleanup(b, scratch, due) && due->cleanup_ms < settled.time_ms &&
            due->index.v <= settled.index.v;
 }
 
@@ -50,45 +51,46 @@ static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_na
     struct crdt_hidden_element x;
 
     return name.field.len > 0 &&
-           crdt_cell_next_hidden_expiry(site_collection_load(s->site, b, name), 0, &x);
+           crdt_cell_next_hidden_expiry(site_collection_load_cell(s->site, b, name), 0, &x);
 }
 
 /* Makes the final decision on hidden elements: those of an expired collection that were
  * kept in case another replica has extended the TTL (site_expiry.c). Restores or removes
  * the hidden elements whose last write every replica has received. Returns false if the
  * first element that is ready for cleanup is not hidden. */
-static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
-                           struct settled settled, struct buf *room)
+static bool resolve_stable_hidden(struct shard *s, struct store_crdt_collection *sb,
+                                  struct stable_point settled, struct buf *scratch)
 {
     struct crdt_cleanup_entry due;
     uint32_t n = 0;
 
-    while (n < FORGET_CELLS && next_due(&sb->crdt, settled, room, &due) &&
+    while (n < CLEANUP_CELLS_PER_ENTRY && next_stable_cleanup(&sb->crdt, settled, scratch, &due) &&
            site_resolve_hidden(s, sb, due.name))
         n++;
     return n > 0;
 }
 
 /* Removes the collection's tombstones that every replica has received. The tombstone of a
- * last-writer-wins DEL must stay until search() has removed the elements older than the
- * DEL. The caller runs that search only for the first item that is ready for cleanup, so
- * a DEL's tombstone is removed here only if it is that first item. */
-static void forget_cells(struct shard *s, struct store_crdt_collection *sb, struct settled settled,
-                         struct buf *room)
+ * last-writer-wins DEL must stay until remove_elements_older_than_del() has removed the elements
+ * older than the DEL. The caller runs that search only for the first item that is ready for
+ * cleanup, so a DEL's tombstone is removed here only if it is that first item. */
+static void remove_stable_tombstones(struct shard *s, struct store_crdt_collection *sb,
+                                     struct stable_point settled, struct buf *scratch)
 {
     uint8_t meta[1 + sizeof(int64_t)];
     struct effect e = {.kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
     struct crdt_cleanup_entry due;
 
     store_u64le(meta + 1, (uint64_t)settled.time_ms);
-    for (uint32_t n = 0; n < FORGET_CELLS; n++) {
-        if (!next_due(&sb->crdt, settled, room, &due) || cell_name_is_head(due.name)) return;
+    for (uint32_t n = 0; n < CLEANUP_CELLS_PER_ENTRY; n++) {
+        if (!next_stable_cleanup(&sb->crdt, settled, scratch, &due) || cell_name_is_head(due.name))
+            return;
         if (due.name.type == ITEM_TOMBSTONE && n > 0) return;
         if (is_hidden(s, &sb->crdt, due.name)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
-        forget(s->site, &sb->crdt, &e);
-        shard_log(s, &e);
+        remove_cell_tombstones(s->site, &sb->crdt, &e);
+        shard_append_effect(s, &e);
     }
 }
 
@@ -97,12 +99,12 @@ static void forget_cells(struct shard *s, struct store_crdt_collection *sb, stru
 /* Returns the progress of the search for elements that are older than the DEL with id
  * `del`. The progress is only in memory, so the search starts over after a restart or
  * after another key was searched. */
-static struct site_search *search_of(struct site *site, struct bytes key, struct dot del)
+static struct site_del_search *get_del_search(struct site *site, struct bytes key, struct dot del)
 {
-    struct site_search *x = &site->search;
+    struct site_del_search *x = &site->del_search;
 
-    if (dot_compare(x->of, del) == 0 && bytes_equal(buf_bytes(&x->key), key)) return x;
-    x->of = del;
+    if (dot_compare(x->del_dot, del) == 0 && bytes_equal(buf_bytes(&x->key), key)) return x;
+    x->del_dot = del;
     x->type = ITEM_HASH;
     x->key.len = x->field.len = 0;
     buf_put(&x->key, key.at, key.len);
@@ -113,27 +115,29 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
  * removes those that are older than the DEL. Returns false if no elements were left to
  * check. A removal leaves a tombstone, so the indexes of the elements do not shift during
  * the loop. */
-static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf *room)
+static bool remove_elements_older_than_del(struct shard *s, struct store_crdt_collection *sb,
+                                           struct buf *scratch)
 {
     struct crdt_collection *b = &sb->crdt;
     const struct value_version del =
-        *site_collection_load(s->site, b, CELL_DELETE_TOMBSTONE)->reg.at;
-    struct site_search *x = search_of(s->site, sb->key, del.dot);
+        *site_collection_load_cell(s->site, b, CELL_DELETE_TOMBSTONE)->reg.at;
+    struct site_del_search *x = get_del_search(s->site, sb->key, del.dot);
     const uint64_t from = crdt_collection_cell_rank(
         b, (struct cell_name){x->type, buf_bytes(&x->field)});
     struct encoded_cell bytes;
     struct cell_name name;
     uint32_t n = 0;
 
-    for (; n < FORGET_CELLS && crdt_collection_cell_at_rank(b, from + n, room, &name, &bytes);
+    for (; n < CLEANUP_CELLS_PER_ENTRY &&
+           crdt_collection_cell_at_rank(b, from + n, scratch, &name, &bytes);
          n++) {
         const struct value_version *v = reg_visible_version(
-            &site_collection_load(s->site, b, name)->reg, 0);
+            &site_collection_load_cell(s->site, b, name)->reg, 0);
 
         if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
-            struct value_version kept = del;
-            site_record_conflict(s, sb->key, name, &(struct reg){.n = 1, .at = &kept}, v);
-            site_collection_sweep(s, sb, name);
+            struct value_version winner = del;
+            site_record_conflict(s, sb->key, name, &(struct reg){.n = 1, .at = &winner}, v);
+            site_collection_clean_element(s, sb, name);
         }
         x->type = name.type;
         x->field.len = 0;
@@ -147,17 +151,18 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
 
 /* ---- choosing the next cleanup step ---- */
 
-static void end_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
+static void remove_expired_collection(struct shard *s, struct store_crdt_collection *sb,
+                                      enum item_type type)
 {
-    site_collection_sweep_type(s, sb, type, FORGET_CELLS);
+    site_collection_remove_expired(s, sb, type, CLEANUP_CELLS_PER_ENTRY);
     if (!sb->was_visible || crdt_collection_counts_as_key(&sb->crdt)) return;
-    notifications_site_expired(s, sb->key);
+    notifications_on_site_expiry(s, sb->key);
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
 
-bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled)
+bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_point settled)
 {
-    struct buf room = buf_new(mem_temporary(s->config.mem));
+    struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct store_crdt_collection sb;
     struct crdt_cleanup_entry due;
 
@@ -167,25 +172,27 @@ bool site_collection_forget(struct shard *s, struct bytes key, struct settled se
         crdt_collection_close(&sb.crdt);
         return false;
     }
-    if (site_restore(s, &sb, FORGET_CELLS) > 0 || resolve_hidden(s, &sb, settled, &room)) {
+    if (site_restore_hidden(s, &sb, CLEANUP_CELLS_PER_ENTRY) > 0 ||
+        resolve_stable_hidden(s, &sb, settled, &scratch)) {
         store_crdt_collection_stage(&sb);
-        buf_free(&room);
+        buf_free(&scratch);
         return true;
     }
-    const bool any = next_due(&sb.crdt, settled, &room, &due);
-    const bool searched = any && due.name.type == ITEM_TOMBSTONE && !s->config.bugs.leaves_behind &&
-                          search(s, &sb, &room);
+    const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due);
+    const bool searched = any && due.name.type == ITEM_TOMBSTONE &&
+                          !s->config.site_bugs.del_keeps_unseen &&
+                          remove_elements_older_than_del(s, &sb, &scratch);
     if (any && cell_name_is_head(due.name))
-        end_type(s, &sb, due.name.type);
+        remove_expired_collection(s, &sb, due.name.type);
     else if (any && !searched)
-        forget_cells(s, &sb, settled, &room);
-    const bool swept = searched && s->site->stamped;
-    if (swept && notifications_is_tracked(s))
-        notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
+        remove_stable_tombstones(s, &sb, settled, &scratch);
+    const bool swept = searched && s->site->is_stamped;
+    if (swept && notifications_is_tracking(s))
+        notifications_record_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
     if (swept || (any && !searched))
         store_crdt_collection_stage(&sb);
     else
         crdt_collection_close(&sb.crdt);
-    buf_free(&room);
+    buf_free(&scratch);
     return any;
 }

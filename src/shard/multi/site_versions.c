@@ -26,13 +26,13 @@ enum {
 
 /* ---- contexts ---- */
 
-static uint64_t seed_of(const struct shard *s, struct bytes key)
+static uint64_t context_hash_seed(const struct shard *s, struct bytes key)
 {
     return hash64_seed(key, s->config.group.v);
 }
 
-void site_context_put(const struct shard *s, struct bytes key, const struct site_context *c,
-                      struct buf *text)
+void site_context_format(const struct shard *s, struct bytes key, const struct site_context *c,
+                         struct buf *text)
 {
     struct buf bytes = buf_new(s->config.mem);
 
@@ -41,7 +41,7 @@ void site_context_put(const struct shard *s, struct bytes key, const struct site
         buf_put_u64(&bytes, c->dots[i].writer);
         buf_put_varint(&bytes, c->dots[i].n);
     }
-    buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), seed_of(s, key)));
+    buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), context_hash_seed(s, key)));
     hex_encode(text, buf_bytes(&bytes));
     buf_free(&bytes);
 }
@@ -58,12 +58,12 @@ static void reply_context(const struct shard *s, struct bytes key, struct reply 
      * context), so a VSET with that list will not replace them. */
     for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
         c.dots[c.n] = r->at[c.n].dot;
-    site_context_put(s, key, &c, &text);
+    site_context_format(s, key, &c, &text);
     reply_bulk(reply, buf_bytes(&text));
     buf_free(&text);
 }
 
-static bool dots_get(struct cursor in, struct site_context *out)
+static bool decode_dots(struct cursor in, struct site_context *out)
 {
     out->n = 0;
     while (cursor_remaining(&in) > 0) {
@@ -75,8 +75,8 @@ static bool dots_get(struct cursor in, struct site_context *out)
     return true;
 }
 
-bool site_context(const struct shard *s, struct bytes key, struct bytes text,
-                  struct site_context *out)
+bool site_context_parse(const struct shard *s, struct bytes key, struct bytes text,
+                        struct site_context *out)
 {
     struct buf bytes = buf_new(s->config.mem);
     bool ok = false;
@@ -87,35 +87,35 @@ bool site_context(const struct shard *s, struct bytes key, struct bytes text,
     if (text.len == 0) return true;
     if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_decode(text, &bytes) && bytes.len > 8) {
         const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
-        ok = load_u64le(bytes.at + body.len) == hash64_seed(body, seed_of(s, key)) &&
+        ok = load_u64le(bytes.at + body.len) == hash64_seed(body, context_hash_seed(s, key)) &&
              body.at[0] == CONTEXT_FORMAT &&
-             dots_get((struct cursor){body.at + 1, body.at + body.len}, out);
+             decode_dots((struct cursor){body.at + 1, body.at + body.len}, out);
     }
     buf_free(&bytes);
     return ok;
 }
 
-static bool names_versions(const struct command *c)
+static bool is_vset_or_vdel(const struct command *c)
 {
     return c->id == COMMAND_VSET || c->id == COMMAND_VDEL;
 }
 
-bool site_names_versions(const struct shard_request *q)
+bool site_request_has_vset_or_vdel(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (names_versions(q->commands[i])) return true;
+        if (is_vset_or_vdel(q->commands[i])) return true;
     return false;
 }
 
-bool site_lacks(const struct shard *s, const struct shard_request *q)
+bool site_is_missing_context_version(const struct shard *s, const struct shard_request *q)
 {
     struct site_context context;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
-        if (!names_versions(q->commands[i])) continue;
-        if (!site_context(s, q->args[i][1], q->args[i][2], &context)) continue;
+        if (!is_vset_or_vdel(q->commands[i])) continue;
+        if (!site_context_parse(s, q->args[i][1], q->args[i][2], &context)) continue;
         for (uint32_t d = 0; d < context.n; d++)
-            if (!version_vector_includes(causal_vector(s->site->causal), context.dots[d]))
+            if (!version_vector_includes(causal_logged_vector(s->site->causal), context.dots[d]))
                 return true;
     }
     return false;
@@ -123,24 +123,25 @@ bool site_lacks(const struct shard *s, const struct shard_request *q)
 
 /* ---- VGET, VSET, VDEL ---- */
 
-static uint32_t drop_equal(const struct value_version **at, uint32_t n)
+static uint32_t drop_duplicate_values(const struct value_version **at, uint32_t n)
 {
-    uint32_t kept = 0;
+    uint32_t n_unique = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        bool again = false;
-        for (uint32_t k = 0; k < kept && !again; k++)
-            again = bytes_equal(at[k]->value, at[i]->value);
-        if (!again) at[kept++] = at[i];
+        bool is_duplicate = false;
+        for (uint32_t k = 0; k < n_unique && !is_duplicate; k++)
+            is_duplicate = bytes_equal(at[k]->value, at[i]->value);
+        if (!is_duplicate) at[n_unique++] = at[i];
     }
-    return kept;
+    return n_unique;
 }
 
-static void reply_merged(struct site *site, const struct visible_state *shown, struct reply *reply)
+static void reply_merged_value(struct site *site, const struct visible_state *shown,
+                               struct reply *reply)
 {
     reply_array(reply, 1);
-    reply_bulk(reply,
-               merged_cell_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
+    reply_bulk(reply, merged_cell_value(&site->cell, shown, ITEM_STRING, site->now.ms,
+                                        &site->merged_value));
 }
 
 /* Loads the CRDT state of a string key into site->cell. If the key is a collection,
@@ -149,14 +150,14 @@ static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
 {
     struct item item;
 
-    site_load(s, key, &item);
-    evaluation_saw(s, item.type != ITEM_NONE, &item);
-    if (site_shown_type(s, item) == ITEM_STRING) return true;
+    site_load_cell(s, key, &item);
+    evaluation_record_read(s, item.type != ITEM_NONE, &item);
+    if (site_visible_type(s, item) == ITEM_STRING) return true;
     reply_error(reply, error_by_code(ERROR_WRONGTYPE)->text);
     return false;
 }
 
-static void versions(void *ctx, struct bytes key, struct reply *reply)
+static void reply_versions(void *ctx, struct bytes key, struct reply *reply)
 {
     struct shard *s = ctx;
     struct site *site = s->site;
@@ -168,30 +169,30 @@ static void versions(void *ctx, struct bytes key, struct reply *reply)
     reply_context(s, key, reply);
     if (cell_visible_state(&site->cell, site->now.ms, &shown) &&
         (shown.has_increments || (r->n > 1 && merged_value_is_lossless(r, site->now.ms)))) {
-        reply_merged(site, &shown, reply);
+        reply_merged_value(site, &shown, reply);
         return;
     }
     const uint32_t cap = r->n;
     const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
-    const uint32_t n = drop_equal(at, reg_unexpired_versions(r, site->now.ms, at));
+    const uint32_t n = drop_duplicate_values(at, reg_unexpired_versions(r, site->now.ms, at));
     reply_array(reply, n);
     for (uint32_t i = 0; i < n; i++) {
         struct bytes value = at[i]->value;
-        site_read(s, key, &value);
+        site_read_large_value(s, key, &value);
         reply_bulk(reply, value);
     }
     mem_free(s->config.mem, at, cap * sizeof *at);
 }
 
-static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool adds,
-                        struct reply *reply)
+static bool check_versioned_write(void *ctx, struct bytes key, struct bytes text, bool adds,
+                                  struct reply *reply)
 {
     struct shard *s = ctx;
     struct site_context context;
     struct visible_state shown;
-    uint32_t beside = 0;
+    uint32_t n_siblings = 0;
 
-    if (!site_context(s, key, text, &context)) {
+    if (!site_context_parse(s, key, text, &context)) {
         reply_error(reply, "ERR invalid context; use a context that VGET returned for this key");
         return false;
     }
@@ -203,18 +204,19 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     }
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++)
-        beside += !dot_is_in_array(r->at[i].dot, context.dots, context.n);
+        n_siblings += !dot_is_in_array(r->at[i].dot, context.dots, context.n);
     /* This VDEL names none of the key's existing versions, so reply OK without writing.
      * Under last-writer-wins, a logged delete would wrongly remove all versions. */
-    if (!adds && beside == r->n) {
+    if (!adds && n_siblings == r->n) {
         reply_ok(reply);
         return false;
     }
-    if (!adds || beside < r->n || beside < SIBLINGS_MAX) return true;
+    if (!adds || n_siblings < r->n || n_siblings < SIBLINGS_MAX) return true;
     reply_errorf(reply,
                  "ERR key '%.*s' already has %u concurrent values and clients may write at "
                  "most %d; merge the values with VGET and VSET",
-                 (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside, SIBLINGS_MAX);
+                 (int)(key.len < 64 ? key.len : 64), (const char *)key.at, n_siblings,
+                 SIBLINGS_MAX);
     return false;
 }
 
@@ -222,7 +224,7 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
 
 /* Appends the text that a conflict record shows for an element: the member of a set, or
  * the score and the member of a sorted set. */
-static void put_member(struct buf *out, struct cell_name name, struct bytes value)
+static void format_member(struct buf *out, struct cell_name name, struct bytes value)
 {
     const struct bytes member = tree_key_member(name.field);
     char score[DOUBLE_TEXT_MAX];
@@ -236,14 +238,14 @@ static void put_member(struct buf *out, struct cell_name name, struct bytes valu
 
 /* Appends one version to a conflict record. A large value is read from the store, which
  * the conflicting write has not changed yet. */
-static void put_value(const struct shard *s, struct bytes key, struct cell_name name,
-                      const struct value_version *v, struct buf *out)
+static void encode_conflict_version(const struct shard *s, struct bytes key, struct cell_name name,
+                                    const struct value_version *v, struct buf *out)
 {
     struct buf text = buf_new(s->config.mem);
     struct bytes value = v->value;
 
     if (!v->is_tombstone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
-        put_member(&text, name, value);
+        format_member(&text, name, value);
         value = buf_bytes(&text);
     }
     const size_t len = value.len < CONFLICT_VALUE_MAX ? value.len : CONFLICT_VALUE_MAX;
@@ -262,58 +264,59 @@ void site_record_conflict(struct shard *s, struct bytes key, struct cell_name na
                           const struct reg *r, const struct value_version *lost)
 {
     struct site_conflicts *c = &s->site->conflicts;
-    if (c->at == NULL) c->at = mem_alloc_zeroed(s->config.mem, SITE_CONFLICTS * sizeof *c->at);
-    struct site_conflict *one = &c->at[c->n++ % SITE_CONFLICTS];
+    if (c->ring == NULL)
+        c->ring = mem_alloc_zeroed(s->config.mem, SITE_CONFLICTS_MAX * sizeof *c->ring);
+    struct site_conflict *conflict = &c->ring[c->n++ % SITE_CONFLICTS_MAX];
     const struct value_version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
     const uint32_t n = reg_unexpired_versions(r, INT64_MIN, at);
 
-    minute_counter_add(&c->lately, s->wall.ms);
-    one->when = s->wall;
-    one->told.mem = one->error.mem = s->config.mem;
-    one->told.len = one->error.len = 0;
-    buf_put_u8(&one->told, (uint8_t)s->site->conflict);
-    buf_put_blob(&one->told, key);
+    minute_counter_add(&c->last_minute, s->wall.ms);
+    conflict->time = s->wall;
+    conflict->encoded.mem = conflict->script_error.mem = s->config.mem;
+    conflict->encoded.len = conflict->script_error.len = 0;
+    buf_put_u8(&conflict->encoded, (uint8_t)s->site->conflict_policy);
+    buf_put_blob(&conflict->encoded, key);
     if (n > 0) /* List the latest version first, because that is the visible one. */
         for (uint32_t i = n; i-- > 0;)
-            put_value(s, key, name, at[i], &one->told);
+            encode_conflict_version(s, key, name, at[i], &conflict->encoded);
     else if (r->n > 0)
-        put_value(s, key, name, &r->at[0], &one->told);
-    if (lost->dot.n != 0) put_value(s, key, name, lost, &one->told);
-    if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict]++;
+        encode_conflict_version(s, key, name, &r->at[0], &conflict->encoded);
+    if (lost->dot.n != 0) encode_conflict_version(s, key, name, lost, &conflict->encoded);
+    if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict_policy]++;
     mem_free(s->config.mem, at, (r->n + 1) * sizeof *at);
 }
 
-static struct site_conflict *conflict_of(struct shard *s, struct bytes key)
+static struct site_conflict *find_conflict(struct shard *s, struct bytes key)
 {
     const struct site_conflicts *c = &s->site->conflicts;
 
-    for (uint64_t i = c->n; i > 0 && i + SITE_CONFLICTS > c->n; i--) {
-        struct site_conflict *one = &c->at[(i - 1) % SITE_CONFLICTS];
-        struct cursor in = {one->told.at + 1, one->told.at + one->told.len};
-        struct bytes its;
-        if (get_blob(&in, &its) && bytes_equal(its, key)) return one;
+    for (uint64_t i = c->n; i > 0 && i + SITE_CONFLICTS_MAX > c->n; i--) {
+        struct site_conflict *conflict = &c->ring[(i - 1) % SITE_CONFLICTS_MAX];
+        struct cursor in = {conflict->encoded.at + 1, conflict->encoded.at + conflict->encoded.len};
+        struct bytes conflict_key;
+        if (get_blob(&in, &conflict_key) && bytes_equal(conflict_key, key)) return conflict;
     }
     return NULL;
 }
 
-void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
+void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why)
 {
-    struct site_conflict *one = conflict_of(s, key);
+    struct site_conflict *conflict = find_conflict(s, key);
 
     /* The key's conflict record may have been overwritten by newer records, or lost in a
      * restart. In that case, record the conflict again. */
-    if (one == NULL) {
+    if (conflict == NULL) {
         site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg, &(struct value_version){0});
-        one = conflict_of(s, key);
+        conflict = find_conflict(s, key);
     }
-    one->error.len = 0;
-    buf_put(&one->error, why.at, why.len);
+    conflict->script_error.len = 0;
+    buf_put(&conflict->script_error, why.at, why.len);
 }
 
 /* Returns whether the user of the current request may read the conflict's key. */
-static bool may_see_conflict(const struct shard *s, const struct site_conflict *one)
+static bool may_see_conflict(const struct shard *s, const struct site_conflict *conflict)
 {
-    struct cursor in = cursor_of(buf_bytes(&one->told));
+    struct cursor in = cursor_of(buf_bytes(&conflict->encoded));
     struct bytes key;
     uint8_t policy;
 
@@ -322,24 +325,24 @@ static bool may_see_conflict(const struct shard *s, const struct site_conflict *
                               EXPOSES_VALUE);
 }
 
-static void conflicts(void *ctx, uint64_t count, struct reply *reply)
+static void reply_conflicts(void *ctx, uint64_t count, struct reply *reply)
 {
     const struct shard *s = ctx;
     const struct site_conflicts *c = &s->site->conflicts;
-    const uint64_t there = c->n < SITE_CONFLICTS ? c->n : SITE_CONFLICTS;
-    const struct site_conflict *listed[SITE_CONFLICTS];
+    const uint64_t n_stored = c->n < SITE_CONFLICTS_MAX ? c->n : SITE_CONFLICTS_MAX;
+    const struct site_conflict *listed[SITE_CONFLICTS_MAX];
     uint64_t n = 0;
 
-    for (uint64_t i = 0; i < there && n < count; i++) {
-        const struct site_conflict *one = &c->at[(c->n - 1 - i) % SITE_CONFLICTS];
-        if (may_see_conflict(s, one)) listed[n++] = one;
+    for (uint64_t i = 0; i < n_stored && n < count; i++) {
+        const struct site_conflict *conflict = &c->ring[(c->n - 1 - i) % SITE_CONFLICTS_MAX];
+        if (may_see_conflict(s, conflict)) listed[n++] = conflict;
     }
     reply_array(reply, 3 * n);
     for (uint64_t i = 0; i < n; i++) {
-        const struct site_conflict *one = listed[i];
-        reply_int(reply, one->when.ms);
-        reply_bulk(reply, buf_bytes(&one->told));
-        reply_bulk(reply, buf_bytes(&one->error));
+        const struct site_conflict *conflict = listed[i];
+        reply_int(reply, conflict->time.ms);
+        reply_bulk(reply, buf_bytes(&conflict->encoded));
+        reply_bulk(reply, buf_bytes(&conflict->script_error));
     }
 }
 
@@ -347,18 +350,19 @@ void site_conflicts_free(struct shard *s)
 {
     struct site_conflicts *c = &s->site->conflicts;
 
-    if (c->at == NULL) return;
-    for (uint32_t i = 0; i < SITE_CONFLICTS && i < c->n; i++) {
-        buf_free(&c->at[i].told);
-        buf_free(&c->at[i].error);
+    if (c->ring == NULL) return;
+    for (uint32_t i = 0; i < SITE_CONFLICTS_MAX && i < c->n; i++) {
+        buf_free(&c->ring[i].encoded);
+        buf_free(&c->ring[i].script_error);
     }
-    mem_free(s->config.mem, c->at, SITE_CONFLICTS * sizeof *c->at);
+    mem_free(s->config.mem, c->ring, SITE_CONFLICTS_MAX * sizeof *c->ring);
 }
 
-static bool has_mass_writes(void *ctx)
+static bool supports_bulk_writes(void *ctx)
 {
-    return site_may_merge(ctx);
+    return site_supports_merge_rules(ctx);
 }
 
-const struct multi_master_view site_many = {versions,   may_replace,   conflicts,
-                                            site_admit, site_merge_by, has_mass_writes};
+const struct multi_master_view site_view_callbacks = {reply_versions,      check_versioned_write,
+                                                      reply_conflicts,     site_admit_command,
+                                                      site_set_merge_rule, supports_bulk_writes};

@@ -7,75 +7,77 @@
 
 /* ---- local writes ---- */
 
-void site_begin(struct shard *s, struct wall_time now)
+void site_begin_entry(struct shard *s, struct wall_time now)
 {
     s->site->now = now;
-    s->site->stamped = s->site->stays_here = s->site->has_found = false;
-    s->site->changes = 0;
-    s->site->removed = 0;
+    s->site->is_stamped = s->site->is_local_entry = s->site->has_found = false;
+    s->site->n_changes = 0;
+    s->site->n_removed = 0;
 }
 
-void site_stays_here(struct shard *s)
+void site_mark_entry_local(struct shard *s)
 {
-    s->site->stays_here = true;
+    s->site->is_local_entry = true;
 }
 
-void site_put_stamp(struct shard *s)
+void site_stamp_entry(struct shard *s)
 {
     struct site *site = s->site;
 
-    if (site->stamped) return;
-    causal_stamp(site->causal, site->now, &site->stamp);
+    if (site->is_stamped) return;
+    causal_next_stamp(site->causal, site->now, &site->stamp);
     site->meta.len = 0;
     stamp_encode(&site->meta, &site->stamp);
     entry_encode_meta(&s->entry, buf_bytes(&site->meta));
-    site->stamped = true;
+    site->is_stamped = true;
 }
 
-void site_count(struct shard *s, struct bytes payload)
+void site_set_entry_effect_count(struct shard *s, struct bytes payload)
 {
     struct site *site = s->site;
     struct bytes meta;
 
-    if (!site->stamped || site->changes <= 1) return;
-    site->stamp.changes = (uint16_t)(site->changes < UINT16_MAX ? site->changes : UINT16_MAX);
+    if (!site->is_stamped || site->n_changes <= 1) return;
+    site->stamp.n_changes = (uint16_t)(site->n_changes < UINT16_MAX ? site->n_changes : UINT16_MAX);
     (void)entry_effects_cursor(payload, &meta);
-    stamp_count((uint8_t *)(uintptr_t)meta.at, site->stamp.changes);
+    stamp_set_n_changes((uint8_t *)(uintptr_t)meta.at, site->stamp.n_changes);
 }
 
-bool site_applies(struct shard *s, const struct effect *e)
+bool site_try_apply_to_memtable(struct shard *s, const struct effect *e)
 {
     struct site *site = s->site;
 
     site->has_found = false;
-    if (!site->stands || site->store_waits || store_has_staged(s->store)) return false;
+    if (!site->is_irrevocable || site->memtable_is_paused || store_has_staged(s->store))
+        return false;
     store_apply(s->store, s->next_index, e);
-    site->stored = s->next_index;
+    site->memtable_index = s->next_index;
     return true;
 }
 
-void site_logged(struct shard *s, struct log_index at)
+void site_on_entry_logged(struct shard *s, struct log_index at)
 {
     struct site *site = s->site;
 
-    if (site->stamped) causal_logged(site->causal, at, &site->stamp);
-    if (site->store_waits) return;
+    if (site->is_stamped) causal_on_logged(site->causal, at, &site->stamp);
+    if (site->memtable_is_paused) return;
     store_commit(s->store, at);
-    site->stored = at;
+    site->memtable_index = at;
 }
 
-bool site_is_ahead(const struct shard *s)
+bool site_memtable_is_ahead_of_wal(const struct shard *s)
 {
-    return s->site->stored.v > s->applied.v;
+    return s->site->memtable_index.v > s->applied.v;
 }
 
-bool site_may_freeze(struct shard *s)
+bool site_can_freeze_memtable(struct shard *s)
 {
-    s->site->store_waits = site_is_ahead(s) && !s->config.bugs.runs_ahead;
-    return !s->site->store_waits;
+    s->site->memtable_is_paused = site_memtable_is_ahead_of_wal(s) &&
+                                  !s->config.site_bugs.checkpoints_unsynced;
+    return !s->site->memtable_is_paused;
 }
 
-struct cell_write site_write_of(const struct effect *e, const struct stamp *stamp)
+struct cell_write site_effect_to_write(const struct effect *e, const struct stamp *stamp)
 {
     static const enum write_kind kinds[EFFECT_KIND_END] = {
         [EFFECT_PUT] = WRITE_PUT,       [EFFECT_ADD] = WRITE_ADD,
@@ -93,7 +95,8 @@ struct cell_write site_write_of(const struct effect *e, const struct stamp *stam
     };
 }
 
-struct cell_write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms)
+struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c, struct effect *e,
+                                           int64_t only_ms)
 {
     struct site *site = s->site;
     const int64_t now_ms = only_ms != 0       ? only_ms
@@ -101,20 +104,20 @@ struct cell_write site_see(struct shard *s, const struct cell *c, struct effect 
                                               : site->now.ms;
     struct site_context named;
 
-    site_put_stamp(s);
-    site->changes++;
-    if (e->kind == EFFECT_ADD && site->conflict != CONFLICT_CRDT) e->kind = EFFECT_PUT;
-    struct cell_write w = site_write_of(e, &site->stamp);
+    site_stamp_entry(s);
+    site->n_changes++;
+    if (e->kind == EFFECT_ADD && site->conflict_policy != CONFLICT_CRDT) e->kind = EFFECT_PUT;
+    struct cell_write w = site_effect_to_write(e, &site->stamp);
     w.only_expiring_at_ms = only_ms;
-    site_choose_options(s, c, e->type, &w);
-    const struct amount more = {e->delta, e->float_delta};
-    const bool by_context = site_context(s, e->key, e->context, &named);
-    /* may_replace() in site_versions.c has validated the context of a VSET or VDEL. */
+    site_set_write_options(s, c, e->type, &w);
+    const struct amount increment = {e->delta, e->float_delta};
+    const bool by_context = site_context_parse(s, e->key, e->context, &named);
+    /* check_versioned_write() in site_versions.c has validated the context of a VSET or VDEL. */
     check(by_context);
     const struct version_context context = {named.dots, named.n};
     const size_t from = site->seen.len;
-    cell_prepare_write(&site->seen, c, &w, more, e->has_context ? &context : NULL, now_ms);
-    if (s->config.bugs.unnamed && !site_is_collection_key(e) &&
+    cell_prepare_write(&site->seen, c, &w, increment, e->has_context ? &context : NULL, now_ms);
+    if (s->config.site_bugs.omits_replaced_versions && !site_is_collection_effect(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE))
         site->seen.len = 0;
     /* Replicate the increment, not the total, because each replica computes its own
@@ -122,7 +125,7 @@ struct cell_write site_see(struct shard *s, const struct cell *c, struct effect 
     if (e->kind == EFFECT_ADD) {
         w.seen = (struct bytes){site->seen.at + from, site->seen.len - from};
         w.value.len = 0;
-        w.value = e->value = site_exact_result(s, c, &w, e, now_ms);
+        w.value = e->value = site_exact_increment_result(s, c, &w, e, now_ms);
     }
     w.seen = e->meta = buf_bytes(&site->seen);
     e->expires_at_ms = w.expires_at_ms;
@@ -131,42 +134,42 @@ struct cell_write site_see(struct shard *s, const struct cell *c, struct effect 
 
 /* Logs a command's effect together with the versions that it supersedes. Then merges the
  * effect into the key's CRDT state and stages the result. */
-static void emit(struct shard *s, struct effect *e)
+static void emit_local_write(struct shard *s, struct effect *e)
 {
     struct site *site = s->site;
     struct item item;
-    bool was_key = site_load(s, e->key, &item);
+    bool was_key = site_load_cell(s, e->key, &item);
 
     if (UNLIKELY(e->field.len > 0 || meta_is_crdt_collection(item.meta))) {
-        if (notifications_is_tracked(s)) notifications_note(s, e);
+        if (notifications_is_tracking(s)) notifications_record_change(s, e);
         if (site_collection_emit(s, e, &item)) return;
-        was_key = site_load(s, e->key, &item);
+        was_key = site_load_cell(s, e->key, &item);
     }
     site->seen.len = 0;
-    const struct site_write w = {
-        .write = site_see(s, &site->cell, e, 0), .key = e->key, .block = e->block};
+    const struct site_string_write w = {
+        .write = site_prepare_local_write(s, &site->cell, e, 0), .key = e->key, .block = e->block};
     struct effect staged;
-    int8_t keys;
-    const bool ok = site_join(s, &w, was_key, &staged, &keys);
+    int8_t key_delta;
+    const bool ok = site_merge_string_write(s, &w, was_key, &staged, &key_delta);
     check(ok);
-    e->flags = e->kind == EFFECT_DELETE ? (keys == 0 ? EFFECT_WAS_TOMBSTONE : 0)
-                                        : (keys > 0 ? EFFECT_CREATED : 0);
-    if (staged.kind != 0) shard_put(s, e, &staged);
+    e->flags = e->kind == EFFECT_DELETE ? (key_delta == 0 ? EFFECT_WAS_TOMBSTONE : 0)
+                                        : (key_delta > 0 ? EFFECT_CREATED : 0);
+    if (staged.kind != 0) shard_append_and_stage(s, e, &staged);
 }
 
-void site_emit(struct shard *s, const struct effect *e)
+void site_emit_effect(struct shard *s, const struct effect *e)
 {
     struct effect own = *e;
 
-    if (s->site->stays_here) {
-        shard_put(s, e, e);
+    if (s->site->is_local_entry) {
+        shard_append_and_stage(s, e, e);
     } else if ((e->flags & EFFECT_SYSTEM) != 0) {
-        site_put_stamp(s);
-        shard_put(s, e, e);
+        site_stamp_entry(s);
+        shard_append_and_stage(s, e, e);
         /* The removal of an expired key is not logged or replicated here, because each
          * replica treats the key as absent once its expiry time has passed. */
     } else if ((e->flags & EFFECT_EXPIRED) == 0) {
-        emit(s, &own);
+        emit_local_write(s, &own);
     }
 }
 
@@ -175,68 +178,69 @@ void site_emit(struct shard *s, const struct effect *e)
 /* Context for merging one replicated log entry. When the entry first arrives, the flags
  * of each effect are updated in this replica's copy to record how the key count changed
  * (W1 in site.h). */
-struct joined {
+struct merge_context {
     struct shard *s;
     const struct stamp *stamp;
     struct block *block;
-    bool again; /* The entry is already in the log and is being replayed. */
+    bool is_replay; /* The entry is already in the log and is being replayed. */
     /* The flags in the entry's effects already say how each effect changes this store's
      * number of keys, so that is not recomputed. */
-    bool noted;
+    bool has_key_deltas;
     /* Apply the entry's changes directly to the memtable, not to the store's overlay of
      * uncommitted changes. This is allowed if the overlay is empty and no checkpoint is
      * waiting. */
-    bool direct;
+    bool writes_to_memtable;
     /* The store is the new one of a state transfer, where a mass write may need steps. */
-    bool prepares;
+    bool is_for_transfer;
 };
 
-static int8_t more_noted(const struct effect *e)
+static int8_t logged_key_delta(const struct effect *e)
 {
     if (e->kind == EFFECT_DELETE) return (e->flags & EFFECT_WAS_TOMBSTONE) != 0 ? 0 : -1;
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
-static void note_more(uint8_t *flags, enum effect_kind kind, int8_t more)
+static void set_key_delta_flags(uint8_t *flags, enum effect_kind kind, int8_t key_delta)
 {
-    const uint8_t is = kind == EFFECT_DELETE ? (more == 0 ? EFFECT_WAS_TOMBSTONE : 0)
-                                             : (more > 0 ? EFFECT_CREATED : 0);
+    const uint8_t delta_flags = kind == EFFECT_DELETE ? (key_delta == 0 ? EFFECT_WAS_TOMBSTONE : 0)
+                                                      : (key_delta > 0 ? EFFECT_CREATED : 0);
 
-    *flags = (uint8_t)((*flags & EFFECT_META) | is);
+    *flags = (uint8_t)((*flags & EFFECT_META) | delta_flags);
 }
 
-static void to_store(const struct joined *j, struct log_index index, const struct effect *e)
+static void apply_to_store(const struct merge_context *j, struct log_index index,
+                           const struct effect *e)
 {
-    if (j->direct) {
+    if (j->writes_to_memtable) {
         if (store_has_staged(j->s->store)) store_commit(j->s->store, index);
         store_apply(j->s->store, index, e);
     } else {
         store_stage(j->s->store, index, e);
     }
-    close_note(j->s, e);
-    if (notifications_is_tracked(j->s)) notifications_note(j->s, e);
+    closed_prefix_on_effect(j->s, e);
+    if (notifications_is_tracking(j->s)) notifications_record_change(j->s, e);
 }
 
 /* Applies a change to an internal record (system item), such as a request id. The last
  * write to arrive wins. The effect's flags are recomputed, because the record may exist
  * at the writing replica and not here, or vice versa. */
-static void join_system(const struct joined *j, struct log_index index, struct effect *e,
-                        uint8_t *flags)
+static void merge_system_effect(const struct merge_context *j, struct log_index index,
+                                struct effect *e, uint8_t *flags)
 {
     struct item item;
 
-    if (!j->noted) {
-        const bool there = store_find_system_item(j->s->store, e->key, &item);
-        if (e->kind == EFFECT_DELETE && !there) return;
-        e->flags = EFFECT_SYSTEM | (e->kind == EFFECT_PUT && !there ? EFFECT_CREATED : 0);
-        if (!j->again) *flags = e->flags;
+    if (!j->has_key_deltas) {
+        const bool exists = store_find_system_item(j->s->store, e->key, &item);
+        if (e->kind == EFFECT_DELETE && !exists) return;
+        e->flags = EFFECT_SYSTEM | (e->kind == EFFECT_PUT && !exists ? EFFECT_CREATED : 0);
+        if (!j->is_replay) *flags = e->flags;
     }
-    to_store(j, index, e);
+    apply_to_store(j, index, e);
 }
 
 /* For a simulator bug: removes the merge rule from a write and keeps its list of seen
  * versions. */
-static void drop_rule(struct cell_write *w)
+static void drop_merge_rule(struct cell_write *w)
 {
     const struct bytes rule = write_merge_rule(w);
 
@@ -248,91 +252,96 @@ static void drop_rule(struct cell_write *w)
 /* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
  * to the effect's flags byte inside the entry, where this function records how a newly
  * arrived effect changed the number of keys. */
-static void join_effect(const struct joined *j, struct log_index index, struct effect *e,
-                        uint8_t *flags)
+static void merge_effect(const struct merge_context *j, struct log_index index, struct effect *e,
+                         uint8_t *flags)
 {
     struct shard *s = j->s;
-    const int8_t noted = more_noted(e);
+    const int8_t logged_delta = logged_key_delta(e);
     const uint64_t failures = store_read_failure_count(s->store);
     struct effect out;
     struct item item;
-    int8_t more;
+    int8_t key_delta;
 
     e->block = j->block;
     if ((e->flags & EFFECT_SYSTEM) != 0) {
-        join_system(j, index, e, flags);
+        merge_system_effect(j, index, e, flags);
         return;
     }
-    struct site_write w = {
-        .write = site_write_of(e, j->stamp),
+    struct site_string_write w = {
+        .write = site_effect_to_write(e, j->stamp),
         .key = e->key,
         .block = e->block,
-        .more = j->noted && !s->config.bugs.recounts ? &noted : NULL,
+        .logged_key_delta = j->has_key_deltas && !s->config.site_bugs.recounts_on_replay
+                                ? &logged_delta
+                                : NULL,
     };
-    if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
-    if (s->config.bugs.ignores_rules && !site_is_collection_key(e)) drop_rule(&w.write);
+    if (s->config.site_bugs.last_arrival_wins) w.write.time = INT64_MAX;
+    if (s->config.site_bugs.ignores_rules && !site_is_collection_effect(e))
+        drop_merge_rule(&w.write);
     /* Note whether the key has already expired here. If it is a collection, this effect
      * from another replica may finish removing it before this replica's own cleanup does.
      * The `expired` keyspace event must then be created below. */
-    const bool was_over = UNLIKELY(s->events != NULL) && !j->again && site_find(s, e->key, &item) &&
-                          item.expires_at_ms != 0 && item.expires_at_ms < s->wall.ms;
-    const bool was_key = site_load(s, e->key, &item);
+    const bool was_expired = UNLIKELY(s->events != NULL) && !j->is_replay &&
+                             site_find_key(s, e->key, &item) && item.expires_at_ms != 0 &&
+                             item.expires_at_ms < s->wall.ms;
+    const bool was_key = site_load_cell(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_read_failure_count(s->store) != failures)) {
-        if (site_is_collection_key(e)) return;
+        if (site_is_collection_effect(e)) return;
         /* A replay may later replace the key, so the number of keys must stay exact. */
-        if (j->noted) store_count_skipped_effect(s->store, noted);
-        if (!j->again) note_more(flags, e->kind, 0);
+        if (j->has_key_deltas) store_count_skipped_effect(s->store, logged_delta);
+        if (!j->is_replay) set_key_delta_flags(flags, e->kind, 0);
         return;
     }
-    if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
-        site_collection_join(s, index, e, w.write, !j->noted);
-        if (notifications_is_tracked(s)) notifications_note(s, e);
-        if (was_over && !site_find(s, e->key, &item)) notifications_site_expired(s, e->key);
+    if (UNLIKELY(site_is_collection_effect(e) || meta_is_crdt_collection(item.meta))) {
+        site_collection_merge_effect(s, index, e, w.write, !j->has_key_deltas);
+        if (notifications_is_tracking(s)) notifications_record_change(s, e);
+        if (was_expired && !site_find_key(s, e->key, &item))
+            notifications_on_site_expiry(s, e->key);
         return;
     }
-    const bool ok = site_join(s, &w, was_key, &out, &more);
-    check(ok); /* The merge cannot fail, because site_take() has validated it. */
-    if (!j->again) note_more(flags, e->kind, more);
-    if (out.kind != 0) to_store(j, index, &out);
+    const bool ok = site_merge_string_write(s, &w, was_key, &out, &key_delta);
+    check(ok); /* The merge cannot fail, because site_accept_remote_entry() has validated it. */
+    if (!j->is_replay) set_key_delta_flags(flags, e->kind, key_delta);
+    if (out.kind != 0) apply_to_store(j, index, &out);
 }
 
-/* The arguments of join_effect() or replay_local(), for store_try_read(). */
-struct effect_call {
-    const struct joined *j;
+/* The arguments of merge_effect() or replay_local_effect(), for store_try_read(). */
+struct effect_args {
+    const struct merge_context *j;
     struct log_index index;
     struct effect *e;
     uint8_t *flags;
 };
 
-static void run_join(const void *arg)
+static void run_merge_effect(const void *arg)
 {
-    const struct effect_call *c = arg;
+    const struct effect_args *c = arg;
 
-    join_effect(c->j, c->index, c->e, c->flags);
+    merge_effect(c->j, c->index, c->e, c->flags);
 }
 
 /* Replays one effect of an entry that is local to this replica. */
-static void replay_local(const void *arg)
+static void replay_local_effect(const void *arg)
 {
-    const struct effect_call *c = arg;
+    const struct effect_args *c = arg;
     struct shard *s = c->j->s;
 
-    if (!site_is_mass(c->e) && c->e->kind != EFFECT_REMOVE)
-        to_store(c->j, c->index, c->e);
+    if (!site_is_bulk_effect(c->e) && c->e->kind != EFFECT_REMOVE)
+        apply_to_store(c->j, c->index, c->e);
     else if (!store_is_key_readable(s->store, c->e->key))
         return;
-    else if (site_is_mass(c->e))
-        site_mass_replay(s, c->index, c->e);
+    else if (site_is_bulk_effect(c->e))
+        site_bulk_replay_step(s, c->index, c->e);
     else
-        site_collection_forget_again(s, c->index, c->e);
+        site_collection_replay_cleanup(s, c->index, c->e);
 }
 
 /* Merges effects from `in` until about `units` of work are done, and returns the units
  * spent. Changes of collections are committed together, so that a page which several
  * effects change is copied to the memtable only once. */
-static uint64_t join_some(const struct joined *j, struct log_index index, struct cursor *in,
-                          uint64_t units)
+static uint64_t merge_effects_within_budget(const struct merge_context *j, struct log_index index,
+                                            struct cursor *in, uint64_t units)
 {
     enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
     const uint8_t *const from = in->at;
@@ -344,38 +353,40 @@ static uint64_t join_some(const struct joined *j, struct log_index index, struct
         uint8_t *flags = (uint8_t *)(uintptr_t)start + 1;
         const enum effect_result got = effect_decode(in, &e);
         check(got == EFFECT_OK);
-        if (UNLIKELY(j->prepares) && site_is_mass(&e)) {
-            const uint64_t step = site_mass_prepare_joined(j->s, index, &e);
+        if (UNLIKELY(j->is_for_transfer) && site_is_bulk_effect(&e)) {
+            const uint64_t step = site_bulk_prepare_for_transfer(j->s, index, &e);
 
             if (step > 0) {
                 in->at = start;
                 return spent + step;
             }
         }
-        (void)store_try_read(j->s->store, run_join, &(struct effect_call){j, index, &e, flags});
+        (void)store_try_read(j->s->store, run_merge_effect,
+                             &(struct effect_args){j, index, &e, flags});
         n += e.field.len > 0 ? ELEMENT_UNITS : 1;
         spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
-        if (j->s->config.bugs.halves && !j->again) in->at = in->end;
+        if (j->s->config.site_bugs.applies_first_effect_only && !j->is_replay) in->at = in->end;
     }
-    if (j->direct && store_has_staged(j->s->store)) store_commit(j->s->store, index);
+    if (j->writes_to_memtable && store_has_staged(j->s->store)) store_commit(j->s->store, index);
     return spent;
 }
 
-bool site_may_log(const struct shard *s)
+bool site_can_append(const struct shard *s)
 {
-    return s->ready && !s->site->switches && !site_is_applying(s) &&
+    return s->is_ready && !s->site->is_switching_store && !site_has_partial_entry(s) &&
            raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-uint64_t site_join_remote(struct shard *s, const struct stamp *stamp, struct cursor *rest,
-                          bool direct, uint64_t units)
+uint64_t site_merge_remote_effects(struct shard *s, const struct stamp *stamp, struct cursor *rest,
+                                   bool direct, uint64_t units)
 {
-    const struct joined j = {.s = s, .stamp = stamp, .block = s->entry_block, .direct = direct};
+    const struct merge_context j = {
+        .s = s, .stamp = stamp, .block = s->entry_block, .writes_to_memtable = direct};
 
-    return join_some(&j, s->next_index, rest, units);
+    return merge_effects_within_budget(&j, s->next_index, rest, units);
 }
 
-void site_replay(struct shard *s, const struct raft_entry *entry)
+void site_replay_entry(struct shard *s, const struct raft_entry *entry)
 {
     struct site *site = s->site;
     struct stamp stamp;
@@ -384,31 +395,31 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     struct cursor in = entry_effects_cursor(entry->payload, &meta);
 
     if (meta.len == 0) {
-        const struct joined local = {.s = s, .direct = true};
+        const struct merge_context local = {.s = s, .writes_to_memtable = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
-            (void)store_try_read(s->store, replay_local,
-                                 &(struct effect_call){&local, entry->index, &e, NULL});
+            (void)store_try_read(s->store, replay_local_effect,
+                                 &(struct effect_args){&local, entry->index, &e, NULL});
         /* An effect that a corrupt page has cut short leaves its changes staged. */
         if (shard_is_corrupt(s)) store_commit(s->store, entry->index);
         return;
     }
-    const bool ok = stamp_decode(meta, &site->grew, &stamp);
+    const bool ok = stamp_decode(meta, &site->stamp_deltas, &stamp);
     check(ok);
-    causal_logged(site->causal, entry->index, &stamp);
+    causal_on_logged(site->causal, entry->index, &stamp);
     /* Use the entry's own timestamp, because the wall-clock time is not yet known during
      * startup. */
     site->now.ms = stamp.time / 1000;
-    const struct joined j = {.s = s,
-                             .stamp = &stamp,
-                             .block = entry->block,
-                             .again = true,
-                             .noted = true,
-                             .direct = true};
-    (void)join_some(&j, entry->index, &in, UINT64_MAX);
+    const struct merge_context j = {.s = s,
+                                    .stamp = &stamp,
+                                    .block = entry->block,
+                                    .is_replay = true,
+                                    .has_key_deltas = true,
+                                    .writes_to_memtable = true};
+    (void)merge_effects_within_budget(&j, entry->index, &in, UINT64_MAX);
 }
 
-uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, size_t *done,
-                            uint64_t units)
+uint64_t site_replay_for_transfer(struct shard *s, const struct raft_entry *entry, size_t *done,
+                                  uint64_t units)
 {
     struct site *site = s->site;
     struct stamp stamp;
@@ -421,26 +432,26 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
      * because the data merged from the other replica may contain the deleted versions
      * again. */
     if (meta.len == 0) {
-        const struct joined j = {.s = s, .again = true, .direct = true};
+        const struct merge_context j = {.s = s, .is_replay = true, .writes_to_memtable = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
-            if ((e.flags & EFFECT_SYSTEM) != 0) join_system(&j, entry->index, &e, NULL);
+            if ((e.flags & EFFECT_SYSTEM) != 0) merge_system_effect(&j, entry->index, &e, NULL);
         return entry->payload.len / SITE_UNIT_BYTES;
     }
-    const bool ok = stamp_decode(meta, &site->grew, &stamp);
+    const bool ok = stamp_decode(meta, &site->stamp_deltas, &stamp);
     check(ok);
     if (*done > 0)
         in.at = entry->payload.at + *done;
-    else if (version_vector_includes(causal_vector(site->causal), stamp.dot))
+    else if (version_vector_includes(causal_logged_vector(site->causal), stamp.dot))
         return 0;
     else
-        causal_logged(site->causal, entry->index, &stamp);
-    const struct joined j = {.s = s,
-                             .stamp = &stamp,
-                             .block = entry->block,
-                             .again = true,
-                             .direct = true,
-                             .prepares = true};
-    const uint64_t spent = join_some(&j, entry->index, &in, units);
+        causal_on_logged(site->causal, entry->index, &stamp);
+    const struct merge_context j = {.s = s,
+                                    .stamp = &stamp,
+                                    .block = entry->block,
+                                    .is_replay = true,
+                                    .writes_to_memtable = true,
+                                    .is_for_transfer = true};
+    const uint64_t spent = merge_effects_within_budget(&j, entry->index, &in, units);
     *done = cursor_remaining(&in) > 0 ? (size_t)(in.at - entry->payload.at) : 0;
     return spent;
 }
@@ -448,14 +459,14 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
 /* A checkpoint that a crash interrupted may already contain values from writers (replica
  * incarnations) whose log entries have not been replayed yet. Those values can be decoded
  * only if the writer is known. So this runs for each entry before the replay. */
-void site_note_writer(struct shard *s, const struct raft_entry *entry)
+void site_register_writer(struct shard *s, const struct raft_entry *entry)
 {
     struct stamp stamp;
     struct bytes meta;
 
     (void)entry_effects_cursor(entry->payload, &meta);
     if (entry->kind != RAFT_COMMAND || meta.len == 0) return;
-    const bool ok = stamp_decode(meta, &s->site->grew, &stamp);
+    const bool ok = stamp_decode(meta, &s->site->stamp_deltas, &stamp);
     check(ok);
     (void)writer_table_intern(causal_writers(s->site->causal), stamp.dot.writer);
 }

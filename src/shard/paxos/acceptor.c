@@ -15,7 +15,7 @@ enum {
     EXPIRED_STEPS = 512,
     /* This long after a key has expired, any server may acquire its hash slot to delete
      * the key. */
-    STRAY_MS = 10000,
+    OWNER_GRACE_MS = 10000,
 };
 
 /* ---- creation, saving and membership ---- */
@@ -27,14 +27,14 @@ void acceptor_new(struct shard *s)
     struct paxos_config config = s->config.paxos;
 
     config.mem = mem;
-    config.log = &acceptor_log;
+    config.log = &acceptor_log_callbacks;
     config.ctx = s;
     config.backpressure = s->config.raft.backpressure;
     a->core = paxos_new(&config);
-    a->change = buf_new(mem);
-    a->grown = buf_new(mem);
+    a->encoded_ballot = buf_new(mem);
+    a->grown_keys = buf_new(mem);
     a->size_bounds = hmap_new(mem);
-    a->looks = buf_new(mem);
+    a->lookups = buf_new(mem);
     a->scratch = buf_new(mem);
     s->acceptor = a;
 }
@@ -44,14 +44,14 @@ void acceptor_free(struct shard *s)
     struct acceptor *a = s->acceptor;
 
     if (a == NULL) return;
-    acceptor_sweep_end(s);
+    acceptor_sweep_cancel(s);
     paxos_free(a->core);
-    buf_free(&a->change);
-    buf_free(&a->grown);
+    buf_free(&a->encoded_ballot);
+    buf_free(&a->grown_keys);
     hmap_free(&a->size_bounds);
-    buf_free(&a->looks);
+    buf_free(&a->lookups);
     buf_free(&a->scratch);
-    mem_free(s->config.mem, a->letters, a->letters_cap * sizeof *a->letters);
+    mem_free(s->config.mem, a->out_msgs, a->out_msgs_cap * sizeof *a->out_msgs);
     mem_free(s->config.mem, a, sizeof *a);
     s->acceptor = NULL;
 }
@@ -63,7 +63,7 @@ void acceptor_save(const struct shard *s, struct buf *out)
 }
 
 /* Loads each hash slot's Paxos state from the store's system items. */
-static void load(struct shard *s)
+static void load_slot_states(struct shard *s)
 {
     const struct key_position end = system_kind_start(SYSTEM_ACCEPTOR + 1);
     struct key_position from = system_kind_start(SYSTEM_ACCEPTOR), at;
@@ -73,24 +73,25 @@ static void load(struct shard *s)
 
     while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const bool ok = key.len == 3 &&
-                        paxos_load(s->acceptor->core, acceptor_bucket_of(key), item.value);
+                        paxos_restore_slot(s->acceptor->core, acceptor_slot_of_system_key(key),
+                                           item.value);
         /* This server saved the hash slot's Paxos state itself, so that state must
          * decode. */
         check(ok);
-        s->acceptor->n_records++;
+        s->acceptor->n_slot_records++;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
     }
 }
 
-bool acceptor_open(struct shard *s, struct cursor saved)
+bool acceptor_load_checkpoint(struct shard *s, struct cursor saved)
 {
     uint8_t kind;
 
     if (cursor_remaining(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR)
         return false;
     acceptor_new(s);
-    load(s);
+    load_slot_states(s);
     return true;
 }
 
@@ -99,22 +100,22 @@ bool shard_is_acceptor(const struct shard *s)
     return s->acceptor != NULL;
 }
 
-void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids, uint32_t n,
-                   const struct server_id *old, uint32_t n_old)
+void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
+                             uint32_t n, const struct server_id *old, uint32_t n_old)
 {
     struct acceptor *a = s->acceptor;
 
-    paxos_members(a->core, epoch, ids, n, old, n_old);
+    paxos_set_members(a->core, epoch, ids, n, old, n_old);
     /* A change ends as soon as a majority has all data. The other replicas, usually the
      * new one, must fetch the rest themselves, because no hash slot has an owner now. */
-    if (a->members_change && n_old == 0 && acceptor_has_surveys(s))
+    if (a->is_changing_members && n_old == 0 && acceptor_supports_surveys(s))
         (void)shard_has_caught_up(s, s->now);
-    a->members_change = n_old > 0;
+    a->is_changing_members = n_old > 0;
 }
 
 bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old)
 {
-    return paxos_pause(s->acceptor->core, epoch, has_old);
+    return paxos_pause_writes(s->acceptor->core, epoch, has_old);
 }
 
 bool shard_has_pending_writes(const struct shard *s)
@@ -122,102 +123,104 @@ bool shard_has_pending_writes(const struct shard *s)
     return paxos_has_pending_writes(s->acceptor->core);
 }
 
-uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX])
+uint32_t shard_get_paxos_members(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX])
 {
-    return paxos_members_now(s->acceptor->core, ids);
+    return paxos_get_stable_members(s->acceptor->core, ids);
 }
 
-struct paxos_info shard_agreement(const struct shard *s, struct instant now)
+struct paxos_info shard_paxos_info(const struct shard *s, struct instant now)
 {
     return paxos_info(s->acceptor->core, now);
 }
 
 /* ---- requests ---- */
 
-/* The hash slot (bucket) of a request's keys. `apart` means that the keys are in several
+/* The hash slot (bucket) of a request's keys. `is_cross_slot` means that the keys are in several
  * slots, which MODE paxos does not allow (B1 in acceptor.h). */
-struct names {
-    uint32_t bucket;
-    bool any, apart;
+struct request_slot {
+    uint32_t slot;
+    bool has_keys, is_cross_slot;
 };
 
-static void name(struct names *n, struct bytes key)
+static void add_key_slot(struct request_slot *n, struct bytes key)
 {
-    const uint32_t bucket = key_slot(key);
+    const uint32_t slot = key_slot(key);
 
-    n->apart = n->apart || (n->any && n->bucket != bucket);
-    n->any = true;
-    n->bucket = bucket;
+    n->is_cross_slot = n->is_cross_slot || (n->has_keys && n->slot != slot);
+    n->has_keys = true;
+    n->slot = slot;
 }
 
-static struct names names_of(const struct shard_request *q)
+static struct request_slot slot_of_request(const struct shard_request *q)
 {
-    struct names n = {.any = false};
+    struct request_slot n = {.has_keys = false};
 
     for (uint32_t i = 0; i < q->n_watches; i++)
-        name(&n, q->watches[i].key);
+        add_key_slot(&n, q->watches[i].key);
     for (uint32_t i = 0; i < q->n_commands; i++) {
         uint32_t at = 0;
         while ((at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0)
-            name(&n, q->args[i][at]);
+            add_key_slot(&n, q->args[i][at]);
     }
     return n;
 }
 
-bool acceptor_has_collections(const struct shard *s)
+bool acceptor_supports_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return m == NULL || m->cluster.feature >= META_FEATURE_PAXOS_TYPES;
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_PAXOS_COLLECTIONS;
 }
 
-bool acceptor_has(const struct shard *s, struct bytes key)
+bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key)
 {
-    return key_slot(key) == s->acceptor->bucket;
+    return key_slot(key) == s->acceptor->slot;
 }
 
-bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
+bool shard_acquire_slot_early(struct shard *s, struct bytes key, struct instant now)
 {
     if (now.ns > s->now.ns) s->now = now;
-    return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
+    return paxos_prefetch_slot(s->acceptor->core, key_slot(key), s->now);
 }
 
-static enum shard_refusal answer_with(struct shard *s, struct reply *reply, enum error_code o)
+static enum shard_refusal accept_with_error(struct shard *s, struct reply *reply,
+                                            enum error_code error)
 {
-    shard_reply_error(s, reply, o, NULL);
-    return SHARD_TAKEN;
+    shard_reply_error(s, reply, error, NULL);
+    return SHARD_ACCEPTED;
 }
 
-static bool is_flush(const struct shard_request *q)
+static bool is_flushall(const struct shard_request *q)
 {
     return q->n_commands == 1 && q->commands[0]->id == COMMAND_FLUSHALL;
 }
 
 /* Returns whether a request with a CLIENT REQUEST id should be executed. If not, either
- * the request is a retry and its original reply was written, or s->refused is set because
+ * the request is a retry and its original reply was written, or s->refusal is set because
  * the shard cannot store another id. */
-static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
+static bool should_run_request_id(struct shard *s, const struct shard_request *q,
+                                  struct reply *reply)
 {
     if (dedup_repeat_reply(s, q, reply)) return false;
-    if (!dedup_has_space(s)) s->refused = SHARD_DEDUP_FULL;
-    return s->refused == SHARD_TAKEN;
+    if (!dedup_has_space(s)) s->refusal = SHARD_DEDUP_FULL;
+    return s->refusal == SHARD_ACCEPTED;
 }
 
 /* Returns whether replies to writes may carry a MODE paxos position (hash slot and
  * ballot). An older server would misread that as an index in this replica's log. */
-static bool gives_positions(const struct shard *s)
+static bool supports_positions(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
+    return m != NULL && m->cluster.feature_level >= META_FEATURE_COPIES;
 }
 
-void acceptor_begin_own(struct shard *s, struct wall_time now, uint32_t bucket)
+void acceptor_begin_proposal(struct shard *s, struct wall_time now, uint32_t slot)
 {
-    const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
+    const struct paxos_stamp stamp = paxos_next_stamp(s->acceptor->core, slot);
 
-    evaluation_begin(s, now);
-    acceptor_stamp(s, &stamp, true);
+    evaluation_begin_entry(s, now);
+    acceptor_stamp_entry(s, &stamp, true);
 }
 
 /* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
@@ -227,31 +230,32 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
                                     struct reply *reply, struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
-    const enum shard_refusal refusal = shard_may_write(s, q);
+    const enum shard_refusal refusal = shard_check_can_write(s, q);
 
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (!paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
-    acceptor_begin_own(s, q->now, a->bucket);
-    if (is_flush(q))
-        acceptor_flush_bucket(s, reply);
-    else if (q->dedup.len == 0)
-        (void)evaluation_run(s, q, reply, true);
-    else if (is_new(s, q, reply))
-        (void)evaluation_dedup(s, q, reply);
-    if (s->refused != SHARD_TAKEN) return s->refused;
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (!paxos_try_acquire(a->core, a->slot, s->now)) return SHARD_BUSY;
+    acceptor_begin_proposal(s, q->now, a->slot);
+    if (is_flushall(q))
+        acceptor_flush_slot(s, reply);
+    else if (q->request_id.len == 0)
+        (void)evaluation_run_checked(s, q, reply, true);
+    else if (should_run_request_id(s, q, reply))
+        (void)evaluation_run_and_record_id(s, q, reply);
+    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
     /* The request was undone together with the entry's stamp. Its error depends on the
      * data, so a majority must still confirm an entry. */
-    if (s->entry.len == 0 && s->entry_block == NULL) acceptor_begin_own(s, q->now, a->bucket);
-    const bool changes = a->changes;
-    evaluation_end(s, READ_ANY, condition);
-    *condition = (struct shard_reply_condition){.term = s->lead_term,
+    if (s->entry.len == 0 && s->entry_block == NULL) acceptor_begin_proposal(s, q->now, a->slot);
+    const bool changes = a->has_effects;
+    evaluation_end_entry(s, READ_ANY, condition);
+    *condition = (struct shard_reply_condition){.term = s->leader_term,
                                                 .round = a->ticket,
-                                                .ahead_bytes = condition->ahead_bytes,
-                                                .agreed = a->ticket != 0,
+                                                .uncommitted_bytes = condition->uncommitted_bytes,
+                                                .is_paxos = a->ticket != 0,
                                                 .wrote = changes};
-    if ((changes || q->dedup.len > 0) && gives_positions(s)) condition->saw.v = a->bucket + 1;
-    if (is_flush(q)) acceptor_flush_ahead(s);
-    return SHARD_TAKEN;
+    if ((changes || q->request_id.len > 0) && supports_positions(s))
+        condition->reply_index.v = a->slot + 1;
+    if (is_flushall(q)) acceptor_flush_next_slots(s);
+    return SHARD_ACCEPTED;
 }
 
 /* Evaluates a read on the local state. The reply waits until a majority of the replicas
@@ -261,108 +265,115 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
 {
     struct acceptor *a = s->acceptor;
 
-    evaluation_begin(s, q->now);
-    a->looks.len = 0;
-    a->looking = true;
+    evaluation_begin_entry(s, q->now);
+    a->lookups.len = 0;
+    a->is_recording_lookups = true;
     a->needs_owner = false;
-    a->walked_first = PAXOS_BUCKETS;
-    a->walked_last = 0;
-    (void)evaluation_run(s, q, reply, false);
-    a->looking = false;
+    a->scanned_first = PAXOS_SLOTS;
+    a->scanned_last = 0;
+    (void)evaluation_run_checked(s, q, reply, false);
+    a->is_recording_lookups = false;
     if (a->needs_owner) return run_write(s, q, reply, condition);
-    if (s->refused != SHARD_TAKEN) return s->refused;
-    const bool has_keys = a->bucket != PAXOS_BUCKETS;
-    if (a->walked_first <= a->walked_last) {
-        const struct key_position own = acceptor_place(a->bucket);
-        if (has_keys) acceptor_walked(s, own, &own);
-        acceptor_confirm_range(s, q, a->walked_first, a->walked_last, condition);
+    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    const bool has_keys = a->slot != PAXOS_SLOTS;
+    if (a->scanned_first <= a->scanned_last) {
+        const struct key_position own = acceptor_slot_start(a->slot);
+        if (has_keys) acceptor_record_scan(s, own, &own);
+        acceptor_confirm_range(s, q, a->scanned_first, a->scanned_last, condition);
     } else if (has_keys) {
-        const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
+        const uint64_t ticket = paxos_confirm_read(a->core, a->slot, buf_bytes(&a->lookups),
+                                                   s->now);
         *condition = (struct shard_reply_condition){
-            .term = s->lead_term, .round = ticket, .agreed = true};
+            .term = s->leader_term, .round = ticket, .is_paxos = true};
     }
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
-static bool has_flag(const struct shard_request *q, uint32_t flag)
+static bool has_command_flag(const struct shard_request *q, uint32_t flag)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (q->commands[i]->flags & flag) return true;
     return false;
 }
 
-enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q, struct reply *reply,
-                                struct shard_reply_condition *condition)
+enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_request *q,
+                                        struct reply *reply,
+                                        struct shard_reply_condition *condition)
 {
-    const struct names names = names_of(q);
-    const bool writes = has_flag(q, CF_WRITE);
+    const struct request_slot keys = slot_of_request(q);
+    const bool writes = has_command_flag(q, CF_WRITE);
 
     *condition = (struct shard_reply_condition){0};
-    if (names.apart) return answer_with(s, reply, ERROR_BUCKETS);
-    if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
-    if (!names.any && is_flush(q) && acceptor_flush_meets_corruption(s, q)) return SHARD_CORRUPT;
-    if (!names.any && is_flush(q))
-        return acceptor_flush_skips(s, q, reply, condition) ? SHARD_TAKEN
-                                                            : run_write(s, q, reply, condition);
-    if (!names.any && writes) return answer_with(s, reply, ERROR_NEEDS_KEY);
-    if (!names.any) {
+    if (keys.is_cross_slot) return accept_with_error(s, reply, ERROR_BUCKETS);
+    if (has_command_flag(q, CF_FANOUT) && !paxos_may_confirm_range_read(s->acceptor->core))
+        return SHARD_BUSY;
+    if (!keys.has_keys && is_flushall(q) && acceptor_flush_hits_corruption(s, q))
+        return SHARD_CORRUPT;
+    if (!keys.has_keys && is_flushall(q))
+        return acceptor_flush_skip_empty_slots(s, q, reply, condition)
+                   ? SHARD_ACCEPTED
+                   : run_write(s, q, reply, condition);
+    if (!keys.has_keys && writes) return accept_with_error(s, reply, ERROR_NEEDS_KEY);
+    if (!keys.has_keys) {
         /* The request declares no keys, so a script in it may not access any. */
-        s->acceptor->bucket = PAXOS_BUCKETS;
+        s->acceptor->slot = PAXOS_SLOTS;
         return run_read(s, q, reply, condition);
     }
-    s->acceptor->bucket = names.bucket;
-    const bool ends = shard_sees_deadline(s, q) && s->config.paxos.without != RULE_EXPIRY_AGREED;
-    return writes || q->settles || ends ? run_write(s, q, reply, condition)
-                                        : run_read(s, q, reply, condition);
+    s->acceptor->slot = keys.slot;
+    const bool has_expired_key = shard_request_has_expired_key(s, q) &&
+                                 s->config.paxos.disabled_rule != RULE_EXPIRY_AGREED;
+    return writes || q->read_as_write || has_expired_key ? run_write(s, q, reply, condition)
+                                                         : run_read(s, q, reply, condition);
 }
 
-enum error_code shard_may_block(struct shard *s, const struct shard_request *q, enum item_type type)
+enum error_code shard_check_can_block(struct shard *s, const struct shard_request *q,
+                                      enum item_type type)
 {
-    const struct names names = names_of(q);
+    const struct request_slot keys = slot_of_request(q);
 
-    if (!acceptor_has_collections(s)) return ERROR_TYPES_VERSION;
+    if (!acceptor_supports_collections(s)) return ERROR_TYPES_VERSION;
     if (type == ITEM_STREAM) return ERROR_MANY_STREAM;
-    s->acceptor->bucket = names.bucket;
-    return names.apart ? ERROR_BUCKETS : ERROR_NONE;
+    s->acceptor->slot = keys.slot;
+    return keys.is_cross_slot ? ERROR_BUCKETS : ERROR_NONE;
 }
 
 enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_request *q,
                                       struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
-    const bool writes = q->settles || shard_sees_deadline(s, q);
-    const enum shard_refusal refusal = writes ? shard_may_write(s, q) : SHARD_TAKEN;
+    const bool writes = q->read_as_write || shard_request_has_expired_key(s, q);
+    const enum shard_refusal refusal = writes ? shard_check_can_write(s, q) : SHARD_ACCEPTED;
     const struct bytes *args = q->args[0];
     struct item item;
 
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (writes && !paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
-    if (writes) acceptor_begin_own(s, q->now, a->bucket);
-    a->looks.len = 0;
-    a->looking = !writes;
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (writes && !paxos_try_acquire(a->core, a->slot, s->now)) return SHARD_BUSY;
+    if (writes) acceptor_begin_proposal(s, q->now, a->slot);
+    a->lookups.len = 0;
+    a->is_recording_lookups = !writes;
     for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
         if (writes)
             (void)command_delete_if_expired(&s->view, args[at], q->now);
         else
-            acceptor_saw(s, args[at], store_find(s->store, args[at], &item), &item);
-    a->looking = false;
-    if (writes) evaluation_end(s, READ_ANY, condition);
+            acceptor_record_lookup(s, args[at], store_find(s->store, args[at], &item), &item);
+    a->is_recording_lookups = false;
+    if (writes) evaluation_end_entry(s, READ_ANY, condition);
     /* An earlier attempt may have acquired the hash slot for an element that another
      * server has popped meanwhile. */
-    paxos_yield(a->core, a->bucket, s->now);
-    const uint64_t ticket = writes ? a->ticket
-                                   : paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
+    paxos_yield_slot(a->core, a->slot, s->now);
+    const uint64_t ticket =
+        writes ? a->ticket : paxos_confirm_read(a->core, a->slot, buf_bytes(&a->lookups), s->now);
     *condition = (struct shard_reply_condition){
-        .term = s->lead_term, .round = ticket, .agreed = true};
-    return SHARD_TAKEN;
+        .term = s->leader_term, .round = ticket, .is_paxos = true};
+    return SHARD_ACCEPTED;
 }
 
-enum shard_condition_state acceptor_condition(const struct shard *s,
-                                              const struct shard_reply_condition *condition)
+enum shard_condition_state acceptor_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
-    switch (paxos_outcome(s->acceptor->core, condition->round)) {
+    switch (paxos_ticket_outcome(s->acceptor->core, condition->round)) {
     case PAXOS_AGREED: return CONDITION_MET;
-    case PAXOS_WAITS: return CONDITION_PENDING;
+    case PAXOS_PENDING: return CONDITION_PENDING;
     case PAXOS_DISCARDED: return CONDITION_DISCARDED;
     case PAXOS_LOST: break;
     }
@@ -376,65 +387,65 @@ enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q
                                   struct shard_reply_condition *condition)
 {
     *condition = (struct shard_reply_condition){0};
-    evaluation_begin(s, q->now);
+    evaluation_begin_entry(s, q->now);
     for (uint32_t i = 0; i < q->n_watches; i++)
-        changes[i] = evaluation_change(s, q->watches[i].key, q->now);
-    return corruption_makes_wait(s) ? SHARD_BUSY : SHARD_TAKEN;
+        changes[i] = evaluation_key_change_index(s, q->watches[i].key, q->now);
+    return corruption_delays_request(s) ? SHARD_BUSY : SHARD_ACCEPTED;
 }
 
-void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition)
+void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition)
 {
-    if (condition->agreed) paxos_drop(s->acceptor->core, condition->round);
+    if (condition->is_paxos) paxos_ticket_release(s->acceptor->core, condition->round);
 }
 
 /* ---- removing expired keys and old request ids ---- */
 
-void acceptor_end_own(struct shard *s)
+void acceptor_end_proposal(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    evaluation_end(s, READ_ANY, &condition);
-    paxos_drop(s->acceptor->core, s->acceptor->ticket);
+    evaluation_end_entry(s, READ_ANY, &condition);
+    paxos_ticket_release(s->acceptor->core, s->acceptor->ticket);
 }
 
-static void forget_end(struct shard *s)
+static void end_id_removal(struct shard *s)
 {
-    if (s->acceptor->forgets != PAXOS_BUCKETS) acceptor_end_own(s);
-    s->acceptor->forgets = PAXOS_BUCKETS;
+    if (s->acceptor->dedup_cleanup_slot != PAXOS_SLOTS) acceptor_end_proposal(s);
+    s->acceptor->dedup_cleanup_slot = PAXOS_SLOTS;
 }
 
-bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change)
+bool acceptor_begin_id_removal(struct shard *s, struct bytes key, struct log_index change)
 {
     struct acceptor *a = s->acceptor;
-    const uint32_t bucket = acceptor_bucket_of(key);
+    const uint32_t slot = acceptor_slot_of_system_key(key);
 
-    if (bucket == a->forgets) return true;
+    if (slot == a->dedup_cleanup_slot) return true;
     /* End the current log entry first, because acquiring another hash slot logs an entry
      * of its own. */
-    forget_end(s);
-    if (!paxos_has(a->core, bucket) &&
-        (change.v > s->ages.older.v || !paxos_owns(a->core, bucket, s->now)))
+    end_id_removal(s);
+    if (!paxos_owns_slot(a->core, slot) && (change.v > s->applied_samples.previous_expired_upto.v ||
+                                            !paxos_try_acquire(a->core, slot, s->now)))
         return false;
-    acceptor_begin_own(s, s->wall, bucket);
-    a->forgets = bucket;
+    acceptor_begin_proposal(s, s->wall, slot);
+    a->dedup_cleanup_slot = slot;
     return true;
 }
 
 /* Returns whether this server should delete an expired key. Normally the hash slot's
- * owner does. After STRAY_MS any server may acquire the hash slot, in case it has no
+ * owner does. After OWNER_GRACE_MS any server may acquire the hash slot, in case it has no
  * active owner. */
-static bool is_ours(struct shard *s, struct bytes key, struct wall_time now)
+static bool should_expire_here(struct shard *s, struct bytes key, struct wall_time now)
 {
-    const uint32_t bucket = key_slot(key);
+    const uint32_t slot = key_slot(key);
     struct item item;
 
-    if (paxos_has(s->acceptor->core, bucket)) return true;
+    if (paxos_owns_slot(s->acceptor->core, slot)) return true;
     return store_find(s->store, key, &item) &&
-           item_has_expired_data(&item, (struct wall_time){now.ms - STRAY_MS}) &&
-           paxos_owns(s->acceptor->core, bucket, s->now);
+           item_has_expired_data(&item, (struct wall_time){now.ms - OWNER_GRACE_MS}) &&
+           paxos_try_acquire(s->acceptor->core, slot, s->now);
 }
 
-bool acceptor_expire(struct shard *s, struct wall_time now)
+bool acceptor_remove_expired(struct shard *s, struct wall_time now)
 {
     struct acceptor *a = s->acceptor;
     uint32_t steps = EXPIRED_STEPS;
@@ -443,55 +454,55 @@ bool acceptor_expire(struct shard *s, struct wall_time now)
 
     while (n < EXPIRED_PER_ITERATION &&
            store_next_expired_key(s->store, (struct wall_time){now.ms - 1}, &steps, &key) &&
-           is_ours(s, key, now)) {
-        acceptor_begin_own(s, now, key_slot(key));
-        const uint32_t gone = command_delete_if_expired(&s->view, key, now);
-        if (gone == 0) break;
-        acceptor_end_own(s);
+           should_expire_here(s, key, now)) {
+        acceptor_begin_proposal(s, now, key_slot(key));
+        const uint32_t n_removed = command_delete_if_expired(&s->view, key, now);
+        if (n_removed == 0) break;
+        acceptor_end_proposal(s);
         /* The hash may have more expired fields, so request another pass. */
-        if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
-        n += gone;
+        if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup_index = s->next_index;
+        n += n_removed;
     }
-    a->forgets = PAXOS_BUCKETS;
-    dedup_sweep(s);
-    forget_end(s);
+    a->dedup_cleanup_slot = PAXOS_SLOTS;
+    dedup_remove_old_ids(s);
+    end_id_removal(s);
     return n > 0;
 }
 
 /* ---- messages between acceptors ---- */
 
-void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up)
+void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up)
 {
-    if (lost) paxos_peer_lost(s->acceptor->core, peer);
-    if (up) paxos_peer_up(s->acceptor->core, peer);
+    if (lost) paxos_on_peer_disconnected(s->acceptor->core, peer);
+    if (up) paxos_on_peer_connected(s->acceptor->core, peer);
 }
 
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
-                      struct block *block, bool has_room)
+                      struct block *block, bool has_space)
 {
     struct acceptor *a = s->acceptor;
 
     /* Drop the message if this replica has not finished starting. The sender will
      * retransmit. */
-    if (!s->ready) return true;
-    a->had_room = has_room;
-    a->refuses = !has_room;
+    if (!s->is_ready) return true;
+    a->had_space = has_space;
+    a->is_refusing = !has_space;
     const bool ok = paxos_receive(a->core, from, body, block, s->now);
-    a->refuses = false;
+    a->is_refusing = false;
     return ok;
 }
 
-static void count(struct shard *s)
+static void add_paxos_counts(struct shard *s)
 {
-    struct paxos_counts *old = &s->acceptor->counted, *all = &s->config.counts->paxos;
-    const struct paxos_counts now = shard_agreement(s, s->now).counts;
+    struct paxos_counts *old = &s->acceptor->reported_counts, *all = &s->config.counts->paxos;
+    const struct paxos_counts now = shard_paxos_info(s, s->now).counts;
 
-    all->taken += now.taken - old->taken;
+    all->slots_acquired += now.slots_acquired - old->slots_acquired;
     all->ballot_conflicts += now.ballot_conflicts - old->ballot_conflicts;
     all->writes += now.writes - old->writes;
     all->reads += now.reads - old->reads;
-    all->trips += now.trips - old->trips;
-    all->again += now.again - old->again;
+    all->round_trips += now.round_trips - old->round_trips;
+    all->read_retries += now.read_retries - old->read_retries;
     *old = now;
 }
 
@@ -500,35 +511,36 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     struct acceptor *a = s->acceptor;
     struct paxos_out p;
 
-    if (!s->ready) return;
-    const struct log_index logged = raft_last(s->raft);
+    if (!s->is_ready) return;
+    const struct log_index logged = raft_last_index(s->raft);
     const struct meta *m = s->config.meta;
-    const struct paxos_network network = {.rtt_ns = shard_rtt_ns(s),
-                                          .has_turns = m == NULL || m->cluster.feature >=
-                                                                        META_FEATURE_PAXOS_TURNS};
+    const struct paxos_network network = {
+        .rtt_ns = shard_rtt_ns(s),
+        .has_turns = m == NULL || m->cluster.feature_level >= META_FEATURE_PAXOS_CONTENTION};
     paxos_begin_iteration(a->core, &network, s->now);
-    paxos_durable(a->core, s->applied);
+    paxos_on_durable(a->core, s->applied);
     acceptor_catch_up_on_iteration(s);
     acceptor_sweep_on_iteration(s);
-    a->refuses = !a->had_room && paxos_has_backlog(a->core);
+    a->is_refusing = !a->had_space && paxos_has_backlog(a->core);
     paxos_end_iteration(a->core, s->now, &p);
-    a->refuses = false;
+    a->is_refusing = false;
     a->work = 0;
     /* Run another iteration to write new entries to the WAL, or to look at the outcome of
      * a survey. */
-    if (raft_last(s->raft).v > logged.v ||
-        (p.progressed && (a->catch_up.aim.ns != 0 || a->sweep.active)))
+    if (raft_last_index(s->raft).v > logged.v ||
+        (p.progressed && (a->catch_up.target.ns != 0 || a->sweep.active)))
         out->wake = s->now;
-    if (s->config.counts != NULL) count(s);
-    if (p.n_msgs > a->letters_cap) {
-        a->letters = mem_resize(s->config.mem, a->letters, a->letters_cap * sizeof *a->letters,
-                                p.n_msgs * sizeof *a->letters);
-        a->letters_cap = p.n_msgs;
+    if (s->config.counts != NULL) add_paxos_counts(s);
+    if (p.n_msgs > a->out_msgs_cap) {
+        a->out_msgs = mem_resize(s->config.mem, a->out_msgs, a->out_msgs_cap * sizeof *a->out_msgs,
+                                 p.n_msgs * sizeof *a->out_msgs);
+        a->out_msgs_cap = p.n_msgs;
     }
     for (uint32_t i = 0; i < p.n_msgs; i++)
-        a->letters[i] = (struct causal_msg){p.msgs[i].to, p.msgs[i].body, p.msgs[i].far};
-    out->letters = a->letters;
-    out->n_letters = p.n_msgs;
+        a->out_msgs[i] = (struct causal_msg){p.msgs[i].to, p.msgs[i].body, p.msgs[i].external};
+    out->leaderless_msgs = a->out_msgs;
+    out->n_leaderless_msgs = p.n_msgs;
     out->progressed = out->progressed || p.progressed;
-    if (p.wake.ns != 0 && (out->wake.ns == 0 || p.wake.ns < out->wake.ns)) out->wake = p.wake;
+    if (p.wake_at.ns != 0 && (out->wake.ns == 0 || p.wake_at.ns < out->wake.ns))
+        out->wake = p.wake_at;
 }

@@ -9,7 +9,7 @@
  * bucket and the ballot (replication/paxos/paxos.h). The bucket's owner sends the logged
  * entry unchanged to the other acceptors:
  *
- *      client ──► acceptor_run() ──► entry ──┬──► log ──► store
+ *      client ──► acceptor_run_request() ──► entry ──┬──► log ──► store
  *                                            ▼
  *                                          paxos ──► other acceptors ──► their logs
  *
@@ -26,119 +26,119 @@
 #include "shard/shard_internal.h"
 
 /* A sweep acquires each hash slot that has data once (acceptor_sweep.c). It acquires
- * up to paxos_window() slots concurrently. */
+ * up to paxos_acquire_window() slots concurrently. */
 struct acceptor_sweep {
     /* Numbers that identify the last pass over the hash slots (sweep) that was started,
      * and the last one that completed. */
-    uint64_t number, done;
+    uint64_t last_started, last_completed;
     bool active;
     uint64_t epoch;
-    uint32_t next, last, n;
+    uint32_t next_slot, last_slot, n_in_flight;
     enum { SWEEP_LOGS_EPOCH, SWEEP_TAKES_CENSUS, SWEEP_COPIES } phase;
-    uint64_t census;                     /* The ticket of the census in progress, or 0. */
-    uint8_t occupied[PAXOS_BUCKETS / 8]; /* A bit for each slot that must be acquired. */
-    struct acceptor_swept {
-        uint32_t bucket;
+    uint64_t census_ticket;            /* The ticket of the census in progress, or 0. */
+    uint8_t occupied[PAXOS_SLOTS / 8]; /* A bit for each slot that must be acquired. */
+    struct acceptor_sweep_slot {
+        uint32_t slot;
         /* Id of the Paxos read or write by which a majority confirms that this server
          * owns the hash slot. 0 while the slot is still being acquired. */
         uint64_t ticket;
         /* A majority did not confirm the last attempt for this hash slot. The next
          * attempt must therefore be a Paxos write, even if the slot is empty and a read
          * would do. */
-        bool differs;
-    } at[PAXOS_WINDOW_MAX];
+        bool must_write;
+    } in_flight[PAXOS_WINDOW_MAX];
 };
 
 /* The progress of shard_has_caught_up(). Each time stands for the writes that were
  * acknowledged before it. */
 struct acceptor_catch_up {
     struct instant wanted, done;
-    struct instant aim; /* What the attempt in progress will achieve, or 0. */
+    struct instant target; /* What the attempt in progress will achieve, or 0. */
     /* The attempt's survey, or below feature level 4 its sweep. 0 if there is none. */
     uint64_t ticket, sweep;
 };
 
 struct acceptor {
     struct paxos *core;
-    bool refuses;  /* Refuse other servers' entries because there is no free space. */
-    bool had_room; /* There was free space when the last message arrived. */
+    bool is_refusing; /* Refuse other servers' entries because there is no free space. */
+    bool had_space;   /* There was free space when the last message arrived. */
     /* The work on whole hash slots in this event loop iteration: one unit for each key,
      * element and kilobyte. */
     uint64_t work;
     /* Number of internal records (system items) that hold a hash slot's Paxos state. */
-    uint64_t n_records;
+    uint64_t n_slot_records;
 
-    /* State of the log entry that is being built, valid if `stamped` is set. */
+    /* State of the log entry that is being built, valid if `has_stamp` is set. */
     struct paxos_stamp stamp;
-    bool stamped, is_own, deletes;
+    bool has_stamp, is_proposer, has_deletes;
     /* The log entry that is being built has at least one change (effect). */
-    bool changes;
+    bool has_effects;
     /* The entry's ballot, encoded as it is stored with each changed key. */
-    struct buf change;
+    struct buf encoded_ballot;
     /* The collections to which the entry adds, as blobs, and the offset of the last. */
-    struct buf grown;
-    size_t grown_last;
+    struct buf grown_keys;
+    size_t last_grown_offset;
     /* Maps the hash of a key to an upper bound for the bytes of its collection. */
     struct hmap size_bounds;
     /* Id by which the outcome of this server's last write is looked up. */
     uint64_t ticket;
     /* The values of the Paxos counters when they were last added to the server's totals
      * (struct shard_counts). */
-    struct paxos_counts counted;
+    struct paxos_counts reported_counts;
 
-    /* The hash slot of the current request; PAXOS_BUCKETS if the request has no keys. */
-    uint32_t bucket;
-    /* A read is recording its key lookups in `looks`, so that the other replicas can
+    /* The hash slot of the current request; PAXOS_SLOTS if the request has no keys. */
+    uint32_t slot;
+    /* A read is recording its key lookups in `lookups`, so that the other replicas can
      * confirm the results. */
-    bool looking;
+    bool is_recording_lookups;
     /* A read-only script listed keys and must run again as a write (listing.c). */
     bool needs_owner;
     /* The key lookups of the current read. Each is a blob with the key, a u8 (1 if
      * found), and the ballot of the key's last change or, if absent, the slot's last
      * delete. */
-    struct buf looks;
+    struct buf lookups;
     /* Range of hash slots that the request has scanned; empty if first > last. */
-    uint32_t walked_first, walked_last;
+    uint32_t scanned_first, scanned_last;
 
-    /* The hash slot from which the current entry removes old request ids; PAXOS_BUCKETS
+    /* The hash slot from which the current entry removes old request ids; PAXOS_SLOTS
      * if none. */
-    uint32_t forgets;
+    uint32_t dedup_cleanup_slot;
 
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
-    bool members_change; /* A membership change is in progress. */
+    bool is_changing_members; /* A membership change is in progress. */
     struct buf scratch;
-    struct causal_msg *letters;
-    uint32_t letters_cap;
+    struct causal_msg *out_msgs;
+    uint32_t out_msgs_cap;
 };
 
 /* Begins a log entry for a hash slot that this server owns. */
-void acceptor_begin_own(struct shard *s, struct wall_time now, uint32_t bucket);
+void acceptor_begin_proposal(struct shard *s, struct wall_time now, uint32_t slot);
 /* Proposes the current log entry, which no client requested. No reply waits for the
  * entry, so its outcome is not tracked. */
-void acceptor_end_own(struct shard *s);
+void acceptor_end_proposal(struct shard *s);
 /* Returns whether this server may now remove the old request id stored under `key`, which
  * was written at log index `change`. If so, the function has begun a log entry for the
- * id's hash slot, and the caller adds the removal to it. dedup_sweep() calls this. */
-bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
+ * id's hash slot, and the caller adds the removal to it. dedup_remove_old_ids() calls this. */
+bool acceptor_begin_id_removal(struct shard *s, struct bytes key, struct log_index change);
 
 /* ---- acceptor_collection.c ---- */
 /* Appends the elements of the collection `item` as one blob, for another replica. */
-void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out);
-/* Returns whether a received collection is well formed. `whole` has the key, type, meta
- * and expiry time, and its value is the blob of acceptor_put_collection(). */
-bool acceptor_collection_is_sound(const struct effect *whole);
+void acceptor_encode_collection(struct shard *s, const struct item *item, struct buf *out);
+/* Returns whether a received collection is well formed. `collection` has the key, type, meta
+ * and expiry time, and its value is the blob of acceptor_encode_collection(). */
+bool acceptor_collection_is_valid(const struct effect *collection);
 /* Adds the effects that create a received collection to the current log entry. The key
  * must be absent. */
-void acceptor_take_collection(struct shard *s, const struct effect *whole);
+void acceptor_install_collection(struct shard *s, const struct effect *collection);
 /* Records an effect of a local request for acceptor_exceeds_limits(). */
-void acceptor_note_growth(struct acceptor *a, const struct effect *e);
+void acceptor_track_growth(struct acceptor *a, const struct effect *e);
 /* Discards the remembered size of a collection that another server has changed. */
-void acceptor_forget_size(struct acceptor *a, struct bytes key);
+void acceptor_invalidate_size(struct acceptor *a, struct bytes key);
 
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
-bool acceptor_has_surveys(const struct shard *s);
+bool acceptor_supports_surveys(const struct shard *s);
 /* Continues the work that shard_has_caught_up() has requested. */
 void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no
@@ -147,34 +147,34 @@ void acceptor_catch_up_on_iteration(struct shard *s);
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,
                             uint32_t last, struct shard_reply_condition *condition);
 /* Returns whether the next step of FLUSHALL would skip a corrupt key. */
-bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request *q);
+bool acceptor_flush_hits_corruption(struct shard *s, const struct shard_request *q);
 /* Handles one step of FLUSHALL, whose optional argument is the position in the key order
  * at which to continue. If the hash slot at that position is empty here, replies with the
  * position of the next key (or OK at the end), makes the reply wait until a majority
  * confirms the skipped slots, and returns true. Otherwise returns false; the caller must
- * then acquire that slot and call acceptor_flush_bucket(). */
-bool acceptor_flush_skips(struct shard *s, const struct shard_request *q, struct reply *reply,
-                          struct shard_reply_condition *condition);
+ * then acquire that slot and call acceptor_flush_slot(). */
+bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct shard_reply_condition *condition);
 /* Deletes some keys of the request's hash slot, and replies with the position in the key
  * order at which FLUSHALL continues. */
-void acceptor_flush_bucket(struct shard *s, struct reply *reply);
+void acceptor_flush_slot(struct shard *s, struct reply *reply);
 /* Does work for the later steps of FLUSHALL in advance, after the entry of
- * acceptor_flush_bucket() has been logged. */
-void acceptor_flush_ahead(struct shard *s);
+ * acceptor_flush_slot() has been logged. */
+void acceptor_flush_next_slots(struct shard *s);
 
 /* ---- acceptor_sweep.c ---- */
-/* Continues to acquire hash slots for the pass that shard_sweep() started, if one is
+/* Continues to acquire hash slots for the pass that shard_start_slot_sweep() started, if one is
  * running. */
 void acceptor_sweep_on_iteration(struct shard *s);
-/* Cancels the pass over all hash slots that shard_sweep() started. */
-void acceptor_sweep_end(struct shard *s);
+/* Cancels the pass over all hash slots that shard_start_slot_sweep() started. */
+void acceptor_sweep_cancel(struct shard *s);
 
 /* ---- acceptor_log.c ---- */
 /* The callbacks through which the Paxos core reads and writes this shard. */
-extern const struct paxos_log acceptor_log;
+extern const struct paxos_log acceptor_log_callbacks;
 /* Returns the hash slot in the key of an internal record (system item). The slot number
  * follows the key's first byte, which is the kind of record. */
-static inline uint32_t acceptor_bucket_of(struct bytes system_key)
+static inline uint32_t acceptor_slot_of_system_key(struct bytes system_key)
 {
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
 }
@@ -184,11 +184,11 @@ static inline uint8_t acceptor_clear_flags(enum item_type type)
     return item_is_tree_type(type) ? EFFECT_WAS_COLLECTION : 0;
 }
 /* Returns the position in the store's key order at which a hash slot begins. */
-struct key_position acceptor_place(uint32_t bucket);
-/* Returns the hash slot of a position in the store's key order, or PAXOS_BUCKETS for a
+struct key_position acceptor_slot_start(uint32_t slot);
+/* Returns the hash slot of a position in the store's key order, or PAXOS_SLOTS for a
  * position after the last key. */
-uint32_t acceptor_bucket_at(struct key_position place);
+uint32_t acceptor_slot_at(struct key_position place);
 /* Writes the header of the current log entry, which names the hash slot and ballot.
- * `is_own` means that this server proposes the write. Call this directly after
- * evaluation_begin(). */
-void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own);
+ * `is_proposer` means that this server proposes the write. Call this directly after
+ * evaluation_begin_entry(). */
+void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool is_proposer);

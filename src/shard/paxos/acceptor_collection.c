@@ -24,7 +24,7 @@
 enum { SIZE_BOUNDS_MAX = 4096 };
 
 /* An open collection of this replica's store. */
-struct stored {
+struct stored_collection {
     struct store *store;
     struct tree_pages pages;
     struct collection c;
@@ -32,12 +32,13 @@ struct stored {
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct stored *stored = ctx;
+    const struct stored_collection *stored = ctx;
 
     return store_get_page(stored->store, stored->c.id, number);
 }
 
-static void stored_open(struct stored *stored, struct shard *s, const struct item *item)
+static void open_stored_collection(struct stored_collection *stored, struct shard *s,
+                                   const struct item *item)
 {
     stored->store = s->store;
     stored->pages = (struct tree_pages){.find = find_page, .ctx = stored};
@@ -46,8 +47,8 @@ static void stored_open(struct stored *stored, struct shard *s, const struct ite
 
 /* ---- transfer ---- */
 
-static void put_element(const struct stored *from, struct tree_element e, struct buf *field,
-                        struct buf *out)
+static void encode_element(const struct stored_collection *from, struct tree_element e,
+                           struct buf *field, struct buf *out)
 {
     if (e.key.at[0] == PART_SCORES) {
         field->len = 0;
@@ -63,15 +64,15 @@ static void put_element(const struct stored *from, struct tree_element e, struct
         store_read_page(from->store, from->c.id, e.external_page, out);
 }
 
-void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out)
+void acceptor_encode_collection(struct shard *s, const struct item *item, struct buf *out)
 {
     struct buf field = buf_new(mem_temporary(s->config.mem)),
                all = buf_new(mem_temporary(s->config.mem));
     struct ordered_walk w;
-    struct stored from;
+    struct stored_collection from;
     struct tree_element e;
 
-    stored_open(&from, s, item);
+    open_stored_collection(&from, s, item);
     const bool ordered = item->type == ITEM_HASH && hash_is_ordered(&from.c);
     /* The TTLs of hash fields follow the fields in the tree. */
     uint64_t n = collection_count(&from.c, item->type) + from.c.ttls.count;
@@ -79,7 +80,7 @@ void acceptor_put_collection(struct shard *s, const struct item *item, struct bu
     buf_put_u8(&all, ordered);
     ordered_walk_begin(&w, &from.c, ordered ? ITEM_HASH : ITEM_NONE, 0);
     for (; n > 0 && ordered_walk_next(&w, &e); n--)
-        put_element(&from, e, &field, &all);
+        encode_element(&from, e, &field, &all);
     ordered_walk_end(&w);
     collection_close(&from.c);
     buf_put_blob(out, buf_bytes(&all));
@@ -89,63 +90,66 @@ void acceptor_put_collection(struct shard *s, const struct item *item, struct bu
 
 /* Starts to read a transferred collection. Sets `*put` to the effect for the first
  * element, except for its field and value. */
-static bool first_put(const struct effect *whole, struct cursor *in, struct effect *put)
+static bool begin_reading_elements(const struct effect *collection, struct cursor *in,
+                                   struct effect *put)
 {
     uint8_t ordered = 0;
 
-    *in = cursor_of(whole->value);
+    *in = cursor_of(collection->value);
     const bool ok = get_u8(in, &ordered) && ordered <= 1 && cursor_remaining(in) > 0;
     *put = (struct effect){.kind = EFFECT_PUT,
                            .flags = EFFECT_CREATED | (ordered ? EFFECT_ORDERED : 0),
-                           .type = whole->type,
-                           .key = whole->key,
-                           .meta = whole->meta};
+                           .type = collection->type,
+                           .key = collection->key,
+                           .meta = collection->meta};
     return ok;
 }
 
-static bool next_put(struct cursor *in, struct effect *put)
+static bool read_next_element(struct cursor *in, struct effect *put)
 {
     return get_blob(in, &put->field) && get_blob(in, &put->value);
 }
 
-bool acceptor_collection_is_sound(const struct effect *whole)
+bool acceptor_collection_is_valid(const struct effect *collection)
 {
     struct effect put;
     struct cursor in;
 
-    if (whole->flags != 0 || whole->expires_at_ms < 0 || !first_put(whole, &in, &put)) return false;
+    if (collection->flags != 0 || collection->expires_at_ms < 0 ||
+        !begin_reading_elements(collection, &in, &put))
+        return false;
     for (; cursor_remaining(&in) > 0; put.flags = 0)
-        if (!next_put(&in, &put) || !effect_is_valid(&put)) return false;
+        if (!read_next_element(&in, &put) || !effect_is_valid(&put)) return false;
     return true;
 }
 
-void acceptor_take_collection(struct shard *s, const struct effect *whole)
+void acceptor_install_collection(struct shard *s, const struct effect *collection)
 {
-    const struct effect deadline = {.kind = EFFECT_EXPIRY,
-                                    .key = whole->key,
-                                    .meta = whole->meta,
-                                    .expires_at_ms = whole->expires_at_ms};
+    const struct effect expiry = {.kind = EFFECT_EXPIRY,
+                                  .key = collection->key,
+                                  .meta = collection->meta,
+                                  .expires_at_ms = collection->expires_at_ms};
     struct effect put;
     struct cursor in;
 
-    check(first_put(whole, &in, &put));
-    for (; next_put(&in, &put); put.flags = 0) {
-        shard_put(s, &put, &put);
+    check(begin_reading_elements(collection, &in, &put));
+    for (; read_next_element(&in, &put); put.flags = 0) {
+        shard_append_and_stage(s, &put, &put);
         s->acceptor->work++;
     }
-    if (whole->expires_at_ms != 0) shard_put(s, &deadline, &deadline);
-    acceptor_forget_size(s->acceptor, whole->key);
+    if (collection->expires_at_ms != 0) shard_append_and_stage(s, &expiry, &expiry);
+    acceptor_invalidate_size(s->acceptor, collection->key);
 }
 
 /* ---- size limits ---- */
 
-void acceptor_forget_size(struct acceptor *a, struct bytes key)
+void acceptor_invalidate_size(struct acceptor *a, struct bytes key)
 {
     if (a->size_bounds.count > 0) (void)hmap_remove(&a->size_bounds, hash64(key));
 }
 
 /* Returns the upper bound for the bytes of a collection, or 0 if none is known. */
-static uint64_t size_bound(const struct acceptor *a, struct bytes key)
+static uint64_t get_size_bound(const struct acceptor *a, struct bytes key)
 {
     return (uintptr_t)hmap_find(&a->size_bounds, hash64(key));
 }
@@ -154,12 +158,12 @@ static void set_size_bound(struct acceptor *a, struct bytes key, uint64_t bytes)
 {
     if (a->size_bounds.count == SIZE_BOUNDS_MAX) {
         hmap_free(&a->size_bounds);
-        a->size_bounds = hmap_new(a->grown.mem);
+        a->size_bounds = hmap_new(a->grown_keys.mem);
     }
     (void)hmap_put(&a->size_bounds, hash64(key), (void *)(uintptr_t)bytes);
 }
 
-void acceptor_note_growth(struct acceptor *a, const struct effect *e)
+void acceptor_track_growth(struct acceptor *a, const struct effect *e)
 {
     /* The key counts towards the size, so a new name can make a collection larger. */
     const bool renames = e->kind == EFFECT_RENAME;
@@ -167,20 +171,21 @@ void acceptor_note_growth(struct acceptor *a, const struct effect *e)
     struct bytes last;
 
     if (!renames && !item_is_tree_type(e->type)) return;
-    const uint64_t bound = renames ? 0 : size_bound(a, key);
+    const uint64_t bound = renames ? 0 : get_size_bound(a, key);
     if (bound == 0)
-        acceptor_forget_size(a, key);
+        acceptor_invalidate_size(a, key);
     else
         set_size_bound(a, key, bound + key.len + e->field.len + e->value.len);
-    if (a->grown.len > 0) {
-        struct cursor in = {a->grown.at + a->grown_last, a->grown.at + a->grown.len};
+    if (a->grown_keys.len > 0) {
+        struct cursor in = {a->grown_keys.at + a->last_grown_offset,
+                            a->grown_keys.at + a->grown_keys.len};
         if (get_blob(&in, &last) && bytes_equal(last, key)) return;
     }
-    a->grown_last = a->grown.len;
-    buf_put_blob(&a->grown, key);
+    a->last_grown_offset = a->grown_keys.len;
+    buf_put_blob(&a->grown_keys, key);
 }
 
-static uint64_t measure(const struct collection *c, uint64_t n, struct bytes key)
+static uint64_t measure_collection_bytes(const struct collection *c, uint64_t n, struct bytes key)
 {
     uint64_t bytes = n * key.len;
     struct tree_iter w;
@@ -192,17 +197,17 @@ static uint64_t measure(const struct collection *c, uint64_t n, struct bytes key
     return bytes;
 }
 
-static bool is_too_large(struct shard *s, struct bytes key)
+static bool is_collection_too_large(struct shard *s, struct bytes key)
 {
-    uint64_t bytes = size_bound(s->acceptor, key);
-    struct stored stored;
+    uint64_t bytes = get_size_bound(s->acceptor, key);
+    struct stored_collection stored;
     struct item item;
 
     if (!store_find(s->store, key, &item) || !item_is_tree_type(item.type)) return false;
-    stored_open(&stored, s, &item);
+    open_stored_collection(&stored, s, &item);
     const uint64_t n = collection_count(&stored.c, item.type);
     if (n <= PAXOS_ELEMENTS_MAX && (bytes == 0 || bytes > PAXOS_COLLECTION_BYTES_MAX)) {
-        bytes = measure(&stored.c, n, key);
+        bytes = measure_collection_bytes(&stored.c, n, key);
         set_size_bound(s->acceptor, key, bytes);
     }
     collection_close(&stored.c);
@@ -212,15 +217,15 @@ static bool is_too_large(struct shard *s, struct bytes key)
 bool acceptor_exceeds_limits(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
-    struct cursor in = cursor_of(buf_bytes(&a->grown));
+    struct cursor in = cursor_of(buf_bytes(&a->grown_keys));
     bool exceeds = false;
     struct bytes key;
 
     while (!exceeds && get_blob(&in, &key))
-        exceeds = is_too_large(s, key);
+        exceeds = is_collection_too_large(s, key);
     /* The caller undoes the request, including its removals. The sizes that were just
      * measured may then be too low. */
-    for (in = cursor_of(buf_bytes(&a->grown)); exceeds && get_blob(&in, &key);)
-        acceptor_forget_size(a, key);
+    for (in = cursor_of(buf_bytes(&a->grown_keys)); exceeds && get_blob(&in, &key);)
+        acceptor_invalidate_size(a, key);
     return exceeds;
 }

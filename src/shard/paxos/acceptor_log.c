@@ -13,8 +13,8 @@
 #include "shard/repair.h"
 #include "store/orphan_pages.h"
 
-enum { BUCKET_SHIFT = KEY_POSITION_BITS - 14 };
-static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
+enum { PLACE_SLOT_SHIFT = KEY_POSITION_BITS - 14 };
+static_assert(PAXOS_SLOTS == 1 << 14, "there must be one bucket per hash slot");
 
 /* The budget of one event loop iteration for transfers, in the units of acceptor.work,
  * and the work that is counted for visiting a hash slot and for a kilobyte of values. */
@@ -22,98 +22,99 @@ enum { WORK_MAX = 2048, SLOT_WORK = 16, BYTES_PER_WORK = 1024 };
 
 /* ---- building an entry ---- */
 
-void acceptor_begin(struct shard *s)
+void acceptor_begin_entry(struct shard *s)
 {
-    s->acceptor->stamped = s->acceptor->deletes = s->acceptor->changes = false;
-    s->acceptor->grown.len = 0;
+    s->acceptor->has_stamp = s->acceptor->has_deletes = s->acceptor->has_effects = false;
+    s->acceptor->grown_keys.len = 0;
 }
 
-static void set_stamp(struct acceptor *a, const struct paxos_stamp *stamp, bool is_own)
+static void set_stamp(struct acceptor *a, const struct paxos_stamp *stamp, bool is_proposer)
 {
     a->stamp = *stamp;
-    a->stamped = true;
-    a->is_own = is_own;
+    a->has_stamp = true;
+    a->is_proposer = is_proposer;
     a->ticket = 0;
-    a->change.len = 0;
-    ballot_put(&a->change, stamp->ballot);
+    a->encoded_ballot.len = 0;
+    ballot_put(&a->encoded_ballot, stamp->ballot);
 }
 
-void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own)
+void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool is_proposer)
 {
     struct acceptor *a = s->acceptor;
 
-    set_stamp(a, stamp, is_own);
+    set_stamp(a, stamp, is_proposer);
     a->scratch.len = 0;
-    paxos_stamp_put(&a->scratch, stamp);
+    paxos_stamp_encode(&a->scratch, stamp);
     entry_encode_meta(&s->entry, buf_bytes(&a->scratch));
 }
 
 /* Returns the effect in the form in which it is stored: with the ballot of the current
  * log entry in its `meta` field. */
-static struct effect marked(struct shard *s, const struct effect *e)
+static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
 {
     struct acceptor *a = s->acceptor;
-    struct effect own = *e;
+    struct effect stored = *e;
 
-    if (!a->stamped) return own;
-    if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->deletes = true;
-    if (e->kind == EFFECT_RENAME) a->deletes = true;
-    if (e->kind != EFFECT_DELETE && e->meta.len == 0) own.meta = buf_bytes(&a->change);
-    if (e->field.len > 0 && s->config.paxos.without == RULE_ELEMENT_VERSION)
-        own.meta = BYTES_OF("\1\1");
-    return own;
+    if (!a->has_stamp) return stored;
+    if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->has_deletes = true;
+    if (e->kind == EFFECT_RENAME) a->has_deletes = true;
+    if (e->kind != EFFECT_DELETE && e->meta.len == 0) stored.meta = buf_bytes(&a->encoded_ballot);
+    if (e->field.len > 0 && s->config.paxos.disabled_rule == RULE_ELEMENT_VERSION)
+        stored.meta = BYTES_OF("\1\1");
+    return stored;
 }
 
-void acceptor_emit(struct shard *s, const struct effect *e)
+void acceptor_emit_effect(struct shard *s, const struct effect *e)
 {
-    const struct effect staged = marked(s, e);
+    const struct effect staged = effect_with_ballot(s, e);
 
-    acceptor_note_growth(s->acceptor, e);
-    s->acceptor->changes = true;
-    shard_put(s, e, &staged);
+    acceptor_track_growth(s->acceptor, e);
+    s->acceptor->has_effects = true;
+    shard_append_and_stage(s, e, &staged);
 }
 
-static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
+static struct bytes slot_record_key(uint8_t at[3], uint32_t slot)
 {
     at[0] = SYSTEM_ACCEPTOR;
-    at[1] = (uint8_t)(bucket >> 8);
-    at[2] = (uint8_t)bucket;
+    at[1] = (uint8_t)(slot >> 8);
+    at[2] = (uint8_t)slot;
     return (struct bytes){at, 3};
 }
 
 /* Reports the logged entry to the Paxos state machine. Sets `record` to the effect that
  * stores the hash slot's new Paxos state. */
-static void note(struct shard *s, struct log_index at, uint8_t key[3], struct effect *record)
+static void update_slot_state(struct shard *s, struct log_index at, uint8_t key[3],
+                              struct effect *record)
 {
     struct acceptor *a = s->acceptor;
-    const bool is_new = !paxos_knows(a->core, a->stamp.bucket);
+    const bool is_new = !paxos_slot_has_state(a->core, a->stamp.slot);
 
-    a->n_records += is_new;
-    paxos_logged(a->core, at, &a->stamp, a->deletes);
+    a->n_slot_records += is_new;
+    paxos_on_logged(a->core, at, &a->stamp, a->has_deletes);
     a->scratch.len = 0;
-    paxos_save(a->core, a->stamp.bucket, &a->scratch);
+    paxos_save_slot(a->core, a->stamp.slot, &a->scratch);
     *record = (struct effect){.kind = EFFECT_PUT,
                               .type = ITEM_STRING,
                               .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
-                              .key = bucket_key(key, a->stamp.bucket),
+                              .key = slot_record_key(key, a->stamp.slot),
                               .value = buf_bytes(&a->scratch)};
 }
 
-void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
-                     struct block *block)
+void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload,
+                              struct block *block)
 {
     struct acceptor *a = s->acceptor;
     struct effect record;
     uint8_t key[3];
 
-    if (!a->stamped) return;
-    note(s, at, key, &record);
+    if (!a->has_stamp) return;
+    update_slot_state(s, at, key, &record);
     store_stage(s->store, at, &record);
-    if (a->is_own) a->ticket = paxos_wrote(a->core, &a->stamp, payload, block);
-    a->stamped = false;
+    if (a->is_proposer) a->ticket = paxos_propose_write(a->core, &a->stamp, payload, block);
+    a->has_stamp = false;
 }
 
-void acceptor_replay(struct shard *s, const struct raft_entry *entry)
+void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry)
 {
     struct acceptor *a = s->acceptor;
     struct bytes meta;
@@ -122,61 +123,61 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
     struct effect e;
     uint8_t key[3];
 
-    acceptor_begin(s);
+    acceptor_begin_entry(s);
     if (meta.len > 0) {
-        const bool ok = paxos_stamp_get(meta, &stamp);
+        const bool ok = paxos_stamp_decode(meta, &stamp);
         check(ok);
         set_stamp(a, &stamp, false);
     }
     while (effect_decode(&in, &e) == EFFECT_OK) {
         const uint64_t failures = store_read_failure_count(s->store);
         e.block = entry->block;
-        e = marked(s, &e);
+        e = effect_with_ballot(s, &e);
         store_stage_committed(s->store, entry->index, &e);
         /* The deletion ends the key's quarantine, so nothing else would start a repair. */
         if (e.kind == EFFECT_DELETE && store_read_failure_count(s->store) != failures)
             store_flag_orphan_pages(s->store);
-        close_note(s, &e);
+        closed_prefix_on_effect(s, &e);
     }
     store_commit(s->store, entry->index);
-    if (!a->stamped) return;
-    note(s, entry->index, key, &e);
+    if (!a->has_stamp) return;
+    update_slot_state(s, entry->index, key, &e);
     store_apply(s->store, entry->index, &e);
-    a->stamped = false;
+    a->has_stamp = false;
 }
 
 /* ---- entries from other servers ---- */
 
-static bool may_log(const struct shard *s)
+static bool can_log_remote_entry(const struct shard *s)
 {
-    return s->ready && !s->acceptor->refuses && raft_may_propose(s->raft) == RAFT_PROPOSED;
+    return s->is_ready && !s->acceptor->is_refusing && raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-static void end(struct shard *s)
+static void end_remote_entry(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
-static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
+static enum paxos_log_result log_promise(void *ctx, const struct paxos_stamp *stamp)
 {
     struct shard *s = ctx;
 
-    if (!may_log(s)) return PAXOS_NOT_NOW;
-    evaluation_begin(s, s->wall);
-    acceptor_stamp(s, stamp, false);
-    end(s);
-    return PAXOS_TOOK;
+    if (!can_log_remote_entry(s)) return PAXOS_LOG_FULL;
+    evaluation_begin_entry(s, s->wall);
+    acceptor_stamp_entry(s, stamp, false);
+    end_remote_entry(s);
+    return PAXOS_LOG_OK;
 }
 
-/* Returns whether a key belongs to the hash slot `bucket`. Among internal keys
+/* Returns whether a key belongs to the hash slot `slot`. Among internal keys
  * (`system`), only the slot's request ids qualify. */
-static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
+static bool is_in_slot(struct bytes key, bool system, uint32_t slot)
 {
-    if (!system) return key.len <= KEY_MAX && key_slot(key) == bucket;
+    if (!system) return key.len <= KEY_MAX && key_slot(key) == slot;
     return key.len > 3 && key.len <= SYSTEM_KEY_MAX && key.at[0] == SYSTEM_PAXOS_DEDUP &&
-           acceptor_bucket_of(key) == bucket;
+           acceptor_slot_of_system_key(key) == slot;
 }
 
 static bool is_collection(enum item_type type)
@@ -184,39 +185,39 @@ static bool is_collection(enum item_type type)
     return type >= ITEM_HASH && type <= ITEM_LIST;
 }
 
-static bool is_sound_effect(const struct effect *e, uint32_t bucket)
+static bool is_valid_remote_effect(const struct effect *e, uint32_t slot)
 {
     if (e->kind == EFFECT_FLUSH || e->meta.len > 0) return false;
     if (e->kind == EFFECT_REMOVE && e->field.len == 0) return false;
-    if (e->kind == EFFECT_RENAME && !is_in_bucket(e->value, false, bucket)) return false;
+    if (e->kind == EFFECT_RENAME && !is_in_slot(e->value, false, slot)) return false;
     if (item_is_tree_type(e->type) && !is_collection(e->type)) return false;
-    return is_in_bucket(e->key, (e->flags & EFFECT_SYSTEM) != 0, bucket);
+    return is_in_slot(e->key, (e->flags & EFFECT_SYSTEM) != 0, slot);
 }
 
 /* Returns whether every effect of another server's entry is well formed and belongs to
- * the hash slot `bucket`. This is checked first, because such an entry must be applied
+ * the hash slot `slot`. This is checked first, because such an entry must be applied
  * completely or not at all (B2 in acceptor.h). */
-static bool is_sound(struct bytes payload, uint32_t bucket)
+static bool is_valid_remote_entry(struct bytes payload, uint32_t slot)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);
     enum effect_result got;
     struct effect e;
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        if (!is_sound_effect(&e, bucket)) return false;
+        if (!is_valid_remote_effect(&e, slot)) return false;
     return got == EFFECT_END;
 }
 
-static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, struct bytes payload,
-                                  struct block *block)
+static enum paxos_log_result log_remote_write(void *ctx, const struct paxos_stamp *stamp,
+                                              struct bytes payload, struct block *block)
 {
     struct shard *s = ctx;
     const uint64_t failures = store_read_failure_count(s->store);
     struct effect e;
 
-    if (!is_sound(payload, stamp->bucket)) return PAXOS_SENSELESS;
-    if (!may_log(s)) return PAXOS_NOT_NOW;
-    evaluation_begin(s, s->wall);
+    if (!is_valid_remote_entry(payload, stamp->slot)) return PAXOS_LOG_MALFORMED;
+    if (!can_log_remote_entry(s)) return PAXOS_LOG_FULL;
+    evaluation_begin_entry(s, s->wall);
     set_stamp(s->acceptor, stamp, false);
     if (block == NULL || payload.len < BLOCK_BYTES_MIN) {
         buf_put(&s->entry, payload.at, payload.len);
@@ -224,69 +225,69 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, st
         block = NULL;
     } else {
         s->entry_block = block_ref(block);
-        s->entry_lent = payload;
+        s->entry_in_place = payload;
     }
     struct cursor in = entry_effects_cursor(payload, NULL);
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = block;
-        const struct effect staged = marked(s, &e);
+        const struct effect staged = effect_with_ballot(s, &e);
         store_stage(s->store, s->next_index, &staged);
-        close_note(s, &staged);
-        if (notifications_is_tracked(s)) notifications_note(s, &staged);
+        closed_prefix_on_effect(s, &staged);
+        if (notifications_is_tracking(s)) notifications_record_change(s, &staged);
         if (e.type == ITEM_STRING) continue;
-        acceptor_forget_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
-        if (s->awaits != NULL) s->awaits(s->awaits_ctx, &e);
+        acceptor_invalidate_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
+        if (s->on_staged != NULL) s->on_staged(s->on_staged_ctx, &e);
     }
     (void)store_clear_failures_since(s->store, failures);
-    end(s);
-    return PAXOS_TOOK;
+    end_remote_entry(s);
+    return PAXOS_LOG_OK;
 }
 
 /* ---- transferring a whole hash slot ---- */
 
-struct key_position acceptor_place(uint32_t bucket)
+struct key_position acceptor_slot_start(uint32_t slot)
 {
-    return (struct key_position){(uint64_t)bucket << BUCKET_SHIFT};
+    return (struct key_position){(uint64_t)slot << PLACE_SLOT_SHIFT};
 }
 
-uint32_t acceptor_bucket_at(struct key_position place)
+uint32_t acceptor_slot_at(struct key_position place)
 {
-    const uint64_t bucket = place.v >> BUCKET_SHIFT;
+    const uint64_t slot = place.v >> PLACE_SLOT_SHIFT;
 
-    return bucket < PAXOS_BUCKETS ? (uint32_t)bucket : PAXOS_BUCKETS;
+    return slot < PAXOS_SLOTS ? (uint32_t)slot : PAXOS_SLOTS;
 }
 
 /* One item of a hash slot. Lists of items are in store order: first the keys, then the
  * request ids. */
-struct known {
+struct slot_item {
     struct key_position place;
     struct bytes key, meta;
-    bool system;
+    bool is_system;
     /* The list that another replica sent includes this item's value, not only its key and
      * ballot. */
-    bool there;
+    bool has_value;
     struct item item;
 };
 
-struct walk {
+struct slot_walk {
     struct shard *s;
-    uint32_t bucket;
+    uint32_t slot;
     struct key_position at;
     uint32_t skip;
-    struct known now;
+    struct slot_item current;
 };
 
-static struct walk walk_from(struct shard *s, uint32_t bucket)
+static struct slot_walk slot_walk_begin(struct shard *s, uint32_t slot)
 {
     s->acceptor->work += SLOT_WORK;
-    return (struct walk){.s = s, .bucket = bucket, .at = acceptor_place(bucket)};
+    return (struct slot_walk){.s = s, .slot = slot, .at = acceptor_slot_start(slot)};
 }
 
-static bool walk_part(struct walk *w, struct key_position end)
+static bool slot_walk_next_before(struct slot_walk *w, struct key_position end)
 {
-    struct known *k = &w->now;
+    struct slot_item *k = &w->current;
 
-    *k = (struct known){.system = key_position_is_system(w->at)};
+    *k = (struct slot_item){.is_system = key_position_is_system(w->at)};
     if (!store_next_key(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
         k->place.v >= end.v)
         return false;
@@ -297,49 +298,49 @@ static bool walk_part(struct walk *w, struct key_position end)
     return true;
 }
 
-static bool walk_next(struct walk *w)
+static bool slot_walk_next(struct slot_walk *w)
 {
     if (!key_position_is_system(w->at)) {
-        if (walk_part(w, acceptor_place(w->bucket + 1))) return true;
-        w->at = system_paxos_dedup_start(w->bucket);
+        if (slot_walk_next_before(w, acceptor_slot_start(w->slot + 1))) return true;
+        w->at = system_paxos_dedup_start(w->slot);
         w->skip = 0;
     }
-    return walk_part(w, system_paxos_dedup_start(w->bucket + 1));
+    return slot_walk_next_before(w, system_paxos_dedup_start(w->slot + 1));
 }
 
 enum { LISTED_VALUE = 1, LISTED_SYSTEM = 2 };
 
-static void put_listed(struct buf *out, const struct known *k, bool with_value)
+static void encode_slot_item(struct buf *out, const struct slot_item *k, bool with_value)
 {
-    buf_put_u8(out, (with_value ? LISTED_VALUE : 0) | (k->system ? LISTED_SYSTEM : 0));
+    buf_put_u8(out, (with_value ? LISTED_VALUE : 0) | (k->is_system ? LISTED_SYSTEM : 0));
     buf_put_blob(out, k->key);
     buf_put_blob(out, k->meta);
 }
 
 /* Appends the list of a hash slot's items without their values. Each item is u8 flags,
  * blob key, blob meta. */
-static void put_known(void *ctx, uint32_t bucket, struct buf *out)
+static void encode_slot_inventory(void *ctx, uint32_t slot, struct buf *out)
 {
-    struct walk w = walk_from(ctx, bucket);
+    struct slot_walk w = slot_walk_begin(ctx, slot);
     const uint64_t failures = store_read_failure_count(w.s->store);
 
-    while (walk_next(&w))
-        put_listed(out, &w.now, false);
+    while (slot_walk_next(&w))
+        encode_slot_item(out, &w.current, false);
     (void)store_clear_failures_since(w.s->store, failures);
 }
 
 /* Returns whether the hash slot has an item that is known to be corrupt. */
-static bool has_corrupt_item(struct shard *s, uint32_t bucket)
+static bool has_corrupt_item(struct shard *s, uint32_t slot)
 {
     if (LIKELY(!shard_is_corrupt(s))) return false;
     const uint64_t failures = store_read_failure_count(s->store);
-    for (struct walk w = walk_from(s, bucket); walk_next(&w);) {
+    for (struct slot_walk w = slot_walk_begin(s, slot); slot_walk_next(&w);) {
     }
     return store_clear_failures_since(s->store, failures);
 }
 
-static const struct known *find_known(const struct known *list, uint32_t n,
-                                      struct key_position place, struct bytes key)
+static const struct slot_item *find_slot_item(const struct slot_item *list, uint32_t n,
+                                              struct key_position place, struct bytes key)
 {
     uint32_t from = 0, to = n;
 
@@ -355,7 +356,8 @@ static const struct known *find_known(const struct known *list, uint32_t n,
     return NULL;
 }
 
-static struct known *list_room(struct mem *mem, struct known *list, uint32_t n, uint32_t *cap)
+static struct slot_item *grow_item_list(struct mem *mem, struct slot_item *list, uint32_t n,
+                                        uint32_t *cap)
 {
     if (n < *cap) return list;
     const uint32_t more = *cap == 0 ? 64 : 2 * *cap;
@@ -367,10 +369,10 @@ static struct known *list_room(struct mem *mem, struct known *list, uint32_t n, 
 /* Returns the effect that stores the item `k`, which another replica has sent. The caller
  * adds EFFECT_CREATED if the key is new. For a collection, the value lists the elements
  * (acceptor_collection.c). */
-static struct effect put_of(const struct known *k)
+static struct effect make_put_effect(const struct slot_item *k)
 {
     return (struct effect){.kind = EFFECT_PUT,
-                           .flags = k->system ? EFFECT_SYSTEM : 0,
+                           .flags = k->is_system ? EFFECT_SYSTEM : 0,
                            .type = k->item.type,
                            .key = k->key,
                            .expires_at_ms = k->item.expires_at_ms,
@@ -386,51 +388,52 @@ static bool is_ballot(struct bytes meta)
     return ballot_get(&in, &ballot) && cursor_remaining(&in) == 0;
 }
 
-static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
+static bool decode_slot_item(struct cursor *in, uint32_t slot, struct slot_item *k)
 {
-    uint64_t deadline;
+    uint64_t expires_at_ms;
     uint8_t flags, type;
 
     if (!get_u8(in, &flags) || flags > (LISTED_VALUE | LISTED_SYSTEM) || !get_blob(in, &k->key) ||
         !get_blob(in, &k->meta) || !is_ballot(k->meta))
         return false;
-    k->there = (flags & LISTED_VALUE) != 0;
-    k->system = (flags & LISTED_SYSTEM) != 0;
-    if (!is_in_bucket(k->key, k->system, bucket)) return false;
-    k->place = k->system ? system_item_position(k->key) : key_position_of(k->key);
-    if (!k->there) return true;
-    if (!get_u8(in, &type) || !get_u64(in, &deadline) || !get_blob(in, &k->item.value))
+    k->has_value = (flags & LISTED_VALUE) != 0;
+    k->is_system = (flags & LISTED_SYSTEM) != 0;
+    if (!is_in_slot(k->key, k->is_system, slot)) return false;
+    k->place = k->is_system ? system_item_position(k->key) : key_position_of(k->key);
+    if (!k->has_value) return true;
+    if (!get_u8(in, &type) || !get_u64(in, &expires_at_ms) || !get_blob(in, &k->item.value))
         return false;
     k->item.type = (enum item_type)type;
-    k->item.expires_at_ms = (int64_t)deadline;
-    const struct effect e = put_of(k);
-    return is_collection(e.type) ? acceptor_collection_is_sound(&e)
+    k->item.expires_at_ms = (int64_t)expires_at_ms;
+    const struct effect e = make_put_effect(k);
+    return is_collection(e.type) ? acceptor_collection_is_valid(&e)
                                  : e.type == ITEM_STRING && effect_is_valid(&e);
 }
 
-/* Parses a list of a hash slot's items, as written by put_known() or put_state(). Returns
- * false if the list is malformed. */
-static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket, struct known **list,
-                      uint32_t *n, uint32_t *cap)
+/* Parses a list of a hash slot's items, as written by encode_slot_inventory() or
+ * encode_slot_state(). Returns false if the list is malformed. */
+static bool decode_item_list(struct mem *mem, struct bytes text, uint32_t slot,
+                             struct slot_item **list, uint32_t *n, uint32_t *cap)
 {
     struct cursor in = cursor_of(text);
 
     *list = NULL;
     *n = *cap = 0;
     while (cursor_remaining(&in) > 0) {
-        struct known k = {.there = false};
-        if (!get_listed(&in, bucket, &k)) return false;
+        struct slot_item k = {.has_value = false};
+        if (!decode_slot_item(&in, slot, &k)) return false;
         if (*n > 0 && k.place.v < (*list)[*n - 1].place.v) return false;
-        *list = list_room(mem, *list, *n, cap);
+        *list = grow_item_list(mem, *list, *n, cap);
         (*list)[(*n)++] = k;
     }
     return true;
 }
 
-static void put_value(struct shard *s, struct bytes key, const struct item *item, struct buf *out)
+static void encode_value(struct shard *s, struct bytes key, const struct item *item,
+                         struct buf *out)
 {
     if (item_is_tree_type(item->type)) {
-        acceptor_put_collection(s, item, out);
+        acceptor_encode_collection(s, item, out);
         return;
     }
     buf_put_varint(out, item->value.len);
@@ -440,64 +443,67 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
         store_read_value(s->store, key, 0, item->value.len, out);
 }
 
-/* The arguments of put_items(), for store_try_read(). */
+/* The arguments of encode_slot_items(), for store_try_read(). */
 struct slot_copy {
     struct shard *s;
-    uint32_t bucket;
-    const struct known *list;
+    uint32_t slot;
+    const struct slot_item *list;
     uint32_t n;
     struct buf *out;
 };
 
-static void put_items(const void *arg)
+static void encode_slot_items(const void *arg)
 {
     const struct slot_copy *c = arg;
 
-    for (struct walk w = walk_from(c->s, c->bucket); walk_next(&w);) {
-        const struct item *item = &w.now.item;
-        const struct known *k = find_known(c->list, c->n, w.now.place, w.now.key);
-        const bool has = k != NULL && bytes_equal(k->meta, w.now.meta);
-        put_listed(c->out, &w.now, !has);
+    for (struct slot_walk w = slot_walk_begin(c->s, c->slot); slot_walk_next(&w);) {
+        const struct item *item = &w.current.item;
+        const struct slot_item *k = find_slot_item(c->list, c->n, w.current.place, w.current.key);
+        const bool has = k != NULL && bytes_equal(k->meta, w.current.meta);
+        encode_slot_item(c->out, &w.current, !has);
         if (has) continue;
         buf_put_u8(c->out, (uint8_t)item->type);
         buf_put_u64(c->out, (uint64_t)item->expires_at_ms);
-        put_value(c->s, w.now.key, item, c->out);
+        encode_value(c->s, w.current.key, item, c->out);
     }
 }
 
 /* Appends all items of a hash slot for a replica that has missed writes, in the format of
- * put_known(). `known` lists the items that this receiver already has. An item that is
+ * encode_slot_inventory(). `known` lists the items that this receiver already has. An item that is
  * missing there or has another ballot gets the flag LISTED_VALUE, followed by u8 type,
  * i64 expiry time, blob value. Returns false if `known` is malformed or an item is
  * corrupt. */
-static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
+static bool encode_slot_state(void *ctx, uint32_t slot, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;
     const uint64_t failures = store_read_failure_count(s->store);
-    struct known *list;
+    struct slot_item *list;
     uint32_t n, cap;
 
-    const bool ok = read_list(mem_temporary(s->config.mem), known, bucket, &list, &n, &cap);
-    if (ok) (void)store_try_read(s->store, put_items, &(struct slot_copy){s, bucket, list, n, out});
+    const bool ok = decode_item_list(mem_temporary(s->config.mem), known, slot, &list, &n, &cap);
+    if (ok)
+        (void)store_try_read(s->store, encode_slot_items,
+                             &(struct slot_copy){s, slot, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
     if (!store_clear_failures_since(s->store, failures)) return ok;
-    repair_count_refused_transfer(s);
+    repair_on_refused_transfer(s);
     return false;
 }
 
-static bool find(struct shard *s, const struct known *k, struct item *out)
+static bool find_local_item(struct shard *s, const struct slot_item *k, struct item *out)
 {
-    return k->system ? store_find_system_item(s->store, k->key, out)
-                     : store_find(s->store, k->key, out);
+    return k->is_system ? store_find_system_item(s->store, k->key, out)
+                        : store_find(s->store, k->key, out);
 }
 
-static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
+static bool is_any_value_missing(struct shard *s, const struct slot_item *list, uint32_t n)
 {
     struct item item;
 
     for (uint32_t i = 0; i < n; i++)
-        if (!list[i].there && (!find(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
+        if (!list[i].has_value &&
+            (!find_local_item(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
             return true;
     return false;
 }
@@ -505,70 +511,73 @@ static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
 /* Deletes the items of a hash slot that are not in `list`, the sender's complete list for
  * that slot. The keys are collected first, because the store must not change during a
  * scan. */
-static void clear_others(struct shard *s, uint32_t bucket, const struct known *list, uint32_t n)
+static void delete_unlisted_items(struct shard *s, uint32_t slot, const struct slot_item *list,
+                                  uint32_t n)
 {
-    struct walk w = walk_from(s, bucket);
-    struct buf gone = buf_new(mem_temporary(s->config.mem));
+    struct slot_walk w = slot_walk_begin(s, slot);
+    struct buf deleted = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_DELETE};
 
-    while (walk_next(&w)) {
-        if (find_known(list, n, w.now.place, w.now.key) != NULL) continue;
-        buf_put_u8(&gone, w.now.system ? EFFECT_SYSTEM : acceptor_clear_flags(w.now.item.type));
-        buf_put_blob(&gone, w.now.key);
+    while (slot_walk_next(&w)) {
+        if (find_slot_item(list, n, w.current.place, w.current.key) != NULL) continue;
+        buf_put_u8(&deleted,
+                   w.current.is_system ? EFFECT_SYSTEM : acceptor_clear_flags(w.current.item.type));
+        buf_put_blob(&deleted, w.current.key);
     }
-    struct cursor in = cursor_of(buf_bytes(&gone));
+    struct cursor in = cursor_of(buf_bytes(&deleted));
     while (get_u8(&in, &e.flags) && get_blob(&in, &e.key))
-        shard_put(s, &e, &e);
-    buf_free(&gone);
+        shard_append_and_stage(s, &e, &e);
+    buf_free(&deleted);
 }
 
-static void put_changed(struct shard *s, const struct known *k)
+static void install_changed_item(struct shard *s, const struct slot_item *k)
 {
     struct item item;
 
-    if (!k->there) return;
-    struct effect e = put_of(k);
-    const bool found = find(s, k, &item);
+    if (!k->has_value) return;
+    struct effect e = make_put_effect(k);
+    const bool found = find_local_item(s, k, &item);
     const bool clears = found && (item_is_tree_type(item.type) || item_is_tree_type(e.type));
     if (clears) {
         const struct effect clear = {
             .kind = EFFECT_DELETE, .flags = acceptor_clear_flags(item.type), .key = e.key};
-        if (item.type != e.type || s->config.paxos.without != RULE_STATE_REPLACES)
-            shard_put(s, &clear, &clear);
+        if (item.type != e.type || s->config.paxos.disabled_rule != RULE_STATE_REPLACES)
+            shard_append_and_stage(s, &clear, &clear);
     }
     if (item_is_tree_type(e.type)) {
-        acceptor_take_collection(s, &e);
+        acceptor_install_collection(s, &e);
         return;
     }
     if (!found || clears) e.flags |= EFFECT_CREATED;
-    shard_put(s, &e, &e);
+    shard_append_and_stage(s, &e, &e);
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp, struct bytes state)
+static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_stamp *stamp,
+                                                struct bytes state)
 {
     struct shard *s = ctx;
-    struct known *list;
+    struct slot_item *list;
     uint32_t n, cap;
-    enum paxos_took took = PAXOS_SENSELESS;
+    enum paxos_log_result result = PAXOS_LOG_MALFORMED;
 
-    if (read_list(mem_temporary(s->config.mem), state, stamp->bucket, &list, &n, &cap))
-        took = !may_log(s) || has_corrupt_item(s, stamp->bucket) ? PAXOS_NOT_NOW
-               : lacks_any(s, list, n)                           ? PAXOS_LACKS
-                                                                 : PAXOS_TOOK;
-    if (took == PAXOS_TOOK) {
-        evaluation_begin(s, s->wall);
-        acceptor_stamp(s, stamp, false);
-        clear_others(s, stamp->bucket, list, n);
+    if (decode_item_list(mem_temporary(s->config.mem), state, stamp->slot, &list, &n, &cap))
+        result = !can_log_remote_entry(s) || has_corrupt_item(s, stamp->slot) ? PAXOS_LOG_FULL
+                 : is_any_value_missing(s, list, n) ? PAXOS_LOG_VALUE_MISSING
+                                                    : PAXOS_LOG_OK;
+    if (result == PAXOS_LOG_OK) {
+        evaluation_begin_entry(s, s->wall);
+        acceptor_stamp_entry(s, stamp, false);
+        delete_unlisted_items(s, stamp->slot, list, n);
         for (uint32_t i = 0; i < n; i++)
-            put_changed(s, &list[i]);
-        end(s);
+            install_changed_item(s, &list[i]);
+        end_remote_entry(s);
         s->acceptor->work += n + state.len / BYTES_PER_WORK;
     }
     mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
-    return took;
+    return result;
 }
 
-static bool is_busy(void *ctx)
+static bool is_over_work_budget(void *ctx)
 {
     const struct shard *s = ctx;
 
@@ -577,32 +586,32 @@ static bool is_busy(void *ctx)
 
 /* ---- confirming reads ---- */
 
-static void put_look(struct shard *s, uint32_t bucket, struct bytes key, bool found,
-                     const struct item *item, struct buf *out)
+static void encode_lookup(struct shard *s, uint32_t slot, struct bytes key, bool found,
+                          const struct item *item, struct buf *out)
 {
     buf_put_blob(out, key);
     buf_put_u8(out, found);
     if (found)
         buf_put(out, item->meta.at, item->meta.len);
     else
-        ballot_put(out, paxos_deleted(s->acceptor->core, bucket));
+        ballot_put(out, paxos_last_delete_ballot(s->acceptor->core, slot));
 }
 
-void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item)
+void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const struct item *item)
 {
     struct acceptor *a = s->acceptor;
 
-    if (a->looking) put_look(s, a->bucket, key, found, item, &a->looks);
+    if (a->is_recording_lookups) encode_lookup(s, a->slot, key, found, item, &a->lookups);
 }
 
-/* Returns whether the key lookups in `looks`, which another replica recorded for a read,
+/* Returns whether the key lookups in `lookups`, which another replica recorded for a read,
  * give the same results on this replica. */
-static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
+static bool do_lookups_match(void *ctx, uint32_t slot, struct bytes lookups)
 {
     struct shard *s = ctx;
     struct buf *own = &s->acceptor->scratch;
     const uint64_t failures = store_read_failure_count(s->store);
-    struct cursor in = cursor_of(looks);
+    struct cursor in = cursor_of(lookups);
     struct ballot change;
     struct bytes key;
     struct item item;
@@ -610,18 +619,18 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
 
     own->len = 0;
     while (get_blob(&in, &key) && get_u8(&in, &found) && ballot_get(&in, &change)) {
-        const bool there = store_find(s->store, key, &item);
-        put_look(s, bucket, key, there, &item, own);
+        const bool exists = store_find(s->store, key, &item);
+        encode_lookup(s, slot, key, exists, &item, own);
     }
-    return !store_clear_failures_since(s->store, failures) && bytes_equal(buf_bytes(own), looks);
+    return !store_clear_failures_since(s->store, failures) && bytes_equal(buf_bytes(own), lookups);
 }
 
-const struct paxos_log acceptor_log = {
-    .promise = take_promise,
-    .write = take_write,
-    .state = take_state,
-    .known = put_known,
-    .put_state = put_state,
-    .agrees = agrees,
-    .is_busy = is_busy,
+const struct paxos_log acceptor_log_callbacks = {
+    .log_promise = log_promise,
+    .log_write = log_remote_write,
+    .log_state = install_slot_state,
+    .encode_versions = encode_slot_inventory,
+    .encode_state = encode_slot_state,
+    .versions_match = do_lookups_match,
+    .is_busy = is_over_work_budget,
 };

@@ -11,75 +11,78 @@
  * Below feature level 4 there is no census, and step 3 acquires every slot. */
 #include "shard/paxos/acceptor.h"
 
-static uint64_t write_nothing(struct shard *s, uint32_t bucket)
+static uint64_t write_empty_entry(struct shard *s, uint32_t slot)
 {
     struct shard_reply_condition condition;
 
-    acceptor_begin_own(s, s->wall, bucket);
-    evaluation_end(s, READ_ANY, &condition);
+    acceptor_begin_proposal(s, s->wall, slot);
+    evaluation_end_entry(s, READ_ANY, &condition);
     return s->acceptor->ticket;
 }
 
 /* Starts to confirm with a majority that this server still owns a hash slot, which
  * another server may have acquired meanwhile. An empty slot needs only a read; any other
- * needs a write. Returns the id (ticket) for paxos_outcome(). */
-static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
+ * needs a write. Returns the id (ticket) for paxos_ticket_outcome(). */
+static uint64_t confirm_ownership(struct shard *s, const struct acceptor_sweep_slot *b)
 {
     const struct bytes nothing = {NULL, 0};
     struct paxos *core = s->acceptor->core;
 
-    if (b->differs || !paxos_is_empty(core, b->bucket)) return write_nothing(s, b->bucket);
-    return paxos_read(core, b->bucket, nothing, s->now);
+    if (b->must_write || !paxos_slot_is_empty(core, b->slot)) return write_empty_entry(s, b->slot);
+    return paxos_confirm_read(core, b->slot, nothing, s->now);
 }
 
 /* Continues to acquire and confirm one hash slot. Returns true when the slot is done. */
-static bool go_on(struct shard *s, struct acceptor_swept *b)
+static bool advance_slot(struct shard *s, struct acceptor_sweep_slot *b)
 {
     struct paxos *core = s->acceptor->core;
 
     if (b->ticket == 0) {
-        if (!paxos_owns_for_sweep(core, b->bucket, s->now)) return false;
-        if (s->config.paxos.without == RULE_SWEEP_WRITES) return true;
-        b->ticket = prove(s, b);
+        if (!paxos_try_acquire_for_sweep(core, b->slot, s->now)) return false;
+        if (s->config.paxos.disabled_rule == RULE_SWEEP_WRITES) return true;
+        b->ticket = confirm_ownership(s, b);
     }
-    const enum paxos_outcome outcome = paxos_outcome(core, b->ticket);
-    if (outcome == PAXOS_WAITS) return false;
-    paxos_drop(core, b->ticket);
+    const enum paxos_outcome outcome = paxos_ticket_outcome(core, b->ticket);
+    if (outcome == PAXOS_PENDING) return false;
+    paxos_ticket_release(core, b->ticket);
     b->ticket = 0;
-    b->differs = outcome != PAXOS_AGREED;
-    if (!b->differs) paxos_yield(core, b->bucket, s->now);
-    return !b->differs;
+    b->must_write = outcome != PAXOS_AGREED;
+    if (!b->must_write) paxos_yield_slot(core, b->slot, s->now);
+    return !b->must_write;
 }
 
-static void stop(struct acceptor *a)
+static void stop_sweep(struct acceptor *a)
 {
     struct acceptor_sweep *w = &a->sweep;
 
-    for (uint32_t i = 0; i < w->n; i++)
-        if (w->at[i].ticket != 0) paxos_drop(a->core, w->at[i].ticket);
-    if (w->census != 0) paxos_drop(a->core, w->census);
-    w->census = w->n = 0;
+    for (uint32_t i = 0; i < w->n_in_flight; i++)
+        if (w->in_flight[i].ticket != 0) paxos_ticket_release(a->core, w->in_flight[i].ticket);
+    if (w->census_ticket != 0) paxos_ticket_release(a->core, w->census_ticket);
+    w->census_ticket = w->n_in_flight = 0;
     w->active = false;
 }
 
 static void log_epoch(struct acceptor_sweep *w)
 {
     w->phase = SWEEP_LOGS_EPOCH;
-    w->at[w->n++] = (struct acceptor_swept){.bucket = w->next, .differs = true};
+    w->in_flight[w->n_in_flight++] = (struct acceptor_sweep_slot){.slot = w->next_slot,
+                                                                  .must_write = true};
 }
 
 /* Continues the census, once the write of step 1 has succeeded. */
-static void take_census(struct shard *s, struct acceptor_sweep *w)
+static void advance_census(struct shard *s, struct acceptor_sweep *w)
 {
     struct paxos *core = s->acceptor->core;
 
-    if (w->census == 0 && paxos_may_survey(core))
-        w->census = paxos_census(core, w->next, w->last, w->occupied, s->now);
-    const enum paxos_outcome outcome = w->census == 0 ? PAXOS_WAITS
-                                                      : paxos_outcome(core, w->census);
-    if (outcome == PAXOS_WAITS) return;
-    paxos_drop(core, w->census);
-    w->census = 0;
+    if (w->census_ticket == 0 && paxos_may_confirm_range_read(core))
+        w->census_ticket = paxos_find_occupied_slots(core, w->next_slot, w->last_slot, w->occupied,
+                                                     s->now);
+    const enum paxos_outcome outcome = w->census_ticket == 0
+                                           ? PAXOS_PENDING
+                                           : paxos_ticket_outcome(core, w->census_ticket);
+    if (outcome == PAXOS_PENDING) return;
+    paxos_ticket_release(core, w->census_ticket);
+    w->census_ticket = 0;
     if (outcome == PAXOS_AGREED)
         w->phase = SWEEP_COPIES;
     else
@@ -90,58 +93,58 @@ void acceptor_sweep_on_iteration(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
     struct acceptor_sweep *w = &a->sweep;
-    uint32_t kept = 0;
+    uint32_t n_remaining = 0;
 
     if (!w->active || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
     /* The membership has changed, so cancel this pass over the hash slots. The caller of
-     * shard_sweep() will start a new one. */
-    if (w->epoch != paxos_epoch(a->core)) stop(a);
+     * shard_start_slot_sweep() will start a new one. */
+    if (w->epoch != paxos_epoch(a->core)) stop_sweep(a);
     if (!w->active) return;
-    if (w->phase == SWEEP_TAKES_CENSUS) take_census(s, w);
-    for (uint32_t i = 0; i < w->n; i++)
-        if (!go_on(s, &w->at[i])) w->at[kept++] = w->at[i];
-    w->n = kept;
-    if (w->phase == SWEEP_LOGS_EPOCH && w->n == 0) {
+    if (w->phase == SWEEP_TAKES_CENSUS) advance_census(s, w);
+    for (uint32_t i = 0; i < w->n_in_flight; i++)
+        if (!advance_slot(s, &w->in_flight[i])) w->in_flight[n_remaining++] = w->in_flight[i];
+    w->n_in_flight = n_remaining;
+    if (w->phase == SWEEP_LOGS_EPOCH && w->n_in_flight == 0) {
         w->phase = SWEEP_TAKES_CENSUS;
-        take_census(s, w);
+        advance_census(s, w);
     }
     if (w->phase != SWEEP_COPIES) return;
-    while (w->n < paxos_window(a->core) && w->next <= w->last) {
-        struct acceptor_swept b = {.bucket = w->next++};
-        const bool occupied = (w->occupied[b.bucket / 8] >> b.bucket % 8 & 1) != 0;
-        if (occupied && !go_on(s, &b)) w->at[w->n++] = b;
+    while (w->n_in_flight < paxos_acquire_window(a->core) && w->next_slot <= w->last_slot) {
+        struct acceptor_sweep_slot b = {.slot = w->next_slot++};
+        const bool occupied = (w->occupied[b.slot / 8] >> b.slot % 8 & 1) != 0;
+        if (occupied && !advance_slot(s, &b)) w->in_flight[w->n_in_flight++] = b;
     }
-    if (w->n > 0) return;
+    if (w->n_in_flight > 0) return;
     w->active = false;
-    w->done = w->number;
+    w->last_completed = w->last_started;
 }
 
-void acceptor_sweep_end(struct shard *s)
+void acceptor_sweep_cancel(struct shard *s)
 {
-    stop(s->acceptor);
+    stop_sweep(s->acceptor);
 }
 
-uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
+uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
 {
     struct acceptor_sweep *w = &s->acceptor->sweep;
 
-    stop(s->acceptor);
+    stop_sweep(s->acceptor);
     w->active = true;
     w->epoch = paxos_epoch(s->acceptor->core);
-    w->next = s->config.paxos.without == RULE_SWEEP ? last + 1 : first;
-    w->last = last;
+    w->next_slot = s->config.paxos.disabled_rule == RULE_SWEEP ? last + 1 : first;
+    w->last_slot = last;
     w->phase = SWEEP_COPIES;
     memset(w->occupied, 0xff, sizeof w->occupied);
-    if (acceptor_has_surveys(s) && w->next <= last) log_epoch(w);
-    return ++w->number;
+    if (acceptor_supports_surveys(s) && w->next_slot <= last) log_epoch(w);
+    return ++w->last_started;
 }
 
-bool shard_swept(const struct shard *s, uint64_t sweep)
+bool shard_is_slot_sweep_done(const struct shard *s, uint64_t sweep)
 {
-    return s->acceptor->sweep.done >= sweep;
+    return s->acceptor->sweep.last_completed >= sweep;
 }
 
-bool shard_sweeps(const struct shard *s)
+bool shard_is_sweeping_slots(const struct shard *s)
 {
     return s->acceptor->sweep.active;
 }

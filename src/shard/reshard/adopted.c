@@ -18,7 +18,7 @@ enum {
 };
 #define PASS_DONE UINT64_MAX
 
-struct pass {
+struct delete_pass {
     struct bytes prefix;
     struct buf deletions; /* Encoded effects. */
 };
@@ -30,10 +30,10 @@ static bool has_prefix(struct bytes name, struct bytes prefix)
     return prefix.len == 0 || (meta_key_prefix(name, &own) && bytes_equal(own, prefix));
 }
 
-static bool visit_key(void *ctx, struct key_position place, struct bytes key,
-                      const struct item *item)
+static bool collect_key_deletion(void *ctx, struct key_position place, struct bytes key,
+                                 const struct item *item)
 {
-    struct pass *p = ctx;
+    struct delete_pass *p = ctx;
     const struct effect e = {.kind = EFFECT_DELETE,
                              .flags = item_is_tree_type(item->type) ? EFFECT_WAS_COLLECTION : 0,
                              .key = key};
@@ -44,11 +44,12 @@ static bool visit_key(void *ctx, struct key_position place, struct bytes key,
 }
 
 /* Adds the deletion of some keys to the current entry. Returns where to continue. */
-static struct key_position delete_keys(struct shard *s, struct key_position from,
-                                       struct bytes prefix)
+static struct key_position delete_moved_keys(struct shard *s, struct key_position from,
+                                             struct bytes prefix)
 {
-    struct pass p = {prefix, buf_new(s->config.mem)};
-    struct store_scan scan = {.from = from, .steps = SCAN_STEPS, .visit = visit_key, .ctx = &p};
+    struct delete_pass p = {prefix, buf_new(s->config.mem)};
+    struct store_scan scan = {
+        .from = from, .steps = SCAN_STEPS, .visit = collect_key_deletion, .ctx = &p};
     struct effect e;
 
     if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
@@ -56,14 +57,14 @@ static struct key_position delete_keys(struct shard *s, struct key_position from
     const bool has_more = store_scan(s->store, &scan);
     for (struct cursor in = cursor_of(buf_bytes(&p.deletions));
          effect_decode(&in, &e) == EFFECT_OK;)
-        shard_emit(s, &e);
+        shard_emit_effect(s, &e);
     buf_free(&p.deletions);
     return has_more ? scan.from : system_kind_start(SYSTEM_LOCK);
 }
 
 /* Adds the deletion of some locks to the current entry. Returns where to continue. */
-static struct key_position delete_locks(struct shard *s, struct key_position from,
-                                        struct bytes prefix)
+static struct key_position delete_moved_locks(struct shard *s, struct key_position from,
+                                              struct bytes prefix)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
     struct key_position at;
@@ -78,7 +79,7 @@ static struct key_position delete_locks(struct shard *s, struct key_position fro
         from = at;
         const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
         if (has_prefix(name, prefix))
-            lock_drop(s, name);
+            lock_remove(s, name);
         else
             skip++;
     }
@@ -90,29 +91,30 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
     static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
     /* A forced failover can lose the seal, or bring back the seal of an earlier ADOPT. */
-    struct shard_seal seal = {.round = m->reshard.round, .prefix = meta_reshard_prefix(m)};
+    struct shard_seal seal = {.round = m->reshard.round, .prefix = meta_reshard_adopted_prefix(m)};
     uint8_t name[META_NAME_MAX];
     struct shard_reshard *r = &s->reshard;
     struct shard_reply_condition condition;
 
-    (void)shard_reshard_seal(s, &seal);
-    if (!s->ready || (seal.prefix.len == 0 && shard_reshard_final(s).v == 0)) return false;
+    (void)shard_reshard_find_seal(s, &seal);
+    if (!s->is_ready || (seal.prefix.len == 0 && shard_reshard_final_index(s).v == 0)) return false;
     check(seal.prefix.len <= sizeof name);
     const struct bytes prefix = {name, seal.prefix.len};
     if (prefix.len > 0) memcpy(name, seal.prefix.at, prefix.len);
-    if (r->delete_term.v != s->lead_term.v || r->delete_round != seal.round) {
-        r->delete_term = s->lead_term;
+    if (r->delete_term.v != s->leader_term.v || r->delete_round != seal.round) {
+        r->delete_term = s->leader_term;
         r->delete_round = seal.round;
         r->delete_at.v = 0;
     }
     if (r->delete_at.v == PASS_DONE) return true;
-    if (shard_may_write(s, &none) != SHARD_TAKEN ||
+    if (shard_check_can_write(s, &none) != SHARD_ACCEPTED ||
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
-    evaluation_begin(s, s->wall);
-    r->delete_at = key_position_is_system(r->delete_at) ? delete_locks(s, r->delete_at, prefix)
-                                                        : delete_keys(s, r->delete_at, prefix);
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_begin_entry(s, s->wall);
+    r->delete_at = key_position_is_system(r->delete_at)
+                       ? delete_moved_locks(s, r->delete_at, prefix)
+                       : delete_moved_keys(s, r->delete_at, prefix);
+    evaluation_end_entry(s, READ_ANY, &condition);
     *has_advanced = true;
     return r->delete_at.v == PASS_DONE;
 }

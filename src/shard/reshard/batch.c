@@ -14,10 +14,10 @@ enum { KIND_BATCH = 1, KIND_REPLY };
 
 /* ---- the stream position ---- */
 
-static void put_position(uint8_t out[POSITION_BYTES], const struct stream_position *p)
+static void encode_position(uint8_t out[POSITION_BYTES], const struct stream_position *p)
 {
     const uint64_t numbers[] = {p->next_place, p->key_hash, p->index.v,
-                                p->offset,     p->term.v,   p->trees};
+                                p->offset,     p->term.v,   p->n_trees};
 
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
         store_u64le(out + i * sizeof *numbers, numbers[i]);
@@ -25,13 +25,13 @@ static void put_position(uint8_t out[POSITION_BYTES], const struct stream_positi
                               (p->has_gaps ? POSITION_HAS_GAPS : 0);
 }
 
-static bool get_position(struct cursor *in, struct stream_position *out)
+static bool decode_position(struct cursor *in, struct stream_position *out)
 {
     uint8_t flags;
 
     if (!get_u64(in, &out->next_place) || !get_u64(in, &out->key_hash) ||
         !get_u64(in, &out->index.v) || !get_u64(in, &out->offset) || !get_u64(in, &out->term.v) ||
-        !get_u64(in, &out->trees) || !get_u8(in, &flags))
+        !get_u64(in, &out->n_trees) || !get_u8(in, &flags))
         return false;
     out->has_partial_tree = (flags & POSITION_HAS_PARTIAL_TREE) != 0;
     out->has_gaps = (flags & POSITION_HAS_GAPS) != 0;
@@ -60,63 +60,64 @@ bool stream_record_decode(struct bytes key, struct bytes value, struct stream_re
     out->position = (struct stream_position){0};
     return get_u64(&in, &out->id) && get_u64(&in, &out->sequence) && get_u64(&in, &out->round) &&
            get_u64(&in, &out->index.v) && get_u64(&in, &out->term.v) &&
-           get_u64(&in, &out->requests) && get_u64(&in, &out->token) && get_u8(&in, &out->flags) &&
-           out->sequence > 0 && (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
-           (!out->has_position || get_position(&in, &out->position)) && cursor_remaining(&in) == 0;
+           get_u64(&in, &out->request_ids_max) && get_u64(&in, &out->last_token) &&
+           get_u8(&in, &out->flags) && out->sequence > 0 && (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
+           (!out->has_position || decode_position(&in, &out->position)) &&
+           cursor_remaining(&in) == 0;
 }
 
-static size_t value_bytes(const struct stream_record *record)
+static size_t record_value_bytes(const struct stream_record *record)
 {
     return RECORD_BYTES + (record->has_position ? POSITION_BYTES : 0);
 }
 
 /* The effect has 14 bytes besides the key and the value. */
-size_t batch_head_bytes(const struct stream_record *record)
+size_t batch_header_bytes(const struct stream_record *record)
 {
-    return 14 + STREAM_KEY_BYTES + value_bytes(record);
+    return 14 + STREAM_KEY_BYTES + record_value_bytes(record);
 }
 
-static uint8_t head_flags(const struct stream_record *record)
+static uint8_t header_effect_flags(const struct stream_record *record)
 {
     const bool is_new = record->sequence == 1 && (record->flags & STREAM_IS_TAKEOVER) == 0;
 
     return EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0);
 }
 
-void stream_record_put(struct buf *out, const struct stream_record *r)
+void stream_record_encode(struct buf *out, const struct stream_record *r)
 {
-    const uint64_t numbers[] = {r->id,     r->sequence, r->round, r->index.v,
-                                r->term.v, r->requests, r->token};
+    const uint64_t numbers[] = {r->id,     r->sequence,        r->round,     r->index.v,
+                                r->term.v, r->request_ids_max, r->last_token};
     uint8_t key[STREAM_KEY_BYTES], value[RECORD_BYTES + POSITION_BYTES];
 
     value[0] = r->has_position ? FORMAT_POSITION : FORMAT_PLAIN;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
         store_u64le(value + 1 + i * sizeof *numbers, numbers[i]);
     value[RECORD_BYTES - 1] = r->flags;
-    put_position(value + RECORD_BYTES, &r->position);
+    encode_position(value + RECORD_BYTES, &r->position);
     effect_encode(out, &(struct effect){.kind = EFFECT_PUT,
-                                        .flags = head_flags(r),
+                                        .flags = header_effect_flags(r),
                                         .type = ITEM_STRING,
                                         .key = stream_record_key(key, r->source),
-                                        .value = {value, value_bytes(r)}});
+                                        .value = {value, record_value_bytes(r)}});
 }
 
-void batch_set_head(struct buf *batch, const struct stream_record *record)
+void batch_set_header(struct buf *batch, const struct stream_record *record)
 {
     struct buf head = buf_new(batch->mem);
 
-    stream_record_put(&head, record);
-    check(head.len == batch_head_bytes(record) && batch->len >= head.len);
+    stream_record_encode(&head, record);
+    check(head.len == batch_header_bytes(record) && batch->len >= head.len);
     memcpy(batch->at, head.at, head.len);
     buf_free(&head);
 }
 
-static bool get_head(struct cursor *in, struct stream_record *out)
+static bool decode_header(struct cursor *in, struct stream_record *out)
 {
     struct effect e;
 
     return effect_decode(in, &e) == EFFECT_OK && e.kind == EFFECT_PUT && e.type == ITEM_STRING &&
-           stream_record_decode(e.key, e.value, out) && e.flags == head_flags(out);
+           stream_record_decode(e.key, e.value, out) && e.flags == header_effect_flags(out);
 }
 
 bool reshard_entry_is_batch(struct bytes payload)
@@ -124,7 +125,7 @@ bool reshard_entry_is_batch(struct bytes payload)
     struct cursor in = cursor_of(payload);
     struct stream_record record;
 
-    return get_head(&in, &record);
+    return decode_header(&in, &record);
 }
 
 /* ---- batches ---- */
@@ -136,13 +137,13 @@ static bool is_valid_import(const struct effect *e)
     return collection_is_valid(e->value) && (e->type != ITEM_HASH || hash_order_is_valid(e->value));
 }
 
-static bool takes_key_effect(const struct effect *e)
+static bool is_valid_key_effect(const struct effect *e)
 {
     if (e->meta.len > 0 || e->type == ITEM_TOMBSTONE || e->kind == EFFECT_FLUSH) return false;
     return e->kind != EFFECT_IMPORT || is_valid_import(e);
 }
 
-bool batch_takes_system_effect(const struct effect *e)
+bool batch_allows_system_effect(const struct effect *e)
 {
     const uint8_t kind = e->key.at[0];
 
@@ -157,31 +158,31 @@ bool batch_takes_system_effect(const struct effect *e)
  * that does not decode only makes the retry fail. */
 static bool is_valid_system_effect(const struct effect *e)
 {
-    struct lock lock;
+    struct lock_record lock;
 
-    return batch_takes_system_effect(e) &&
+    return batch_allows_system_effect(e) &&
            (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK || lock_decode(e->value, &lock));
 }
 
-bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
+bool reshard_batch_decode(struct bytes encoded, struct reshard_batch *out)
 {
-    struct cursor in = cursor_of(whole);
+    struct cursor in = cursor_of(encoded);
     struct effect e;
-    enum effect_result got;
+    enum effect_result result;
     bool in_section_3 = false;
 
-    if (!get_head(&in, &out->record)) return false;
+    if (!decode_header(&in, &out->record)) return false;
     const uint8_t *logged_end = in.at;
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
         const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
-        if (is_system ? !is_valid_system_effect(&e) : in_section_3 || !takes_key_effect(&e))
+        if (is_system ? !is_valid_system_effect(&e) : in_section_3 || !is_valid_key_effect(&e))
             return false;
         in_section_3 = is_system;
         if (!is_system) logged_end = in.at;
     }
-    out->logged = (struct bytes){whole.at, (size_t)(logged_end - whole.at)};
-    out->merged = (struct bytes){logged_end, whole.len - out->logged.len};
-    return got == EFFECT_END;
+    out->logged = (struct bytes){encoded.at, (size_t)(logged_end - encoded.at)};
+    out->merged = (struct bytes){logged_end, encoded.len - out->logged.len};
+    return result == EFFECT_END;
 }
 
 /* ---- messages ---- */
@@ -192,7 +193,7 @@ void reshard_message_begin_batch(struct buf *out, uint32_t pass)
     buf_put_u32(out, pass);
 }
 
-void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply)
+void reshard_message_encode_reply(struct buf *out, const struct batch_reply *reply)
 {
     buf_put_u8(out, KIND_REPLY);
     buf_put_u32(out, reply->pass);
@@ -201,10 +202,10 @@ void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply)
     buf_put_u8(out, (uint8_t)reply->status);
     buf_put_u64(out, reply->sequence);
     buf_put_u32(out, reply->leader.v);
-    if (reply->has_position) put_position(buf_extend(out, POSITION_BYTES), &reply->position);
+    if (reply->has_position) encode_position(buf_extend(out, POSITION_BYTES), &reply->position);
 }
 
-static bool get_reply(struct cursor *in, struct batch_reply *out)
+static bool decode_reply(struct cursor *in, struct batch_reply *out)
 {
     uint8_t status;
 
@@ -214,7 +215,7 @@ static bool get_reply(struct cursor *in, struct batch_reply *out)
     out->status = (enum batch_status)status;
     if (!get_u64(in, &out->sequence) || !get_u32(in, &out->leader.v)) return false;
     out->has_position = cursor_remaining(in) > 0;
-    return (!out->has_position || get_position(in, &out->position)) && cursor_remaining(in) == 0;
+    return (!out->has_position || decode_position(in, &out->position)) && cursor_remaining(in) == 0;
 }
 
 bool reshard_message_decode(struct bytes body, struct reshard_message *out)
@@ -225,7 +226,7 @@ bool reshard_message_decode(struct bytes body, struct reshard_message *out)
     *out = (struct reshard_message){0};
     if (!get_u8(&in, &kind) || !get_u32(&in, &out->reply.pass)) return false;
     out->is_reply = kind == KIND_REPLY;
-    if (out->is_reply) return get_reply(&in, &out->reply);
+    if (out->is_reply) return decode_reply(&in, &out->reply);
     return kind == KIND_BATCH &&
            reshard_batch_decode((struct bytes){in.at, cursor_remaining(&in)}, &out->batch);
 }

@@ -48,7 +48,7 @@ struct stream_position {
     struct log_index index;
     uint64_t offset;
     struct term term;      /* The term of entry `index`, or of the previous one if `offset` is 0. */
-    uint64_t trees;        /* The number in the tree id of the last collection (copy.c). */
+    uint64_t n_trees;      /* The number in the tree id of the last collection (copy.c). */
     bool has_partial_tree; /* That collection has pages, but no record yet. */
     bool has_gaps;         /* Some keys before `next_place` are missing. */
 };
@@ -60,10 +60,10 @@ struct stream_record {
     /* The next five fields describe the last END, and are 0 before the first. A record with
      * a position always has `term`. */
     uint64_t round;
-    struct log_index index; /* The stream includes the source's log up to this entry. */
-    struct term term;       /* The term of the source's leader. */
-    uint64_t requests;      /* An upper limit for the source's number of request ids. */
-    uint64_t token;         /* The source's last fencing token, or 0. */
+    struct log_index index;   /* The stream includes the source's log up to this entry. */
+    struct term term;         /* The term of the source's leader. */
+    uint64_t request_ids_max; /* An upper limit for the source's number of request ids. */
+    uint64_t last_token;      /* The source's last fencing token, or 0. */
     uint8_t flags;
     bool has_position; /* The record has format 2. */
     struct stream_position position;
@@ -83,11 +83,11 @@ struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id so
 /* Decodes a stream record. Returns false if the key or the value is malformed. */
 MUST_USE bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out);
 /* Appends the effect that stores `record`. */
-void stream_record_put(struct buf *out, const struct stream_record *record);
+void stream_record_encode(struct buf *out, const struct stream_record *record);
 /* Returns the size of section 1 with this record. */
-size_t batch_head_bytes(const struct stream_record *record);
-/* Overwrites the first batch_head_bytes() of `batch` with section 1. */
-void batch_set_head(struct buf *batch, const struct stream_record *record);
+size_t batch_header_bytes(const struct stream_record *record);
+/* Overwrites the first batch_header_bytes() of `batch` with section 1. */
+void batch_set_header(struct buf *batch, const struct stream_record *record);
 
 struct reshard_batch {
     struct stream_record record;
@@ -97,7 +97,7 @@ struct reshard_batch {
 /* Decodes and validates a whole batch. Returns false if the batch is malformed. */
 MUST_USE bool reshard_batch_decode(struct bytes in, struct reshard_batch *out);
 /* Returns whether section 3 may contain the effect `e`, which has EFFECT_SYSTEM. */
-bool batch_takes_system_effect(const struct effect *e);
+bool batch_allows_system_effect(const struct effect *e);
 
 enum batch_status {
     BATCH_COMMITTED = 1, /* The batches up to `sequence` are committed and synced. */
@@ -129,6 +129,6 @@ struct reshard_message {
 /* Appends the part of a message that precedes a batch. */
 void reshard_message_begin_batch(struct buf *out, uint32_t pass);
 /* Appends a message with a reply. */
-void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply);
+void reshard_message_encode_reply(struct buf *out, const struct batch_reply *reply);
 /* Decodes the body of a MESSAGE_RESHARD. Returns false if the body is malformed. */
 MUST_USE bool reshard_message_decode(struct bytes in, struct reshard_message *out);

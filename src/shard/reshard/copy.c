@@ -12,8 +12,8 @@
 #include "shard/shard_internal.h"
 
 enum {
-    ITEM_WORK_BYTES = 16, /* The work for each item, besides its key and its value. */
-    PAYMENT_BYTES = 4096, /* The amount that is taken from the rate limit at a time. */
+    ITEM_WORK_BYTES = 16,    /* The work for each item, besides its key and its value. */
+    RATE_CHUNK_BYTES = 4096, /* The amount that is taken from the rate limit at a time. */
 };
 
 void source_copy_end(struct source_copy *copy)
@@ -26,17 +26,18 @@ void source_copy_end(struct source_copy *copy)
 
 /* Adds an effect to the stream of the current key, or saves an effect with a large value
  * for copy_large(). */
-static void put(struct source_copy *copy, const struct effect *e, struct stream_position after)
+static void add_copied_effect(struct source_copy *copy, const struct effect *e,
+                              struct stream_position after)
 {
     if (e->value.len <= STORE_PIECE_BYTES) {
-        reshard_stream_put(copy->to, e, after);
+        reshard_stream_add_effect(copy->stream, e, after);
         return;
     }
     copy->after_large = after;
-    copy->large = *e;
+    copy->large_effect = *e;
     copy->large_key.len = 0;
     buf_put(&copy->large_key, e->key.at, e->key.len);
-    copy->large.key = buf_bytes(&copy->large_key);
+    copy->large_effect.key = buf_bytes(&copy->large_key);
 }
 
 static void copy_collection(struct shard *s, const struct stored_item *item)
@@ -48,9 +49,9 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
 
     check(collection_read_id(item->value, &copy->old_id, &has_pages));
     check(get_varint(&rest, &entry) && get_varint(&rest, &nth));
-    copy->new_id = imported_tree_id(s->config.group, ++copy->trees);
-    copy->after_record = resume_after_item(s, copy->to, item->position, item->key);
-    copy->after_record.trees = copy->trees;
+    copy->new_id = imported_tree_id(s->config.group, ++copy->n_trees);
+    copy->after_record = resume_position_after_item(s, copy->stream, item->position, item->key);
+    copy->after_record.n_trees = copy->n_trees;
     if (s->config.reshard_bugs.keeps_tree_ids) copy->new_id = copy->old_id;
 
     struct buf *value = &s->scratch;
@@ -67,7 +68,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     if (has_pages)
         effect_encode(&copy->record, &e);
     else
-        reshard_stream_put(copy->to, &e, copy->after_record);
+        reshard_stream_add_effect(copy->stream, &e, copy->after_record);
 }
 
 static void copy_system_item(struct shard *s, struct key_position place, const struct effect *e)
@@ -75,8 +76,8 @@ static void copy_system_item(struct shard *s, struct key_position place, const s
     uint32_t n;
 
     for (struct reshard_stream *x = source_system_streams(s, e, &n); n > 0; n--, x++)
-        if (!resume_has_item(s, x, place, e->key))
-            reshard_stream_put(x, e, resume_after_item(s, x, place, e->key));
+        if (!resume_was_item_copied(s, x, place, e->key))
+            reshard_stream_add_effect(x, e, resume_position_after_item(s, x, place, e->key));
 }
 
 static enum item_read copy_item(struct shard *s)
@@ -98,13 +99,13 @@ static enum item_read copy_item(struct shard *s)
         return ITEM_READ_OK;
     }
     copy->keys_read++;
-    struct reshard_stream *to = source_stream_of(s, item.key);
-    if (to == NULL || resume_has_item(s, to, item.position, item.key)) return ITEM_READ_OK;
-    copy->to = to;
+    struct reshard_stream *to = source_stream_for_key(s, item.key);
+    if (to == NULL || resume_was_item_copied(s, to, item.position, item.key)) return ITEM_READ_OK;
+    copy->stream = to;
     if (item_is_tree_type(item.type))
         copy_collection(s, &item);
     else
-        put(copy, &e, resume_after_item(s, to, item.position, item.key));
+        add_copied_effect(copy, &e, resume_position_after_item(s, to, item.position, item.key));
     return ITEM_READ_OK;
 }
 
@@ -116,68 +117,69 @@ static enum item_read copy_page(struct source_copy *copy)
     const enum item_read result = item_reader_next_page(copy->reader, copy->old_id, &page);
 
     if (result == ITEM_READ_OK) {
-        struct stream_position after = copy->to->record.position;
-        after.trees = copy->trees;
+        struct stream_position after = copy->stream->record.position;
+        after.n_trees = copy->n_trees;
         after.has_partial_tree = true;
         page_key_encode(key, copy->new_id,
                         load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
-        put(copy,
-            &(struct effect){.kind = EFFECT_IMPORT,
-                             .type = page.type,
-                             .key = {key, sizeof key},
-                             .value = page.value},
-            after);
+        add_copied_effect(copy,
+                          &(struct effect){.kind = EFFECT_IMPORT,
+                                           .type = page.type,
+                                           .key = {key, sizeof key},
+                                           .value = page.value},
+                          after);
     } else if (result == ITEM_READ_END) {
         struct cursor in = cursor_of(buf_bytes(&copy->record));
         struct effect record;
         check(effect_decode(&in, &record) == EFFECT_OK);
-        reshard_stream_put(copy->to, &record, copy->after_record);
+        reshard_stream_add_effect(copy->stream, &record, copy->after_record);
         copy->record.len = 0;
     }
     return result == ITEM_READ_CORRUPT ? result : ITEM_READ_OK;
 }
 
-static enum item_read copy_piece(struct source_copy *copy)
+static enum item_read copy_value_piece(struct source_copy *copy)
 {
     struct bytes piece;
 
     if (item_reader_next_piece(copy->reader, &piece) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
-    reshard_stream_fill(copy->to, piece);
-    if (copy->to->missing_bytes == 0) copy->large.kind = 0;
+    reshard_stream_append_value(copy->stream, piece);
+    if (copy->stream->missing_bytes == 0) copy->large_effect.kind = 0;
     return ITEM_READ_OK;
 }
 
 /* Returns whether the rate limit covers the bytes that were copied so far. */
-static bool pay(struct shard *s, struct source_copy *copy)
+static bool charge_rate_limit(struct shard *s, struct source_copy *copy)
 {
-    while (copy->unpaid_bytes >= PAYMENT_BYTES) {
-        if (!transfer_rate_take(s, PAYMENT_BYTES)) return false;
-        copy->unpaid_bytes -= PAYMENT_BYTES;
+    while (copy->unmetered_bytes >= RATE_CHUNK_BYTES) {
+        if (!transfer_consume_rate(s, RATE_CHUNK_BYTES)) return false;
+        copy->unmetered_bytes -= RATE_CHUNK_BYTES;
     }
     return true;
 }
 
-enum source_pause source_copy(struct shard *s, int64_t *budget_bytes)
+enum source_pause source_copy_items(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     struct source_copy *copy = &src->copy;
 
     while (*budget_bytes > 0) {
-        const bool is_large = copy->large.kind != 0;
-        if (!pay(s, copy)) return PAUSE_TIMER;
-        if (!is_large || copy->to->missing_bytes == 0) {
-            if (source_is_full(src)) return PAUSE_EVENT;
-            if (is_large && !source_begin_large(s, copy->to, &copy->large, copy->after_large))
+        const bool is_large = copy->large_effect.kind != 0;
+        if (!charge_rate_limit(s, copy)) return PAUSE_TIMER;
+        if (!is_large || copy->stream->missing_bytes == 0) {
+            if (source_is_window_full(src)) return PAUSE_EVENT;
+            if (is_large &&
+                !source_begin_large_value(s, copy->stream, &copy->large_effect, copy->after_large))
                 return PAUSE_TIMER;
         }
         const uint64_t before = src->totals.queued_bytes;
-        const enum item_read result = is_large               ? copy_piece(copy)
+        const enum item_read result = is_large               ? copy_value_piece(copy)
                                       : copy->record.len > 0 ? copy_page(copy)
                                                              : copy_item(s);
         if (result == ITEM_READ_END) return PAUSE_DONE;
         if (result == ITEM_READ_CORRUPT) src->failure = RESHARD_FAILURE_CORRUPT;
         if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
-        copy->unpaid_bytes += src->totals.queued_bytes - before;
+        copy->unmetered_bytes += src->totals.queued_bytes - before;
         *budget_bytes -= (int64_t)(ITEM_WORK_BYTES + src->totals.queued_bytes - before);
     }
     return PAUSE_BUDGET;

@@ -25,17 +25,17 @@ bool destination_find_stream(struct shard *s, struct group_id source, struct str
 }
 
 /* The sums over a destination's stream records. */
-struct summary {
+struct stream_summary {
     uint32_t n_streams;
     uint64_t requests;
     struct log_index last_change;
     uint8_t flags; /* The flags that any record has. */
 };
 
-static struct summary summarize(struct shard *s)
+static struct stream_summary summarize_streams(struct shard *s)
 {
     struct key_position from = system_kind_start(SYSTEM_RESHARD), at;
-    struct summary sum = {0};
+    struct stream_summary sum = {0};
     struct stream_record record;
     struct bytes key;
     struct item item;
@@ -46,14 +46,14 @@ static struct summary summarize(struct shard *s)
         skip = at.v == from.v ? skip + 1 : 1;
         if (!stream_record_decode(key, item.value, &record)) continue;
         sum.n_streams++;
-        sum.requests += record.requests;
+        sum.requests += record.request_ids_max;
         sum.flags |= record.flags;
         if (item.changed_at_index.v > sum.last_change.v) sum.last_change = item.changed_at_index;
     }
     return sum;
 }
 
-uint64_t shard_reshard_ended(struct shard *s, struct group_id source)
+uint64_t shard_reshard_last_end_round(struct shard *s, struct group_id source)
 {
     struct stream_record record;
     struct log_index change;
@@ -63,7 +63,7 @@ uint64_t shard_reshard_ended(struct shard *s, struct group_id source)
 
 /* ---- when the destination serves ---- */
 
-static bool has_every_end(struct shard *s, const struct reshard_origin *origin)
+static bool has_all_end_batches(struct shard *s, const struct reshard_origin *origin)
 {
     const struct reshard_bugs *bugs = &s->config.reshard_bugs;
     struct stream_record record;
@@ -80,7 +80,7 @@ static bool has_every_end(struct shard *s, const struct reshard_origin *origin)
     return true;
 }
 
-void destination_update(struct shard *s)
+void destination_update_importing(struct shard *s)
 {
     const struct meta *m = s->config.meta;
     struct shard_reshard *r = &s->reshard;
@@ -90,23 +90,23 @@ void destination_update(struct shard *s)
         r->is_complete = true;
         return;
     }
-    const bool has_origin = meta_reshard_origin(m, s->config.group, &origin);
-    r->importing = has_origin && !has_every_end(s, &origin);
+    const bool has_origin = meta_reshard_find_origin(m, s->config.group, &origin);
+    r->importing = has_origin && !has_all_end_batches(s, &origin);
     if (r->importing) {
-        if (s->locks.term.v != 0) lock_end(s);
+        if (s->locks.term.v != 0) lock_reset_state(s);
         return;
     }
 
     /* The metadata has no origin for the destination of a cancelled attempt. After a
      * restart, the metadata may also be older than the shard. */
     const struct meta_shard *record = meta_shard(m, s->config.group);
-    const struct summary sum = summarize(s);
+    const struct stream_summary sum = summarize_streams(s);
     r->is_complete = has_origin || (record != NULL && !meta_reshard_is_staged(m, record)) ||
-                     meta_reshard_successor(m, s->config.group) != 0;
+                     meta_reshard_successor_keyspace(m, s->config.group) != 0;
     r->importing = !r->is_complete && sum.n_streams > 0;
     r->n_streams = sum.n_streams;
     r->inherited_requests = sum.requests;
-    r->ended = sum.last_change;
+    r->last_record_index = sum.last_change;
 }
 
 bool shard_reshard_is_importing(const struct shard *s)
@@ -114,7 +114,7 @@ bool shard_reshard_is_importing(const struct shard *s)
     return s->reshard.importing;
 }
 
-bool shard_reshard_start(struct shard *s, struct log_index *out)
+bool shard_reshard_get_import_end(struct shard *s, struct log_index *out)
 {
     struct reshard_origin origin;
     struct stream_record end;
@@ -122,7 +122,7 @@ bool shard_reshard_start(struct shard *s, struct log_index *out)
     uint32_t n_ends = 0;
 
     out->v = 0;
-    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin)) return false;
+    if (!meta_reshard_find_origin(s->config.meta, s->config.group, &origin)) return false;
     for (uint32_t i = 0; i < origin.sources.n; i++) {
         if (!destination_find_stream(s, origin.sources.at[i], &end, &change)) continue;
         n_ends += end.round == origin.round && (end.flags & STREAM_IS_END) != 0;
@@ -131,16 +131,16 @@ bool shard_reshard_start(struct shard *s, struct log_index *out)
     return n_ends == origin.sources.n;
 }
 
-struct log_index shard_reshard_last_record(const struct shard *s)
+struct log_index shard_reshard_last_record_index(const struct shard *s)
 {
-    return s->reshard.ended;
+    return s->reshard.last_record_index;
 }
 
 static bool is_source_of(const struct shard *s, struct group_id source)
 {
     struct reshard_origin origin;
 
-    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin)) return false;
+    if (!meta_reshard_find_origin(s->config.meta, s->config.group, &origin)) return false;
     for (uint32_t i = 0; i < origin.sources.n; i++)
         if (origin.sources.at[i].v == source.v) return true;
     return false;
@@ -149,24 +149,25 @@ static bool is_source_of(const struct shard *s, struct group_id source)
 /* The source's leader had every entry of its own term, and every committed entry of its
  * epoch. A later leader's log contains the seal, and thus all entries that END includes. Any
  * other position needs the source's term history. */
-enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
-                                                 const struct shard_position *p)
+enum shard_position_state shard_reshard_check_position(struct shard *s, struct group_id source,
+                                                       const struct shard_position *p)
 {
     struct stream_record end;
     struct log_index change;
 
-    if (p->index.v == 0) return POSITION_HERE;
-    if (s->reshard.importing) return POSITION_AHEAD;
+    if (p->index.v == 0) return POSITION_REACHED;
+    if (s->reshard.importing) return POSITION_NOT_REACHED;
     if (!is_source_of(s, source))
         return meta_reshard_is_ancestor(s->config.meta, source, s->config.group) &&
-                       !former_log_has(s, source, p)
+                       !former_log_has_position(s, source, p)
                    ? POSITION_LOST
-                   : POSITION_HERE;
+                   : POSITION_REACHED;
     if (!destination_find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
         return POSITION_LOST;
-    if (p->term.v >= end.term.v || former_log_has(s, source, p)) return POSITION_HERE;
-    return p->settled && term_epoch(p->term) == term_epoch(end.term) && p->index.v <= end.index.v
-               ? POSITION_HERE
+    if (p->term.v >= end.term.v || former_log_has_position(s, source, p)) return POSITION_REACHED;
+    return p->is_committed && term_epoch(p->term) == term_epoch(end.term) &&
+                   p->index.v <= end.index.v
+               ? POSITION_REACHED
                : POSITION_LOST;
 }
 
@@ -174,23 +175,23 @@ enum shard_position_state shard_reshard_position(struct shard *s, struct group_i
 
 /* Makes `effects` the beginning of the current entry, and stages them. A large batch stays
  * in its block. */
-static void stage_unchanged(struct shard *s, struct bytes effects, struct block *block)
+static void stage_effects_unchanged(struct shard *s, struct bytes effects, struct block *block)
 {
     struct effect e;
 
     if (block != NULL && effects.len >= BLOCK_BYTES_MIN) {
         s->entry_block = block_ref(block);
-        s->entry_lent = effects;
+        s->entry_in_place = effects;
     } else {
         buf_put(&s->entry, effects.at, effects.len);
     }
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
         e.block = s->entry_block;
         store_stage(s->store, s->next_index, &e);
-        if (s->history != NULL) access_record_effect(s, &e);
+        if (s->access_history != NULL) access_record_effect(s, &e);
         if (s->config.work != NULL) s->config.work->emitted++;
     }
-    s->cleared = s->next_index;
+    s->last_delete_index = s->next_index;
 }
 
 static void merge_system_items(struct shard *s, struct bytes effects)
@@ -201,26 +202,26 @@ static void merge_system_items(struct shard *s, struct bytes effects)
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
         const bool exists = store_find_system_item(s->store, e.key, &old);
         if (e.kind == EFFECT_PUT) e.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
-        if (e.kind == EFFECT_PUT || exists) shard_emit(s, &e);
+        if (e.kind == EFFECT_PUT || exists) shard_emit_effect(s, &e);
     }
 }
 
-static void merge_end(struct shard *s, const struct stream_record *end)
+static void merge_end_batch(struct shard *s, const struct stream_record *end)
 {
-    if (s->config.meta->planned.policy.mode == MODE_RAFT) lock_inherit_token(s, end->token);
+    if (s->config.meta->planned.policy.mode == MODE_RAFT) lock_inherit_token(s, end->last_token);
     if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s)) return;
-    mirror_set_write_record(s, (summarize(s).flags & STREAM_CLIENT_WROTE) != 0);
+    mirror_set_write_record(s, (summarize_streams(s).flags & STREAM_CLIENT_WROTE) != 0);
 }
 
 static void log_batch(struct shard *s, const struct reshard_batch *batch, struct block *block)
 {
     struct shard_reply_condition condition;
 
-    evaluation_begin(s, s->wall);
-    stage_unchanged(s, batch->logged, block);
+    evaluation_begin_entry(s, s->wall);
+    stage_effects_unchanged(s, batch->logged, block);
     merge_system_items(s, batch->merged);
-    if ((batch->record.flags & STREAM_IS_END) != 0) merge_end(s, &batch->record);
-    evaluation_end(s, READ_ANY, &condition);
+    if ((batch->record.flags & STREAM_IS_END) != 0) merge_end_batch(s, &batch->record);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
 /* Logs the first batch of a new leader's stream in place of the stream `old`, whose position
@@ -236,22 +237,22 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     record.flags = STREAM_IS_TAKEOVER;
     record.position = old->position;
     record.position.has_partial_tree = false;
-    stream_record_put(&head, &record);
+    stream_record_encode(&head, &record);
     if (old->position.has_partial_tree && !s->config.reshard_bugs.keeps_partial_tree) {
         const struct effect dead = store_deleted_tree_effect(
-            key, imported_tree_id(old->source, old->position.trees));
+            key, imported_tree_id(old->source, old->position.n_trees));
         effect_encode(&head, &dead);
     }
-    evaluation_begin(s, s->wall);
-    stage_unchanged(s, buf_bytes(&head), NULL);
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_begin_entry(s, s->wall);
+    stage_effects_unchanged(s, buf_bytes(&head), NULL);
+    evaluation_end_entry(s, READ_ANY, &condition);
     buf_free(&head);
     return record;
 }
 
 /* Returns whether the record is an END that a cutover has used or may still use. A source whose
  * metadata is outdated after a restart does not know that. */
-static bool is_needed_end(const struct shard *s, const struct stream_record *record)
+static bool is_end_still_needed(const struct shard *s, const struct stream_record *record)
 {
     return record->round != 0 && !s->config.reshard_bugs.replaces_end &&
            meta_reshard_round_state(s->config.meta, record->source, record->round, BYTES_OF("")) !=
@@ -265,57 +266,58 @@ static enum batch_status check_takeover(const struct shard *s, const struct stre
                                         const struct stream_record *next)
 {
     if (!last->has_position || !next->has_position) return BATCH_CONFLICT;
-    if (next->term.v < last->term.v || is_needed_end(s, last)) return BATCH_REFUSED;
+    if (next->term.v < last->term.v || is_end_still_needed(s, last)) return BATCH_REFUSED;
     return next->term.v > last->term.v && next->sequence == 1 ? BATCH_COMMITTED : BATCH_CONFLICT;
 }
 
-struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
-                                 struct block *block, bool has_space)
+struct shard_import_result shard_import_batch(struct shard *s, const struct reshard_batch *batch,
+                                              struct block *block, bool has_space)
 {
     static const struct shard_request none = {.n_commands = 0};
     const struct stream_record *next = &batch->record;
     struct stream_record last = {.id = next->id};
     struct log_index change = {0};
 
-    if (!s->ready) return (struct shard_import){.status = BATCH_NOT_LEADER};
-    if (!s->reshard.importing) destination_update(s);
+    if (!s->is_ready) return (struct shard_import_result){.status = BATCH_NOT_LEADER};
+    if (!s->reshard.importing) destination_update_importing(s);
     (void)destination_find_stream(s, next->source, &last, &change);
     const bool takes_over = last.id != next->id;
     if (takes_over) {
         const enum batch_status status = check_takeover(s, &last, next);
-        if (status != BATCH_COMMITTED) return (struct shard_import){.status = status};
+        if (status != BATCH_COMMITTED) return (struct shard_import_result){.status = status};
         last.sequence = 0;
     }
     const bool bug_repeats = s->config.reshard_bugs.batch_twice && next->sequence > 1 &&
                              next->sequence <= last.sequence;
     if (next->sequence > last.sequence || bug_repeats) {
-        if (s->disk_full) return (struct shard_import){.status = BATCH_NO_SPACE};
+        if (s->disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};
         if (next->sequence > last.sequence + 1 || !has_space ||
-            shard_may_write(s, &none) != SHARD_TAKEN)
-            return (struct shard_import){.status = BATCH_REFUSED, .sequence = last.sequence};
+            shard_check_can_write(s, &none) != SHARD_ACCEPTED)
+            return (struct shard_import_result){.status = BATCH_REFUSED, .sequence = last.sequence};
         if (!takes_over) log_batch(s, batch, block);
         last = takes_over ? log_takeover(s, &last, next) : *next;
         change = s->next_index;
     }
-    return (struct shard_import){.status = BATCH_COMMITTED,
-                                 .sequence = last.sequence,
-                                 .term = s->lead_term,
-                                 .index = change,
-                                 .is_end = (last.flags & STREAM_IS_END) != 0,
-                                 .has_position = last.has_position && last.sequence == 1,
-                                 .position = last.position};
+    return (struct shard_import_result){.status = BATCH_COMMITTED,
+                                        .sequence = last.sequence,
+                                        .term = s->leader_term,
+                                        .index = change,
+                                        .is_end = (last.flags & STREAM_IS_END) != 0,
+                                        .has_position = last.has_position && last.sequence == 1,
+                                        .position = last.position};
 }
 
 /* Returns whether as many followers have the entry as the keyspace's ACK option requires
  * after the cutover. That can be more than a majority of the voters. */
 static bool has_enough_copies(const struct shard *s, struct log_index index)
 {
-    const uint16_t n_voters = shard_status(s).config.n_voters;
-    const struct raft_rules rules = meta_rules(&s->config.meta->planned.policy, n_voters);
+    const uint16_t n_voters = shard_raft_status(s).config.n_voters;
+    const struct raft_rules rules = meta_raft_rules(&s->config.meta->planned.policy, n_voters);
     uint32_t followers = 0, copies = 0;
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
-    for (uint32_t i = 0; rules.early && raft_peer(s->raft, i, &peer); i++) {
+    for (uint32_t i = 0; rules.replies_before_commit && raft_get_peer_status(s->raft, i, &peer);
+         i++) {
         if (!peer.voter && n_voters > 1) continue;
         followers++;
         copies += peer.match.v >= index.v;
@@ -324,9 +326,9 @@ static bool has_enough_copies(const struct shard *s, struct log_index index)
 }
 
 enum shard_condition_state shard_import_state(const struct shard *s,
-                                              const struct shard_import *import)
+                                              const struct shard_import_result *import)
 {
-    if (s->lead_term.v != import->term.v) return CONDITION_LOST;
+    if (s->leader_term.v != import->term.v) return CONDITION_LOST;
     if (s->applied.v < import->index.v) return CONDITION_PENDING;
     return !import->is_end || has_enough_copies(s, import->index) ? CONDITION_MET
                                                                   : CONDITION_PENDING;

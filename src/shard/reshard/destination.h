@@ -5,8 +5,8 @@
 #include "shard/reshard/batch.h"
 #include "shard/shard.h"
 
-/* The result of shard_import(). */
-struct shard_import {
+/* The result of shard_import_batch(). */
+struct shard_import_result {
     /* With BATCH_COMMITTED, the reply may be sent only once shard_import_state() returns
      * CONDITION_MET. */
     enum batch_status status;
@@ -23,9 +23,9 @@ struct shard_import {
 /* Logs the batch as one entry if the batch is the next one of its stream and `has_space` is
  * true. A repeated batch is only confirmed again. `block` is the buffer that contains the
  * batch, or NULL. The caller must then call shard_end_iteration(). */
-struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
-                                 struct block *block, bool has_space);
+struct shard_import_result shard_import_batch(struct shard *s, const struct reshard_batch *batch,
+                                              struct block *block, bool has_space);
 /* Returns whether the logged batch is safe from a failover, may become safe, or may have
  * been lost. */
 enum shard_condition_state shard_import_state(const struct shard *s,
-                                              const struct shard_import *import);
+                                              const struct shard_import_result *import);

@@ -7,7 +7,7 @@
 #include "shard/shard_state.h"
 #include "shard/term_history.h"
 
-static struct bytes key_of(uint8_t out[FORMER_LOG_KEY_BYTES], struct group_id group)
+static struct bytes former_log_key(uint8_t out[FORMER_LOG_KEY_BYTES], struct group_id group)
 {
     out[0] = SYSTEM_FORMER_LOG;
     store_u32le(out + 1, group.v);
@@ -15,21 +15,21 @@ static struct bytes key_of(uint8_t out[FORMER_LOG_KEY_BYTES], struct group_id gr
 }
 
 /* An END follows the leader's first entry, so the history ends with the leader's term. */
-void former_log_send(struct shard *s)
+void former_log_send_history(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
     uint8_t key[FORMER_LOG_KEY_BYTES];
 
-    if (s->config.meta->cluster.feature < META_FEATURE_FORMER_LOG) return;
+    if (s->config.meta->cluster.feature_level < META_FEATURE_FORMER_LOG) return;
     struct buf history = buf_new(s->config.mem);
-    shard_put_term_history(s, &history);
+    shard_encode_term_history(s, &history);
     const struct effect e = {.kind = EFFECT_PUT,
                              .flags = EFFECT_SYSTEM,
                              .type = ITEM_STRING,
-                             .key = key_of(key, s->config.group),
+                             .key = former_log_key(key, s->config.group),
                              .value = buf_bytes(&history)};
     for (uint32_t i = 0; i < src->n_streams; i++)
-        reshard_stream_put(&src->streams[i], &e, src->streams[i].record.position);
+        reshard_stream_add_effect(&src->streams[i], &e, src->streams[i].record.position);
     buf_free(&history);
 }
 
@@ -41,11 +41,12 @@ bool former_log_is_needed(const struct shard *s, struct bytes key)
            meta_reshard_is_ancestor(m, (struct group_id){load_u32le(key.at + 1)}, s->config.group);
 }
 
-bool former_log_has(struct shard *s, struct group_id former, const struct shard_position *p)
+bool former_log_has_position(struct shard *s, struct group_id former,
+                             const struct shard_position *p)
 {
     uint8_t key[FORMER_LOG_KEY_BYTES];
     struct item item;
 
-    return store_find_system_item(s->store, key_of(key, former), &item) &&
-           term_history_of_leader_has(item.value, p);
+    return store_find_system_item(s->store, former_log_key(key, former), &item) &&
+           term_history_leader_has_entry(item.value, p);
 }

@@ -12,21 +12,21 @@ void reshard_rebuild(struct shard *s);
 /* Frees the contents of s->reshard. */
 void reshard_free(struct shard *s);
 /* Drops the state of a leader, after its uncommitted changes were undone. */
-void reshard_term_ends(struct shard *s);
+void reshard_on_step_down(struct shard *s);
 /* Updates s->reshard from the store and the cluster metadata. Sets out->progressed if
  * waiting requests should be retried. */
 void reshard_after_apply(struct shard *s, struct shard_out *out);
 /* Logs the end of a seal whose round was abandoned, and ends a source whose attempt is
  * over. Call this before raft_end_iteration(). */
 void reshard_before_output(struct shard *s, struct shard_out *out);
-/* Returns the reason why the request must wait for a resharding, or SHARD_TAKEN. */
+/* Returns the reason why the request must wait for a resharding, or SHARD_ACCEPTED. */
 enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q);
 /* Calls reshard_check_request() unless the shard has no part in a resharding. */
 static inline enum shard_refusal reshard_refusal(struct shard *s, const struct shard_request *q)
 {
     return UNLIKELY(!s->reshard.is_complete || s->reshard.importing || s->reshard.may_be_sealed)
                ? reshard_check_request(s, q)
-               : SHARD_TAKEN;
+               : SHARD_ACCEPTED;
 }
 /* Returns whether one of the log entries `from` to `upto` must be synced even under
  * DURABILITY memory (R4). `from` is 0 if there are no entries. */
@@ -34,10 +34,10 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
 
 /* ---- seal.c ---- */
 /* Records that the effect `e` on a system item may write a seal or an ADOPT's mark. */
-void seal_note(struct shard *s, const struct effect *e);
+void seal_on_effect(struct shard *s, const struct effect *e);
 /* Logs the seal for the metadata's current round. Returns the entry's index, or 0 if the
  * leader cannot log now. */
-struct log_index seal_log(struct shard *s);
+struct log_index seal_log_current_round(struct shard *s);
 /* Returns whether the shard may still have old copies of the keys of a finished ADOPT. */
 bool seal_awaits_cleanup(struct shard *s);
 /* Returns whether this server's metadata does not show yet how the round of the shard's last
@@ -47,7 +47,7 @@ bool seal_awaits_metadata(struct shard *s);
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the key or lock must not expire or be evicted, because the replica is importing
  * or the seal covers the key. For the empty key, the result applies to all keys. */
-bool reshard_is_frozen(struct shard *s, struct bytes key);
+bool reshard_is_key_frozen(struct shard *s, struct bytes key);
 /* Sets view.is_moved_out if the shard has old copies of keys that an ADOPT has moved away. */
 void seal_refresh_view(struct shard *s);
 /* Makes a backup omit the keys that an ADOPT has moved away. */
@@ -55,21 +55,21 @@ void seal_filter_export(struct shard *s, struct store_export *x);
 
 /* ---- source.c ---- */
 /* Ends the leader's streams, if there are any. */
-void source_end(struct shard *s);
+void source_end_streams(struct shard *s);
 /* Ends the leader's streams if the metadata no longer shows their attempt. */
-void source_end_if_over(struct shard *s);
+void source_end_if_attempt_over(struct shard *s);
 /* Makes the attempt restart if the leader is copying a checkpoint. The tail would find the
  * flush only after the whole copy. */
-void source_note_flush(struct shard *s);
+void source_on_flushall(struct shard *s);
 /* Returns the index up to which the log may be truncated, given that the last checkpoint
  * is at `base`. The result is `base` unless the shard is a source. */
-struct log_index source_log_floor(const struct shard *s, struct log_index base);
+struct log_index source_log_truncation_limit(const struct shard *s, struct log_index base);
 /* Implements view.reshard_separates. `ctx` is the shard. */
-bool source_will_separate(void *ctx, struct bytes a, struct bytes b);
+bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b);
 
 /* ---- destination.c ---- */
 /* Gets the stream record of `source` and the index of the entry that wrote the record. */
 bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
                              struct log_index *change);
 /* Decides whether the replica is still importing (R5). */
-void destination_update(struct shard *s);
+void destination_update_importing(struct shard *s);

@@ -13,19 +13,19 @@ void reshard_rebuild(struct shard *s)
     reshard_free(s);
     s->reshard = (struct shard_reshard){.may_be_sealed = true,
                                         .hidden_prefix = buf_new(s->config.mem)};
-    s->reshard.may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);
-    destination_update(s);
+    s->reshard.may_be_sealed = shard_reshard_find_seal(s, &seal) || seal_awaits_metadata(s);
+    destination_update_importing(s);
 }
 
 void reshard_free(struct shard *s)
 {
-    source_end(s);
+    source_end_streams(s);
     if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
 }
 
-void reshard_term_ends(struct shard *s)
+void reshard_on_step_down(struct shard *s)
 {
-    source_end(s);
+    source_end_streams(s);
     s->reshard.is_complete = false;
 }
 
@@ -42,7 +42,7 @@ static bool has_many_pages(const struct shard *s)
 /* Returns whether only a checkpoint is missing to free the disk space of a former source. */
 static bool stores_deleted_data(struct shard *s)
 {
-    const struct log_index final = shard_reshard_final(s);
+    const struct log_index final = shard_reshard_final_index(s);
 
     return final.v > store_checkpoint_base(s->store).index.v && final.v <= s->applied.v &&
            !store_has_frozen_memtable(s->store);
@@ -53,29 +53,29 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
     struct shard_reshard *r = &s->reshard;
     struct shard_seal seal;
 
-    if (!r->is_complete && !shard_is_applying(s)) {
+    if (!r->is_complete && !shard_has_partial_entry(s)) {
         const bool was_importing = r->importing;
-        destination_update(s);
+        destination_update_importing(s);
         out->progressed |= r->importing != was_importing;
     }
-    if (r->importing && has_many_pages(s)) shard_want_checkpoint(s);
-    if (r->may_be_sealed && stores_deleted_data(s)) shard_want_checkpoint(s);
+    if (r->importing && has_many_pages(s)) shard_request_checkpoint(s);
+    if (r->may_be_sealed && stores_deleted_data(s)) shard_request_checkpoint(s);
     /* An uncommitted removal of the seal may still be undone. */
-    if (r->may_be_sealed && r->unsealed.v <= s->applied.v && !shard_is_applying(s))
-        r->may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);
+    if (r->may_be_sealed && r->unseal_index.v <= s->applied.v && !shard_has_partial_entry(s))
+        r->may_be_sealed = shard_reshard_find_seal(s, &seal) || seal_awaits_metadata(s);
 }
 
 void reshard_before_output(struct shard *s, struct shard_out *out)
 {
     struct shard_seal seal;
 
-    if (s->reshard.source != NULL) source_end_if_over(s);
-    if (!s->ready || s->config.meta == NULL || !shard_reshard_seal(s, &seal)) return;
+    if (s->reshard.source != NULL) source_end_if_attempt_over(s);
+    if (!s->is_ready || s->config.meta == NULL || !shard_reshard_find_seal(s, &seal)) return;
     if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round, seal.prefix) !=
         RESHARD_ROUND_ABANDONED)
         return;
     (void)shard_reshard_unseal(s);
-    if (shard_reshard_seal(s, &seal))
+    if (shard_reshard_find_seal(s, &seal))
         out->wake.ns = s->now.ns + UNSEAL_RETRY_MS * NS_PER_MS;
     else
         out->progressed = true;
@@ -85,13 +85,13 @@ enum shard_refusal reshard_check_request(struct shard *s, const struct shard_req
 {
     if (seal_blocks_request(s, q)) return SHARD_SEALED;
     /* After a restart, the metadata may have learned of this shard since its last step. */
-    if (!s->reshard.is_complete && !s->reshard.importing) destination_update(s);
-    return s->reshard.importing ? SHARD_BEHIND : SHARD_TAKEN;
+    if (!s->reshard.is_complete && !s->reshard.importing) destination_update_importing(s);
+    return s->reshard.importing ? SHARD_BEHIND : SHARD_ACCEPTED;
 }
 
 /* A seal, its removal and a stream record are each the first effect of their entry. The
  * encoding of such an effect begins with its kind, its flags and the length of its key. */
-static bool needs_sync(const struct raft_entry *entry)
+static bool entry_needs_sync(const struct raft_entry *entry)
 {
     if (entry->kind != RAFT_COMMAND) return false;
     const struct cursor in = entry_effects_cursor(entry->payload, NULL);
@@ -108,6 +108,6 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
         s->config.reshard_bugs.seal_unsynced)
         return false;
     for (; from.v <= upto.v; from.v++)
-        if (raft_entry_at(s->raft, from, &entry) && needs_sync(&entry)) return true;
+        if (raft_entry_at(s->raft, from, &entry) && entry_needs_sync(&entry)) return true;
     return false;
 }

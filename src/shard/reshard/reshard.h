@@ -39,7 +39,7 @@ struct shard_seal {
 };
 
 /* Fills `out` and returns true if the replica's newest state has a seal. */
-bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
+bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out);
 /* Logs the seal of a finished ADOPT that the shard has missed, so that the usual cleanup
  * deletes the adopted keys. `sennit recover` or a forced failover can continue from a log
  * that ends before the seal. Returns true if the leader has logged a seal. The caller must
@@ -47,7 +47,7 @@ bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
 bool shard_reshard_restore_seal(struct shard *s);
 /* Returns the index of the final entry (R7) in the replica's newest state, or 0 if there is
  * none. The entry may be uncommitted. */
-struct log_index shard_reshard_final(struct shard *s);
+struct log_index shard_reshard_final_index(struct shard *s);
 /* Logs the final entry, unless the shard has one. Returns true if the leader has logged the
  * entry. The caller must then call shard_end_iteration(). */
 bool shard_reshard_log_final(struct shard *s);
@@ -65,18 +65,18 @@ bool shard_reshard_unseal(struct shard *s);
 /* Returns whether the replica is a destination that cannot serve yet (R5). */
 bool shard_reshard_is_importing(const struct shard *s);
 /* Returns the round of the last END that the replica has from `source`, or 0. */
-uint64_t shard_reshard_ended(struct shard *s, struct group_id source);
+uint64_t shard_reshard_last_end_round(struct shard *s, struct group_id source);
 /* Sets `out` to the last entry with a batch, after which the destination's own changes begin.
  * Returns whether the destination has every END of its cutover. A forced failover may have
  * lost one. */
-bool shard_reshard_start(struct shard *s, struct log_index *out);
+bool shard_reshard_get_import_end(struct shard *s, struct log_index *out);
 /* Returns an upper limit for that entry, without reading the store. The replica must not be
  * importing. */
-struct log_index shard_reshard_last_record(const struct shard *s);
+struct log_index shard_reshard_last_record_index(const struct shard *s);
 /* Compares a client's position in the log of the former source `source` with the data of
- * the destination `s`. The result is POSITION_AHEAD while the replica is importing. If
- * no keys of `source` have come to this destination, the result is POSITION_HERE. */
-enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
-                                                 const struct shard_position *p);
+ * the destination `s`. The result is POSITION_NOT_REACHED while the replica is importing. If
+ * no keys of `source` have come to this destination, the result is POSITION_REACHED. */
+enum shard_position_state shard_reshard_check_position(struct shard *s, struct group_id source,
+                                                       const struct shard_position *p);
 /* Returns whether the payload of a log entry is a batch that a source has sent. */
 bool reshard_entry_is_batch(struct bytes payload);

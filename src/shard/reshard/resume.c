@@ -10,7 +10,8 @@ enum { GAPS_MAX = 256 << 10 }; /* More gaps make the attempt restart. */
 
 bool resume_is_enabled(const struct shard *s)
 {
-    return s->config.meta != NULL && s->config.meta->cluster.feature >= META_FEATURE_RESHARD_RESUME;
+    return s->config.meta != NULL &&
+           s->config.meta->cluster.feature_level >= META_FEATURE_RESHARD_RESUME;
 }
 
 /* ---- the positions of the previous leader ---- */
@@ -23,11 +24,12 @@ static struct log_index last_entry_of(const struct stream_position *p)
 
 /* Returns why the leader cannot continue from the position. Two logs with the same term at one
  * index are equal up to that index. */
-static enum reshard_failure failure_at(const struct shard *s, const struct stream_position *p)
+static enum reshard_failure check_resume_position(const struct shard *s,
+                                                  const struct stream_position *p)
 {
     if (p->has_gaps) return RESHARD_FAILURE_LEADER_CHANGE;
     if (p->next_place == 0) return RESHARD_FAILURE_NONE;
-    if (p->index.v <= raft_base(s->raft).v) return RESHARD_FAILURE_LOG_GONE;
+    if (p->index.v <= raft_base_index(s->raft).v) return RESHARD_FAILURE_LOG_TRUNCATED;
     return raft_term_at(s->raft, last_entry_of(p)).v == p->term.v ? RESHARD_FAILURE_NONE
                                                                   : RESHARD_FAILURE_LEADER_CHANGE;
 }
@@ -40,14 +42,14 @@ bool resume_check_positions(struct shard *s)
         if (src->streams[i].committed == 0) return false;
     for (uint32_t i = 0; i < src->n_streams; i++) {
         const struct stream_position *p = &src->streams[i].inherited;
-        src->failure = failure_at(s, p);
+        src->failure = check_resume_position(s, p);
         if (src->failure != RESHARD_FAILURE_NONE) return false;
-        if (p->trees > src->copy.trees) src->copy.trees = p->trees;
+        if (p->n_trees > src->copy.n_trees) src->copy.n_trees = p->n_trees;
     }
     return true;
 }
 
-struct log_index resume_first_entry(const struct shard *s, struct log_index after)
+struct log_index resume_first_replay_index(const struct shard *s, struct log_index after)
 {
     const struct reshard_source *src = s->reshard.source;
     struct log_index first = after;
@@ -62,24 +64,24 @@ struct log_index resume_first_entry(const struct shard *s, struct log_index afte
 
 /* ---- what a destination has ---- */
 
-static uint64_t hash_of(const struct reshard_source *src, struct bytes key)
+static uint64_t hash_key(const struct reshard_source *src, struct bytes key)
 {
-    return hash64_seed(key, src->staging);
+    return hash64_seed(key, src->attempt);
 }
 
-bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_position place,
-                     struct bytes key)
+bool resume_was_item_copied(struct shard *s, const struct reshard_stream *x,
+                            struct key_position place, struct bytes key)
 {
     struct reshard_source *src = s->reshard.source;
 
     if (x == NULL || place.v >= x->inherited.next_place) return false;
     /* If two keys share the last place, the position does not show which were copied. */
-    if (place.v + 1 == x->inherited.next_place && hash_of(src, key) != x->inherited.key_hash)
+    if (place.v + 1 == x->inherited.next_place && hash_key(src, key) != x->inherited.key_hash)
         src->failure = RESHARD_FAILURE_LEADER_CHANGE;
-    return src->gaps.count == 0 || hmap_find(&src->gaps, hash_of(src, key)) == NULL;
+    return src->gaps.count == 0 || hmap_find(&src->gaps, hash_key(src, key)) == NULL;
 }
 
-bool resume_has_all_items(const struct reshard_source *src)
+bool resume_were_all_items_copied(const struct reshard_source *src)
 {
     for (uint32_t i = 0; i < src->n_streams; i++)
         if (src->streams[i].inherited.next_place != ALL_PLACES) return false;
@@ -96,7 +98,7 @@ static bool has_old_item(struct shard *s, const struct reshard_stream *x, struct
 
     if (x == NULL || src->log.next.v < x->inherited.index.v) return false;
     if (src->log.next.v == x->inherited.index.v && src->offset < x->inherited.offset) return false;
-    return resume_has_item(s, x, place, key);
+    return resume_was_item_copied(s, x, place, key);
 }
 
 bool resume_needs_effect(struct shard *s, const struct reshard_stream *x, const struct effect *e)
@@ -113,14 +115,14 @@ static void add_gap(struct shard *s, struct reshard_stream *x, struct bytes key)
 
     if (s->config.reshard_bugs.ignores_gaps) return;
     if (src->gaps.count == GAPS_MAX) src->failure = RESHARD_FAILURE_LEADER_CHANGE;
-    hmap_put(&src->gaps, hash_of(src, key), x);
+    hmap_put(&src->gaps, hash_key(src, key), x);
     x->record.position.has_gaps = true;
 }
 
 void resume_replay_rename(struct shard *s, const struct effect *e)
 {
-    struct reshard_stream *from = source_stream_of(s, e->key);
-    struct reshard_stream *to = source_stream_of(s, e->value);
+    struct reshard_stream *from = source_stream_for_key(s, e->key);
+    struct reshard_stream *to = source_stream_for_key(s, e->value);
     const bool has_from = has_old_item(s, from, key_position_of(e->key), e->key);
     const bool has_to = has_old_item(s, to, key_position_of(e->value), e->value);
     const bool can_rename = has_from && has_to && from == to;
@@ -128,7 +130,9 @@ void resume_replay_rename(struct shard *s, const struct effect *e)
         .kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
 
     if (has_to && !can_rename) add_gap(s, to, e->value);
-    if (has_from) reshard_stream_put(from, can_rename ? e : &clear, resume_after_effect(s, from));
+    if (has_from)
+        reshard_stream_add_effect(from, can_rename ? e : &clear,
+                                  resume_position_after_effect(s, from));
 }
 
 /* ---- new positions ---- */
@@ -140,21 +144,23 @@ static void set_log_position(const struct shard *s, struct stream_position *p, s
     p->term = raft_term_at(s->raft, last_entry_of(p));
 }
 
-struct stream_position resume_after_item(const struct shard *s, const struct reshard_stream *x,
-                                         struct key_position place, struct bytes key)
+struct stream_position resume_position_after_item(const struct shard *s,
+                                                  const struct reshard_stream *x,
+                                                  struct key_position place, struct bytes key)
 {
     struct stream_position p = x->record.position;
 
     p.has_partial_tree = false;
     if (place.v < x->inherited.next_place) return p; /* The item fills a gap. */
     p.next_place = place.v + 1;
-    p.key_hash = hash_of(s->reshard.source, key);
+    p.key_hash = hash_key(s->reshard.source, key);
     p.has_gaps = false;
     set_log_position(s, &p, 0);
     return p;
 }
 
-struct stream_position resume_after_effect(const struct shard *s, const struct reshard_stream *x)
+struct stream_position resume_position_after_effect(const struct shard *s,
+                                                    const struct reshard_stream *x)
 {
     struct stream_position p = x->record.position;
 
@@ -169,7 +175,7 @@ void resume_end_copy(struct shard *s)
     hmap_free(&src->gaps);
     for (uint32_t i = 0; i < src->n_streams; i++) {
         struct stream_position p = {.next_place = ALL_PLACES,
-                                    .trees = src->streams[i].record.position.trees};
+                                    .n_trees = src->streams[i].record.position.n_trees};
         set_log_position(s, &p, 0);
         reshard_stream_advance(&src->streams[i], p);
     }

@@ -35,20 +35,22 @@ bool resume_is_enabled(const struct shard *s);
  * destinations have replied, or if the check has failed the source. */
 bool resume_check_positions(struct shard *s);
 /* Returns the first entry of the replay, given the entry after the checkpoint. */
-struct log_index resume_first_entry(const struct shard *s, struct log_index after);
+struct log_index resume_first_replay_index(const struct shard *s, struct log_index after);
 /* Returns whether the destination of `x` received the item from a previous leader. */
-bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_position place,
-                     struct bytes key);
+bool resume_was_item_copied(struct shard *s, const struct reshard_stream *x,
+                            struct key_position place, struct bytes key);
 /* Returns whether the destination of `x` needs the effect that the replay has reached. */
 bool resume_needs_effect(struct shard *s, const struct reshard_stream *x, const struct effect *e);
 /* Replays the RENAME effect `e`. */
 void resume_replay_rename(struct shard *s, const struct effect *e);
 /* Returns whether the destinations have all items, so that step 4 can skip the copy. */
-bool resume_has_all_items(const struct reshard_source *src);
+bool resume_were_all_items_copied(const struct reshard_source *src);
 /* Returns the position of `x` after the copy has sent the item. */
-struct stream_position resume_after_item(const struct shard *s, const struct reshard_stream *x,
-                                         struct key_position place, struct bytes key);
+struct stream_position resume_position_after_item(const struct shard *s,
+                                                  const struct reshard_stream *x,
+                                                  struct key_position place, struct bytes key);
 /* Returns the position of `x` after the replay or the tail has sent the current effect. */
-struct stream_position resume_after_effect(const struct shard *s, const struct reshard_stream *x);
+struct stream_position resume_position_after_effect(const struct shard *s,
+                                                    const struct reshard_stream *x);
 /* Records in all streams that the copy is complete. */
 void resume_end_copy(struct shard *s);

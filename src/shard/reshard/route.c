@@ -5,10 +5,10 @@
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/source_state.h"
 
-struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name)
+struct reshard_stream *source_stream_for_key(const struct shard *s, struct bytes name)
 {
     const struct reshard_source *src = s->reshard.source;
-    const struct meta_shard *to = meta_reshard_destination(s->config.meta, name);
+    const struct meta_shard *to = meta_reshard_key_destination(s->config.meta, name);
 
     if (to == NULL || src->n_streams == 0) return NULL;
     /* A name outside this source's hash slots is not visible to clients here. */
@@ -16,12 +16,12 @@ struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name
     return i < src->n_streams ? &src->streams[i] : NULL;
 }
 
-bool source_will_separate(void *ctx, struct bytes a, struct bytes b)
+bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b)
 {
     const struct shard *s = ctx;
 
     return s->reshard.source != NULL && !s->config.reshard_bugs.plain_rename &&
-           source_stream_of(s, a) != source_stream_of(s, b);
+           source_stream_for_key(s, a) != source_stream_for_key(s, b);
 }
 
 /* A request id or a term history names no key, so every destination receives it. Destinations
@@ -32,7 +32,7 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
     const struct reshard_source *src = s->reshard.source;
 
     *n = 0;
-    if (!batch_takes_system_effect(e)) return NULL;
+    if (!batch_allows_system_effect(e)) return NULL;
     if (e->key.at[0] == SYSTEM_DEDUP) {
         if (!s->config.reshard_bugs.omits_requests) *n = src->n_streams;
         return src->streams;
@@ -43,19 +43,20 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
     }
     if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)
         return NULL;
-    struct reshard_stream *to = source_stream_of(s, (struct bytes){e->key.at + 1, e->key.len - 1});
+    struct reshard_stream *to = source_stream_for_key(
+        s, (struct bytes){e->key.at + 1, e->key.len - 1});
     *n = to != NULL;
     return to;
 }
 
 /* The read cache shrinks as other memory is used, so it counts as free. */
-bool source_begin_large(struct shard *s, struct reshard_stream *to, const struct effect *e,
-                        struct stream_position after)
+bool source_begin_large_value(struct shard *s, struct reshard_stream *to, const struct effect *e,
+                              struct stream_position after)
 {
-    const uint64_t cached = s->config.kept != NULL ? s->config.kept->bytes : 0;
+    const uint64_t cached = s->config.read_cache != NULL ? s->config.read_cache->bytes : 0;
 
     if (!mem_has_space(s->config.mem, e->value.len > cached ? e->value.len - cached : 0))
         return false;
-    reshard_stream_put_head(to, e, after);
+    reshard_stream_begin_large_value(to, e, after);
     return true;
 }

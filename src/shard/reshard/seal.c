@@ -36,7 +36,7 @@ static struct bytes seal_key(void)
 
 /* The WAL and the storage engine have checksums, so a malformed value is a bug and
  * aborts. */
-static void decode(struct bytes value, struct shard_seal *out)
+static void decode_seal(struct bytes value, struct shard_seal *out)
 {
     struct cursor in = cursor_of(value);
     uint8_t format = 0;
@@ -45,18 +45,18 @@ static void decode(struct bytes value, struct shard_seal *out)
     out->prefix = (struct bytes){in.at, cursor_remaining(&in)};
 }
 
-bool shard_reshard_seal(struct shard *s, struct shard_seal *out)
+bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out)
 {
     struct item item;
 
     if (!s->reshard.may_be_sealed || !store_find_system_item(s->store, seal_key(), &item))
         return false;
-    decode(item.value, out);
+    decode_seal(item.value, out);
     out->index = item.changed_at_index;
     return true;
 }
 
-void seal_note(struct shard *s, const struct effect *e)
+void seal_on_effect(struct shard *s, const struct effect *e)
 {
     if (!bytes_equal(e->key, seal_key())) return;
     s->reshard.may_be_sealed = true;
@@ -65,7 +65,7 @@ void seal_note(struct shard *s, const struct effect *e)
 
 /* ---- logging ---- */
 
-static void put_mark(struct shard *s, uint64_t round, struct buf *effects)
+static void append_adopt_mark(struct shard *s, uint64_t round, struct buf *effects)
 {
     struct stream_record mark = {.source = s->config.group};
     struct log_index change;
@@ -73,20 +73,21 @@ static void put_mark(struct shard *s, uint64_t round, struct buf *effects)
     (void)destination_find_stream(s, mark.source, &mark, &change);
     mark.sequence++;
     mark.round = round;
-    stream_record_put(effects, &mark);
+    stream_record_encode(effects, &mark);
 }
 
 /* Logs `e`, followed by a mark unless `mark_round` is 0. */
-static struct log_index log_effect(struct shard *s, const struct effect *e, uint64_t mark_round)
+static struct log_index log_seal_effect(struct shard *s, const struct effect *e,
+                                        uint64_t mark_round)
 {
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
     effect_encode(&effects, e);
-    if (mark_round != 0) put_mark(s, mark_round, &effects);
+    if (mark_round != 0) append_adopt_mark(s, mark_round, &effects);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
-    return refusal == SHARD_TAKEN ? condition.index : (struct log_index){0};
+    return refusal == SHARD_ACCEPTED ? condition.index : (struct log_index){0};
 }
 
 static struct log_index log_seal(struct shard *s, uint64_t round, struct bytes prefix)
@@ -99,36 +100,36 @@ static struct log_index log_seal(struct shard *s, uint64_t round, struct bytes p
     buf_put(&value, prefix.at, prefix.len);
     const struct effect e = {
         .kind = EFFECT_PUT,
-        .flags = EFFECT_SYSTEM | (shard_reshard_seal(s, &old) ? 0 : EFFECT_CREATED),
+        .flags = EFFECT_SYSTEM | (shard_reshard_find_seal(s, &old) ? 0 : EFFECT_CREATED),
         .type = ITEM_STRING,
         .key = seal_key(),
         .value = buf_bytes(&value),
     };
-    const struct log_index index = log_effect(s, &e, prefix.len > 0 ? round : 0);
+    const struct log_index index = log_seal_effect(s, &e, prefix.len > 0 ? round : 0);
     buf_free(&value);
     return index;
 }
 
-struct log_index seal_log(struct shard *s)
+struct log_index seal_log_current_round(struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return log_seal(s, m->reshard.round, meta_reshard_prefix(m));
+    return log_seal(s, m->reshard.round, meta_reshard_adopted_prefix(m));
 }
 
 /* Returns a finished ADOPT whose seal never reached this log, or NULL. */
-static const struct meta_cutover *missed_adoption(struct shard *s)
+static const struct meta_cutover *find_missed_adoption(struct shard *s)
 {
     return meta_reshard_next_adoption(s->config.meta, s->config.group,
-                                      shard_reshard_ended(s, s->config.group));
+                                      shard_reshard_last_end_round(s, s->config.group));
 }
 
 bool shard_reshard_restore_seal(struct shard *s)
 {
     struct shard_seal seal;
 
-    if (!s->ready || shard_reshard_seal(s, &seal)) return false;
-    const struct meta_cutover *c = missed_adoption(s);
+    if (!s->is_ready || shard_reshard_find_seal(s, &seal)) return false;
+    const struct meta_cutover *c = find_missed_adoption(s);
     if (c == NULL) return false;
     const struct meta_keyspace *k = meta_keyspace(s->config.meta, c->keyspace);
     return log_seal(s, c->round, bytes_of_str(k->name.at)).v != 0;
@@ -139,15 +140,15 @@ bool shard_reshard_unseal(struct shard *s)
     const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = seal_key()};
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
-    const struct log_index index = log_effect(s, &e, 0);
-    if (index.v != 0) s->reshard.unsealed = index;
+    if (!shard_reshard_find_seal(s, &seal)) return s->reshard.unseal_index.v <= s->applied.v;
+    const struct log_index index = log_seal_effect(s, &e, 0);
+    if (index.v != 0) s->reshard.unseal_index = index;
     return false;
 }
 
 /* ---- the final entry ---- */
 
-struct log_index shard_reshard_final(struct shard *s)
+struct log_index shard_reshard_final_index(struct shard *s)
 {
     struct item item;
 
@@ -161,17 +162,17 @@ bool shard_reshard_log_final(struct shard *s)
     static const uint8_t format = SEAL_FORMAT;
     struct shard_reply_condition condition;
     struct shard_seal seal;
-    const struct meta_cutover *c = meta_reshard_cutover_from(s->config.meta, s->config.group);
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(s->config.meta, s->config.group);
 
-    if (!s->ready || c == NULL || shard_reshard_final(s).v != 0) return false;
+    if (!s->is_ready || c == NULL || shard_reshard_final_index(s).v != 0) return false;
     /* `sennit recover` may have continued from a log that ends before the seal. The new
      * seal uses the cutover's round, because recovery advances the current round, and a seal
      * for that round would count as abandoned. */
-    if (!shard_reshard_seal(s, &seal) || seal.prefix.len > 0)
+    if (!shard_reshard_find_seal(s, &seal) || seal.prefix.len > 0)
         return log_seal(s, c->round, BYTES_OF("")).v != 0;
     /* Such a log can also have prepared transactions, whose commits still write keys. */
     uint32_t n_prepared;
-    (void)shard_n_open(s, &n_prepared);
+    (void)shard_txn_count(s, &n_prepared);
     if (n_prepared > 0) return false;
 
     struct buf effects = buf_new(s->config.mem);
@@ -183,12 +184,12 @@ bool shard_reshard_log_final(struct shard *s)
     effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
-    return refusal == SHARD_TAKEN;
+    return refusal == SHARD_ACCEPTED;
 }
 
 /* ---- what the seal covers ---- */
 
-static bool covers(const struct shard_seal *seal, struct bytes key)
+static bool seal_covers_key(const struct shard_seal *seal, struct bytes key)
 {
     struct bytes prefix;
 
@@ -208,12 +209,13 @@ bool seal_awaits_cleanup(struct shard *s)
 {
     struct shard_seal seal;
 
-    return (shard_reshard_seal(s, &seal) && is_adopted(s, &seal)) || missed_adoption(s) != NULL;
+    return (shard_reshard_find_seal(s, &seal) && is_adopted(s, &seal)) ||
+           find_missed_adoption(s) != NULL;
 }
 
 bool seal_awaits_metadata(struct shard *s)
 {
-    const uint64_t round = shard_reshard_ended(s, s->config.group);
+    const uint64_t round = shard_reshard_last_end_round(s, s->config.group);
 
     return round != 0 && s->config.meta != NULL &&
            meta_reshard_round_state(s->config.meta, s->config.group, round, BYTES_OF("")) ==
@@ -236,11 +238,11 @@ static bool visits_any_key(const struct shard_request *q)
 static bool names_covered_key(const struct shard_seal *seal, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_watches; i++)
-        if (covers(seal, q->watches[i].key)) return true;
+        if (seal_covers_key(seal, q->watches[i].key)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
         for (uint32_t at = 0;
              (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;)
-            if (covers(seal, q->args[i][at])) return true;
+            if (seal_covers_key(seal, q->args[i][at])) return true;
     return false;
 }
 
@@ -250,7 +252,7 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
 {
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(s, &seal))
+    if (!shard_reshard_find_seal(s, &seal))
         return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
     if (s->config.reshard_bugs.flush_after_end && q->n_commands == 1 &&
         (q->commands[0]->flags & CF_FANOUT) != 0 && (q->commands[0]->flags & CF_WRITE) != 0)
@@ -259,29 +261,31 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
            names_covered_key(&seal, q);
 }
 
-bool reshard_is_frozen(struct shard *s, struct bytes key)
+bool reshard_is_key_frozen(struct shard *s, struct bytes key)
 {
     struct shard_seal seal;
 
-    return s->reshard.importing || (shard_reshard_seal(s, &seal) && covers(&seal, key));
+    return s->reshard.importing ||
+           (shard_reshard_find_seal(s, &seal) && seal_covers_key(&seal, key));
 }
 
 /* This function must not use the store, because `key` may point into the store. */
-static bool has_left(void *ctx, struct bytes key)
+static bool has_key_moved(void *ctx, struct bytes key)
 {
     const struct shard *s = ctx;
 
-    return covers(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)}, key);
+    return seal_covers_key(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)},
+                           key);
 }
 
 void seal_refresh_view(struct shard *s)
 {
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(s, &seal) || !is_adopted(s, &seal)) return;
+    if (!shard_reshard_find_seal(s, &seal) || !is_adopted(s, &seal)) return;
     s->reshard.hidden_prefix.len = 0;
     buf_put(&s->reshard.hidden_prefix, seal.prefix.at, seal.prefix.len);
-    s->view.is_moved_out = has_left;
+    s->view.is_moved_out = has_key_moved;
 }
 
 /* The checkpoint may be older than the replica's state, so its own seal decides. */
@@ -291,6 +295,6 @@ void seal_filter_export(struct shard *s, struct store_export *x)
     struct bytes value;
 
     if (!store_export_find_system_item(x, seal_key(), &value)) return;
-    decode(value, &seal);
+    decode_seal(value, &seal);
     if (is_adopted(s, &seal)) store_export_omit_prefix(x, meta_key_prefix, seal.prefix);
 }

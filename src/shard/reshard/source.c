@@ -18,24 +18,24 @@ enum {
 
 /* ---- starting and ending ---- */
 
-static struct log_index last_index(struct shard *s)
+static struct log_index flush_and_get_last_index(struct shard *s)
 {
-    evaluation_close(s);
-    return raft_last(s->raft);
+    evaluation_flush_shared_entry(s);
+    return raft_last_index(s->raft);
 }
 
 static void begin_streams(struct shard *s, bool has_positions)
 {
-    const struct group_range to = meta_reshard_destinations(s->config.meta, s->config.group);
+    const struct group_range to = meta_reshard_source_destinations(s->config.meta, s->config.group);
     const struct stream_record record = {.source = s->config.group,
-                                         .id = prng_next(&s->prng) ^ s->lead_term.v,
-                                         .term = {has_positions ? s->lead_term.v : 0},
+                                         .id = prng_next(&s->prng) ^ s->leader_term.v,
+                                         .term = {has_positions ? s->leader_term.v : 0},
                                          .has_position = has_positions};
     struct mem *mem = s->config.mem;
     struct reshard_source *src = s->reshard.source;
 
     src->step = has_positions ? STEP_AWAITS_POSITIONS : STEP_AWAITS_TRANSACTIONS;
-    src->awaited = last_index(s);
+    src->awaited_index = flush_and_get_last_index(s);
     src->n_streams = to.n;
     src->streams = mem_alloc(mem, to.n * sizeof *src->streams);
     for (uint32_t i = 0; i < to.n; i++)
@@ -43,14 +43,14 @@ static void begin_streams(struct shard *s, bool has_positions)
                              &src->totals);
 }
 
-static void begin(struct shard *s)
+static void create_source(struct shard *s)
 {
     const struct meta *m = s->config.meta;
     struct mem *mem = s->config.mem;
     struct reshard_source *src = mem_alloc_zeroed(mem, sizeof *src);
 
     s->reshard.source = src;
-    src->staging = m->reshard.staging;
+    src->attempt = m->reshard.staging;
     src->copy.large_key = buf_new(mem);
     src->copy.record = buf_new(mem);
     src->gaps = hmap_new(mem);
@@ -64,7 +64,7 @@ static void begin(struct shard *s)
 }
 
 /* Frees everything but the status. */
-static void release(struct shard *s, struct reshard_source *src)
+static void free_source_streams(struct shard *s, struct reshard_source *src)
 {
     for (uint32_t i = 0; i < src->n_streams; i++)
         reshard_stream_free(&src->streams[i]);
@@ -77,39 +77,39 @@ static void release(struct shard *s, struct reshard_source *src)
     src->log = log_reader_new(s->config.mem, (struct log_index){0});
 }
 
-void source_end(struct shard *s)
+void source_end_streams(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
 
     if (src == NULL) return;
-    release(s, src);
+    free_source_streams(s, src);
     mem_free(s->config.mem, src, sizeof *src);
     s->reshard.source = NULL;
 }
 
-void source_end_if_over(struct shard *s)
+void source_end_if_attempt_over(struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    if (!meta_reshard_is_copying(m) || m->reshard.staging != s->reshard.source->staging)
-        source_end(s);
+    if (!meta_reshard_is_copying(m) || m->reshard.staging != s->reshard.source->attempt)
+        source_end_streams(s);
 }
 
-void source_note_flush(struct shard *s)
+void source_on_flushall(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (src != NULL && (src->step == STEP_REPLAYS || src->step == STEP_COPIES))
+    if (src != NULL && (src->step == STEP_REPLAYING || src->step == STEP_COPYING))
         src->failure = RESHARD_FAILURE_FLUSH;
 }
 
-struct log_index source_log_floor(const struct shard *s, struct log_index base)
+struct log_index source_log_truncation_limit(const struct shard *s, struct log_index base)
 {
     const struct meta *m = s->config.meta;
 
     if (m != NULL && meta_reshard_is_copying(m) && resume_is_enabled(s) &&
         meta_reshard_role(m, s->config.group) == RESHARD_ROLE_SOURCE)
-        return s->released;
+        return s->released_index;
     if (s->reshard.source == NULL) return base;
 
     const struct log_index next = s->reshard.source->log.next;
@@ -124,7 +124,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
     struct shard_seal seal;
 
     if (src->step == STEP_AWAITS_UNSEAL) {
-        if (s->config.meta->reshard.phase == RESHARD_SEALING || shard_reshard_seal(s, &seal))
+        if (s->config.meta->reshard.phase == RESHARD_SEALING || shard_reshard_find_seal(s, &seal))
             return PAUSE_TIMER;
         begin_streams(s, true);
     }
@@ -133,56 +133,57 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
         src->step = STEP_AWAITS_TRANSACTIONS;
     }
     if (src->step == STEP_AWAITS_TRANSACTIONS) {
-        if (!shard_settled(s, src->awaited)) return PAUSE_EVENT;
+        if (!shard_txns_resolved_upto(s, src->awaited_index)) return PAUSE_EVENT;
         if (seal_awaits_cleanup(s)) return PAUSE_TIMER;
-        src->awaited = last_index(s);
+        src->awaited_index = flush_and_get_last_index(s);
         src->step = STEP_AWAITS_CHECKPOINT;
-        raft_hurry(s->raft);
+        raft_expedite_commit(s->raft);
         status->must_step = true;
     }
-    if (store_checkpoint_base(s->store).index.v < src->awaited.v) {
-        if (s->applied.v < src->awaited.v || store_has_frozen_memtable(s->store) ||
+    if (store_checkpoint_base(s->store).index.v < src->awaited_index.v) {
+        if (s->applied.v < src->awaited_index.v || store_has_frozen_memtable(s->store) ||
             s->want_checkpoint)
             return PAUSE_EVENT;
-        shard_want_checkpoint(s);
+        shard_request_checkpoint(s);
         status->must_step = true;
         return PAUSE_EVENT;
     }
     src->copy.reader = item_reader_open(s->store);
     if (src->copy.reader == NULL) return PAUSE_TIMER;
     src->copy.keys_total = item_reader_key_count(src->copy.reader);
-    src->log.next = resume_first_entry(
+    src->log.next = resume_first_replay_index(
         s, (struct log_index){item_reader_log_index(src->copy.reader).v + 1});
-    src->step = STEP_REPLAYS;
+    src->step = STEP_REPLAYING;
     return PAUSE_DONE;
 }
 
 static enum source_pause replay_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const enum source_pause pause = source_tail(s, item_reader_log_index(src->copy.reader),
-                                                budget_bytes);
+    const enum source_pause pause = source_tail_log(s, item_reader_log_index(src->copy.reader),
+                                                    budget_bytes);
 
-    if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE) src->step = STEP_COPIES;
+    if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE) src->step = STEP_COPYING;
     return pause;
 }
 
 static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const enum source_pause pause = resume_has_all_items(src) ? PAUSE_DONE
-                                                              : source_copy(s, budget_bytes);
+    const enum source_pause pause = resume_were_all_items_copied(src)
+                                        ? PAUSE_DONE
+                                        : source_copy_items(s, budget_bytes);
 
     if (pause != PAUSE_DONE) return pause;
     source_copy_end(&src->copy);
     resume_end_copy(s);
-    src->step = STEP_TAILS;
+    src->step = STEP_TAILING;
     return PAUSE_DONE;
 }
 
 /* ---- sealing rounds ---- */
 
-static bool is_in_round(const struct shard *s)
+static bool is_in_sealing_round(const struct shard *s)
 {
     const struct meta_reshard *r = &s->config.meta->reshard;
 
@@ -191,7 +192,7 @@ static bool is_in_round(const struct shard *s)
 
 /* Logs the seal for a new round, and finds the entry after which END may follow. Returns
  * false if the seal cannot be logged now. */
-static bool follow_round(struct shard *s, struct source_status *status)
+static bool advance_sealing_round(struct shard *s, struct source_status *status)
 {
     const struct meta_reshard *r = &s->config.meta->reshard;
     const struct reshard_bugs *bugs = &s->config.reshard_bugs;
@@ -200,38 +201,40 @@ static bool follow_round(struct shard *s, struct source_status *status)
 
     if (r->phase != RESHARD_SEALING) return true;
     if (r->round > src->round) {
-        src->sealed = seal_log(s);
-        if (src->sealed.v == 0) return false;
+        src->seal_index = seal_log_current_round(s);
+        if (src->seal_index.v == 0) return false;
         src->round = r->round;
         src->sealed_at = s->now;
         src->end_after.v = 0;
         src->has_sent_end = false;
         status->must_step = true;
     }
-    if (src->end_after.v == 0 && (shard_settled(s, src->sealed) || bugs->ends_prepared))
-        src->end_after.v = last_index(s).v - bugs->seal_unsynced;
+    if (src->end_after.v == 0 &&
+        (shard_txns_resolved_upto(s, src->seal_index) || bugs->ends_prepared))
+        src->end_after.v = flush_and_get_last_index(s).v - bugs->seal_unsynced;
     if (bugs->reopens_on_timer && src->has_sent_end &&
-        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * NS_PER_MS && shard_reshard_seal(s, &seal))
+        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * NS_PER_MS &&
+        shard_reshard_find_seal(s, &seal))
         status->must_step |= !shard_reshard_unseal(s);
     return true;
 }
 
-static void send_end(struct shard *s)
+static void send_end_batch(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
     struct stream_record end = {
         .round = src->round,
         .index = {src->log.next.v - 1},
-        .term = s->lead_term,
-        .requests = shard_remembered(s),
-        .token = s->config.reshard_bugs.omits_token ? 0 : lock_last_token(s),
+        .term = s->leader_term,
+        .request_ids_max = shard_count_dedup_items(s),
+        .last_token = s->config.reshard_bugs.omits_token ? 0 : lock_last_token(s),
     };
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
     if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
-    former_log_send(s);
+    former_log_send_history(s);
     for (uint32_t i = 0; i < src->n_streams; i++)
-        reshard_stream_end(&src->streams[i], &end);
+        reshard_stream_close_end_batch(&src->streams[i], &end);
     src->has_sent_end = true;
 }
 
@@ -240,37 +243,37 @@ static void send_end(struct shard *s)
 static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const bool ends = is_in_round(s) && src->end_after.v != 0;
-    struct log_index upto = s->config.reshard_bugs.tails_uncommitted ? raft_last(s->raft)
+    const bool ends = is_in_sealing_round(s) && src->end_after.v != 0;
+    struct log_index upto = s->config.reshard_bugs.tails_uncommitted ? raft_last_index(s->raft)
                                                                      : s->applied;
 
-    if (is_in_round(s) && src->has_sent_end) return PAUSE_DONE;
+    if (is_in_sealing_round(s) && src->has_sent_end) return PAUSE_DONE;
     if (ends && upto.v > src->end_after.v) upto = src->end_after;
     int64_t own_bytes = (*budget_bytes > 0 ? *budget_bytes : 0) +
                         (int64_t)(2 * (s->applied.v - src->applied_before.v) * s->entry_bytes_mean);
-    const enum source_pause pause = source_tail(s, upto, &own_bytes);
+    const enum source_pause pause = source_tail_log(s, upto, &own_bytes);
     if (own_bytes < *budget_bytes) *budget_bytes = own_bytes;
-    if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end(s);
+    if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end_batch(s);
     return pause;
 }
 
 /* ---- one step ---- */
 
-static enum source_pause work(struct shard *s, struct source_turn *turn,
-                              struct source_status *status)
+static enum source_pause run_source_steps(struct shard *s, struct source_step_limits *limits,
+                                          struct source_status *status)
 {
     struct reshard_source *src = s->reshard.source;
     enum source_pause pause = PAUSE_DONE;
 
-    src->window_bytes = turn->tail_window_bytes;
-    if (src->step < STEP_REPLAYS) pause = open_checkpoint(s, status);
-    if (src->step == STEP_REPLAYS) pause = replay_log(s, &turn->budget_bytes);
-    src->window_bytes = turn->copy_window_bytes;
-    if (src->step == STEP_COPIES) pause = copy_checkpoint(s, &turn->budget_bytes);
-    if (src->step != STEP_TAILS) return pause;
-    src->window_bytes = turn->tail_window_bytes;
-    const bool could_seal = follow_round(s, status);
-    pause = tail_log(s, &turn->budget_bytes);
+    src->window_bytes = limits->tail_window_bytes;
+    if (src->step < STEP_REPLAYING) pause = open_checkpoint(s, status);
+    if (src->step == STEP_REPLAYING) pause = replay_log(s, &limits->budget_bytes);
+    src->window_bytes = limits->copy_window_bytes;
+    if (src->step == STEP_COPYING) pause = copy_checkpoint(s, &limits->budget_bytes);
+    if (src->step != STEP_TAILING) return pause;
+    src->window_bytes = limits->tail_window_bytes;
+    const bool could_seal = advance_sealing_round(s, status);
+    pause = tail_log(s, &limits->budget_bytes);
     return could_seal || pause == PAUSE_BUDGET ? pause : PAUSE_TIMER;
 }
 
@@ -286,22 +289,22 @@ static uint64_t lag_bytes(const struct shard *s)
 /* Returns whether the leader may not issue a fencing token yet. The cutover waits for the end
  * of that time. Each destination would otherwise have to start the wait again, and a waiting
  * LOCK ACQUIRE could time out during reshardings in quick succession. */
-static bool awaits_tokens(struct shard *s)
+static bool awaits_first_token(struct shard *s)
 {
-    return s->config.meta->planned.policy.mode == MODE_RAFT && lock_must_wait(s);
+    return s->config.meta->planned.policy.mode == MODE_RAFT && lock_must_wait_for_token(s);
 }
 
-static enum source_progress progress_of(struct shard *s, enum source_pause pause)
+static enum source_progress update_progress(struct shard *s, enum source_pause pause)
 {
     struct reshard_source *src = s->reshard.source;
     const uint64_t lag = lag_bytes(s);
     bool is_stalled = false;
 
     if (src->failure != RESHARD_FAILURE_NONE) return SOURCE_FAILED;
-    if (src->step != STEP_TAILS) return SOURCE_COPYING;
-    if (is_in_round(s))
+    if (src->step != STEP_TAILING) return SOURCE_COPYING;
+    if (is_in_sealing_round(s))
         return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED : SOURCE_CAUGHT_UP;
-    if (awaits_tokens(s)) return SOURCE_TAILING;
+    if (awaits_first_token(s)) return SOURCE_TAILING;
     for (uint32_t i = 0; i < src->n_streams; i++)
         is_stalled |= src->streams[i].is_stalled;
     src->is_caught_up = !is_stalled &&
@@ -310,35 +313,37 @@ static enum source_progress progress_of(struct shard *s, enum source_pause pause
     return src->is_caught_up ? SOURCE_CAUGHT_UP : SOURCE_TAILING;
 }
 
-void shard_source_step(struct shard *s, struct source_turn *turn, struct source_status *status)
+void shard_source_step(struct shard *s, struct source_step_limits *limits,
+                       struct source_status *status)
 {
     enum source_pause pause = PAUSE_DONE;
 
     *status = (struct source_status){0};
-    if (turn->now.ns > s->now.ns) s->now = turn->now;
-    if (s->reshard.source != NULL) source_end_if_over(s);
-    if (s->reshard.source == NULL) begin(s);
+    if (limits->now.ns > s->now.ns) s->now = limits->now;
+    if (s->reshard.source != NULL) source_end_if_attempt_over(s);
+    if (s->reshard.source == NULL) create_source(s);
 
     struct reshard_source *src = s->reshard.source;
     if (shard_is_corrupt(s)) src->failure = RESHARD_FAILURE_CORRUPT;
-    if (src->failure == RESHARD_FAILURE_NONE) pause = work(s, turn, status);
-    if (src->failure != RESHARD_FAILURE_NONE) release(s, src);
+    if (src->failure == RESHARD_FAILURE_NONE) pause = run_source_steps(s, limits, status);
+    if (src->failure != RESHARD_FAILURE_NONE) free_source_streams(s, src);
     src->applied_before = s->applied;
     /* While the next iteration will add more, the open batches keep growing. */
     for (uint32_t i = 0; i < src->n_streams; i++)
-        if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.to || src->step == STEP_TAILS)
+        if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.stream ||
+            src->step == STEP_TAILING)
             reshard_stream_flush(&src->streams[i]);
 
     if (log_reader_wants_load(&src->log)) status->load_from = src->log.next;
     if (pause == PAUSE_BUDGET) status->wake = s->now;
     if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * NS_PER_MS;
-    status->progress = progress_of(s, pause);
+    status->progress = update_progress(s, pause);
     status->failure = src->failure;
     status->has_checkpoint = src->copy.reader != NULL;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
-    status->keys_total = src->step < STEP_REPLAYS ? store_key_count(s->store)
-                                                  : src->copy.keys_total;
+    status->keys_total = src->step < STEP_REPLAYING ? store_key_count(s->store)
+                                                    : src->copy.keys_total;
     status->bytes_sent = src->totals.committed_bytes;
     status->lag_bytes = lag_bytes(s);
 }
@@ -369,7 +374,7 @@ void shard_source_on_reply(struct shard *s, struct group_id destination,
         reshard_stream_on_reply(&src->streams[i], reply, now);
 }
 
-void shard_source_on_load(struct shard *s, const struct wal_read_result *done)
+void shard_source_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
 {
-    if (s->reshard.source != NULL) log_reader_loaded(&s->reshard.source->log, done);
+    if (s->reshard.source != NULL) log_reader_on_loaded(&s->reshard.source->log, done);
 }

@@ -26,7 +26,7 @@
 #include "shard/shard.h"
 
 /* The limits of one call of shard_source_step(). */
-struct source_turn {
+struct source_step_limits {
     struct instant now;
     /* The work that the source may do, in bytes. The call subtracts what it has used. */
     int64_t budget_bytes;
@@ -50,14 +50,15 @@ struct source_status {
     bool has_checkpoint; /* The source has opened its checkpoint and not read all of it. */
     bool must_step;      /* The caller must call shard_end_iteration(). */
     /* If not 0, the caller must read the entries from this one up to the applied index
-     * with wal_read(), and pass the result to shard_source_on_load(). */
+     * with wal_read(), and pass the result to shard_source_on_entries_loaded(). */
     struct log_index load_from;
     struct instant wake; /* When the source can continue without another event, or 0. */
 };
 
 /* Starts or continues the work of a source in the attempt that the metadata shows. The
  * replica must be a ready leader with RESHARD_ROLE_SOURCE. */
-void shard_source_step(struct shard *s, struct source_turn *turn, struct source_status *status);
+void shard_source_step(struct shard *s, struct source_step_limits *limits,
+                       struct source_status *status);
 /* Returns the source's streams and sets `n` to their number, which is 0 if the source has
  * failed or has not started. */
 struct reshard_stream *shard_source_streams(struct shard *s, uint32_t *n);
@@ -65,4 +66,4 @@ struct reshard_stream *shard_source_streams(struct shard *s, uint32_t *n);
 void shard_source_on_reply(struct shard *s, struct group_id destination,
                            const struct batch_reply *reply, struct instant now);
 /* Takes the log entries that source_status.load_from asked for. */
-void shard_source_on_load(struct shard *s, const struct wal_read_result *done);
+void shard_source_on_entries_loaded(struct shard *s, const struct wal_read_result *done);

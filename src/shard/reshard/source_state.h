@@ -10,10 +10,10 @@
 struct source_copy {
     struct item_reader *reader; /* NULL before and after the copy. */
     uint64_t keys_read, keys_total;
-    uint64_t trees; /* The number of collections that have received a new tree id. */
+    uint64_t n_trees; /* The number of collections that have received a new tree id. */
     /* An item or page that was read, and whose value is too large to be added at once. The
      * kind is 0 if there is none. */
-    struct effect large;
+    struct effect large_effect;
     struct buf large_key;
     struct stream_position after_large;
     /* The collection whose pages are being copied: its ids in the source and in the
@@ -21,29 +21,29 @@ struct source_copy {
     struct tree_id old_id, new_id;
     struct buf record;
     struct stream_position after_record;
-    struct reshard_stream *to; /* The stream of the last user key that moves. */
-    uint64_t unpaid_bytes;     /* Bytes that the rate limit has not covered yet. */
+    struct reshard_stream *stream; /* The stream of the last user key that moves. */
+    uint64_t unmetered_bytes;      /* Bytes that the rate limit has not covered yet. */
 };
 
 struct reshard_source {
-    uint32_t staging; /* Identifies the attempt. */
+    uint32_t attempt; /* Identifies the attempt. */
     enum {
         STEP_AWAITS_UNSEAL = 0, /* This step and the next are explained in resume.h. */
         STEP_AWAITS_POSITIONS,
         STEP_AWAITS_TRANSACTIONS,
         STEP_AWAITS_CHECKPOINT,
-        STEP_REPLAYS,
-        STEP_COPIES,
-        STEP_TAILS,
+        STEP_REPLAYING,
+        STEP_COPYING,
+        STEP_TAILING,
     } step;
-    struct log_index awaited; /* The index that the current step waits for. */
+    struct log_index awaited_index; /* The index that the current step waits for. */
     enum reshard_failure failure;
     bool is_caught_up;
 
     struct reshard_stream *streams; /* One for each destination, in the order of ids. */
     uint32_t n_streams;
     struct stream_totals totals;
-    uint64_t window_bytes; /* The current step's window in struct source_turn. */
+    uint64_t window_bytes; /* The current step's window in struct source_step_limits. */
     struct source_copy copy;
     struct hmap gaps; /* The hashes of the keys that are gaps (resume.h). */
 
@@ -53,7 +53,7 @@ struct reshard_source {
 
     /* The last round for which this leader has logged a seal, and that seal's entry. */
     uint64_t round;
-    struct log_index sealed;
+    struct log_index seal_index;
     struct instant sealed_at;
     /* The entry after which the round's END follows, or 0 while a transaction from before
      * the seal is prepared. */
@@ -61,7 +61,7 @@ struct reshard_source {
     bool has_sent_end;
 };
 
-/* Why source_copy() or source_tail() has returned. */
+/* Why source_copy_items() or source_tail_log() has returned. */
 enum source_pause {
     PAUSE_DONE = 1, /* Nothing is left to do. */
     PAUSE_BUDGET,   /* The work continues in the next event loop iteration. */
@@ -71,27 +71,27 @@ enum source_pause {
 
 /* ---- route.c ---- */
 /* Returns the stream for a key or lock name, or NULL if the name stays in the source. */
-struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name);
+struct reshard_stream *source_stream_for_key(const struct shard *s, struct bytes name);
 /* Returns the streams that receive an effect on a system item, and sets `n` to their number. */
 struct reshard_stream *source_system_streams(const struct shard *s, const struct effect *e,
                                              uint32_t *n);
 /* Starts a batch for an effect with a value above STORE_PIECE_BYTES, unless the server
  * lacks the memory for that batch. Returns whether the batch was started. */
-bool source_begin_large(struct shard *s, struct reshard_stream *to, const struct effect *e,
-                        struct stream_position after);
+bool source_begin_large_value(struct shard *s, struct reshard_stream *to, const struct effect *e,
+                              struct stream_position after);
 /* Returns whether the streams hold as many bytes as the window allows. */
-static inline bool source_is_full(const struct reshard_source *src)
+static inline bool source_is_window_full(const struct reshard_source *src)
 {
     return src->totals.queued_bytes >= src->window_bytes;
 }
 
 /* ---- copy.c ---- */
 /* Adds the next items of the checkpoint to the streams. */
-enum source_pause source_copy(struct shard *s, int64_t *budget_bytes);
+enum source_pause source_copy_items(struct shard *s, int64_t *budget_bytes);
 /* Closes the checkpoint and frees the buffers of the copy. */
 void source_copy_end(struct source_copy *copy);
 
 /* ---- tail.c ---- */
 /* Adds the next effects of the entries up to `upto` to the streams, for the tail or for the
  * replay. */
-enum source_pause source_tail(struct shard *s, struct log_index upto, int64_t *budget_bytes);
+enum source_pause source_tail_log(struct shard *s, struct log_index upto, int64_t *budget_bytes);

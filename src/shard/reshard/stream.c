@@ -14,7 +14,7 @@ enum {
 
 /* ---- filling ---- */
 
-static size_t open_bytes(const struct reshard_stream *x)
+static size_t open_batch_bytes(const struct reshard_stream *x)
 {
     return x->open.len + x->open_system.len;
 }
@@ -23,7 +23,7 @@ static size_t open_bytes(const struct reshard_stream *x)
 static void open_batch(struct reshard_stream *x)
 {
     if (x->open.len > 0) return;
-    const size_t head_bytes = batch_head_bytes(&x->record);
+    const size_t head_bytes = batch_header_bytes(&x->record);
 
     memset(buf_extend(&x->open, head_bytes), 0, head_bytes);
     x->totals->queued_bytes += head_bytes;
@@ -35,7 +35,7 @@ static void close_batch(struct reshard_stream *x)
 
     open_batch(x);
     x->record.sequence++;
-    batch_set_head(&x->open, &x->record);
+    batch_set_header(&x->open, &x->record);
     buf_put(&x->open, x->open_system.at, x->open_system.len);
     buf_free(&x->open_system);
     batch->block = block_from_buf(&x->open);
@@ -43,7 +43,7 @@ static void close_batch(struct reshard_stream *x)
     x->last = batch;
 }
 
-static void free_first(struct reshard_stream *x)
+static void free_first_batch(struct reshard_stream *x)
 {
     struct closed_batch *batch = x->first;
 
@@ -67,7 +67,7 @@ void reshard_stream_begin(struct reshard_stream *x, struct mem *mem, struct grou
 void reshard_stream_free(struct reshard_stream *x)
 {
     while (x->first != NULL)
-        free_first(x);
+        free_first_batch(x);
     buf_free(&x->open);
     buf_free(&x->open_system);
 }
@@ -79,33 +79,33 @@ void reshard_stream_advance(struct reshard_stream *x, struct stream_position aft
     x->record.position = after;
 }
 
-void reshard_stream_put(struct reshard_stream *x, const struct effect *e,
-                        struct stream_position after)
+void reshard_stream_add_effect(struct reshard_stream *x, const struct effect *e,
+                               struct stream_position after)
 {
     check(x->missing_bytes == 0);
     open_batch(x);
     x->record.position = after;
 
-    const size_t before = open_bytes(x);
+    const size_t before = open_batch_bytes(x);
     effect_encode((e->flags & EFFECT_SYSTEM) != 0 ? &x->open_system : &x->open, e);
-    x->totals->queued_bytes += open_bytes(x) - before;
-    if (open_bytes(x) >= BATCH_BYTES) close_batch(x);
+    x->totals->queued_bytes += open_batch_bytes(x) - before;
+    if (open_batch_bytes(x) >= BATCH_BYTES) close_batch(x);
 }
 
 /* The batch has no section 3, so the destination can log the batch without copying it. */
-void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e,
-                             struct stream_position after)
+void reshard_stream_begin_large_value(struct reshard_stream *x, const struct effect *e,
+                                      struct stream_position after)
 {
     if (x->open.len > 0) close_batch(x);
     open_batch(x);
     x->record.position = after;
     buf_reserve(&x->open, effect_size_max(e));
     effect_encode_header(&x->open, e);
-    x->totals->queued_bytes += x->open.len - batch_head_bytes(&x->record);
+    x->totals->queued_bytes += x->open.len - batch_header_bytes(&x->record);
     x->missing_bytes = e->value.len;
 }
 
-void reshard_stream_fill(struct reshard_stream *x, struct bytes part)
+void reshard_stream_append_value(struct reshard_stream *x, struct bytes part)
 {
     check(part.len <= x->missing_bytes);
     buf_put(&x->open, part.at, part.len);
@@ -119,7 +119,7 @@ void reshard_stream_flush(struct reshard_stream *x)
     if (x->open.len > 0 && x->first == NULL && x->missing_bytes == 0) close_batch(x);
 }
 
-void reshard_stream_end(struct reshard_stream *x, const struct stream_record *end)
+void reshard_stream_close_end_batch(struct reshard_stream *x, const struct stream_record *end)
 {
     const struct stream_record before = x->record;
 
@@ -136,7 +136,7 @@ void reshard_stream_end(struct reshard_stream *x, const struct stream_record *en
 
 /* ---- sending ---- */
 
-static bool is_large(const struct closed_batch *batch)
+static bool is_large_batch(const struct closed_batch *batch)
 {
     return batch->block->bytes.len >= BATCH_LARGE_BYTES;
 }
@@ -146,31 +146,32 @@ struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant
     const struct closed_batch *batch = x->first;
     bool follows_large = false;
 
-    if (x->sent == x->record.sequence || x->to.v == 0 || now.ns < x->send_at.ns) return NULL;
+    if (x->sent == x->record.sequence || x->leader.v == 0 || now.ns < x->send_at.ns) return NULL;
     for (uint64_t i = x->committed; i < x->sent; i++, batch = batch->next)
-        follows_large |= is_large(batch);
-    if (follows_large && !is_large(batch)) return NULL;
+        follows_large |= is_large_batch(batch);
+    if (follows_large && !is_large_batch(batch)) return NULL;
     if (x->sent == x->committed) x->waits_since = now;
     x->sent++;
     return batch->block;
 }
 
 /* Makes the stream resend the batches after `sequence`, beginning `delay_ns` from now. */
-static void go_back(struct reshard_stream *x, uint64_t sequence, struct instant now,
-                    uint64_t delay_ns)
+static void rewind_stream(struct reshard_stream *x, uint64_t sequence, struct instant now,
+                          uint64_t delay_ns)
 {
     x->sent = sequence;
     x->pass++;
     x->send_at.ns = now.ns + delay_ns;
     x->waits_since = x->send_at;
-    x->timeouts = 0;
+    x->n_timeouts = 0;
 }
 
 void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now)
 {
-    go_back(x, x->committed, now, to.v == 0 || to.v == x->to.v ? RETRY_MS * NS_PER_MS : 0);
+    rewind_stream(x, x->committed, now,
+                  to.v == 0 || to.v == x->leader.v ? RETRY_MS * NS_PER_MS : 0);
     x->is_stalled |= x->first != NULL;
-    x->to = to;
+    x->leader = to;
 }
 
 static void on_committed(struct reshard_stream *x, uint64_t sequence, struct instant now)
@@ -178,16 +179,16 @@ static void on_committed(struct reshard_stream *x, uint64_t sequence, struct ins
     for (; x->committed < sequence; x->committed++) {
         x->totals->queued_bytes -= x->first->block->bytes.len;
         x->totals->committed_bytes += x->first->block->bytes.len;
-        free_first(x);
+        free_first_batch(x);
         x->waits_since = now;
-        x->timeouts = 0;
+        x->n_timeouts = 0;
         x->is_stalled = false;
     }
     if (x->sent < x->committed) x->sent = x->committed;
 }
 
 /* Returns the size of the closed batches up to `sequence`. */
-static uint64_t bytes_upto(const struct reshard_stream *x, uint64_t sequence)
+static uint64_t batch_bytes_upto(const struct reshard_stream *x, uint64_t sequence)
 {
     const struct closed_batch *batch = x->first;
     uint64_t bytes = 0;
@@ -216,11 +217,12 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
         /* A leader that lacks committed batches has been deposed. */
         reshard_stream_redirect(x, (struct server_id){0}, now);
     } else {
-        const uint64_t bytes = bytes_upto(x, reply->sequence + 1) - bytes_upto(x, reply->sequence);
+        const uint64_t bytes = batch_bytes_upto(x, reply->sequence + 1) -
+                               batch_bytes_upto(x, reply->sequence);
         /* If the stream has no later batch, the last one is resent to get a reply. */
         const bool has_all = reply->sequence == x->record.sequence && x->first != NULL;
-        go_back(x, reply->sequence - has_all, now,
-                RETRY_MS * NS_PER_MS + bytes * RETRY_NS_PER_BYTE);
+        rewind_stream(x, reply->sequence - has_all, now,
+                      RETRY_MS * NS_PER_MS + bytes * RETRY_NS_PER_BYTE);
     }
 }
 
@@ -231,12 +233,12 @@ struct instant reshard_stream_check_timeout(struct reshard_stream *x, struct ins
     if (now.ns < x->send_at.ns) return x->send_at;
     if (x->sent == x->committed) return now;
 
-    const uint64_t timeout_ns = base_ns + bytes_upto(x, x->sent) * TIMEOUT_NS_PER_BYTE;
-    const struct instant due = {x->waits_since.ns + (timeout_ns << x->timeouts)};
-    if (now.ns < due.ns) return due;
+    const uint64_t timeout_ns = base_ns + batch_bytes_upto(x, x->sent) * TIMEOUT_NS_PER_BYTE;
+    const struct instant deadline = {x->waits_since.ns + (timeout_ns << x->n_timeouts)};
+    if (now.ns < deadline.ns) return deadline;
     x->is_stalled = true;
     x->waits_since = now;
-    if (++x->timeouts == TIMEOUTS_MAX)
+    if (++x->n_timeouts == TIMEOUTS_MAX)
         reshard_stream_redirect(x, (struct server_id){0}, now);
     else
         x->sent--;

@@ -40,14 +40,14 @@ struct reshard_stream {
     uint64_t committed, sent;          /* Sequence numbers. */
     uint32_t pass;
 
-    struct server_id to; /* The presumed leader of the destination, or 0. */
-    /* For the caller's choice of `to`: the leader that the local replica of the destination
+    struct server_id leader; /* The presumed leader of the destination, or 0. */
+    /* For the caller's choice of `leader`: the leader that the local replica of the destination
      * last knew, and the number of replicas that were tried. */
     struct server_id local_leader;
-    uint32_t tries;
+    uint32_t n_tries;
     struct instant send_at;     /* Nothing is sent before this time. */
     struct instant waits_since; /* When the stream last made progress or began to wait. */
-    uint32_t timeouts;          /* The number of timeouts since the last reply. */
+    uint32_t n_timeouts;        /* The number of timeouts since the last reply. */
     bool is_stalled;            /* No batch was committed yet, or none since the last setback. */
 };
 
@@ -59,22 +59,23 @@ void reshard_stream_free(struct reshard_stream *x);
 
 /* ---- filling ---- */
 /* Adds an effect to the open batch. `after` is the stream's position with that effect. */
-void reshard_stream_put(struct reshard_stream *x, const struct effect *e,
-                        struct stream_position after);
-/* Starts a batch with the effect `e`, whose value is passed to reshard_stream_fill() later. */
-void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e,
-                             struct stream_position after);
+void reshard_stream_add_effect(struct reshard_stream *x, const struct effect *e,
+                               struct stream_position after);
+/* Starts a batch with the effect `e`, whose value is passed to reshard_stream_append_value()
+ * later. */
+void reshard_stream_begin_large_value(struct reshard_stream *x, const struct effect *e,
+                                      struct stream_position after);
 /* Moves the stream to a new position without an effect. */
 void reshard_stream_advance(struct reshard_stream *x, struct stream_position after);
 /* Adds the next bytes of that value, and closes the batch after the last byte. */
-void reshard_stream_fill(struct reshard_stream *x, struct bytes part);
+void reshard_stream_append_value(struct reshard_stream *x, struct bytes part);
 /* Closes the open batch if it has effects and no earlier batch awaits its commit. */
 void reshard_stream_flush(struct reshard_stream *x);
 /* Closes the open batch as the END that the fields of `end` from `round` on describe. */
-void reshard_stream_end(struct reshard_stream *x, const struct stream_record *end);
+void reshard_stream_close_end_batch(struct reshard_stream *x, const struct stream_record *end);
 
 /* ---- sending ---- */
-/* Returns the next batch to send to x->to, or NULL. The stream counts the batch as sent. */
+/* Returns the next batch to send to x->leader, or NULL. The stream counts the batch as sent. */
 struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant now);
 /* Makes the stream resend all uncommitted batches to `to`, which may be 0. */
 void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now);

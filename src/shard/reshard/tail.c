@@ -11,11 +11,11 @@ enum {
 };
 
 /* Returns the reason why the effect on a user key makes the attempt restart. */
-static enum reshard_failure failure_of(struct shard *s, const struct effect *e)
+static enum reshard_failure effect_failure(struct shard *s, const struct effect *e)
 {
     if (e->kind == EFFECT_FLUSH) return RESHARD_FAILURE_FLUSH;
     /* Only an earlier leader can have logged such a RENAME, which only a replay can handle. */
-    if (e->kind == EFFECT_RENAME && s->reshard.source->step != STEP_REPLAYS &&
+    if (e->kind == EFFECT_RENAME && s->reshard.source->step != STEP_REPLAYING &&
         s->view.reshard_separates(s, e->key, e->value))
         return RESHARD_FAILURE_LEADER_CHANGE;
     return RESHARD_FAILURE_NONE;
@@ -23,17 +23,18 @@ static enum reshard_failure failure_of(struct shard *s, const struct effect *e)
 
 /* Adds the next piece of the effect's large value to the stream. Returns PAUSE_DONE after
  * the last piece. */
-static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
-                                   const struct effect *e, int64_t *budget_bytes)
+static enum source_pause route_large_effect(struct shard *s, struct reshard_stream *to,
+                                            const struct effect *e, int64_t *budget_bytes)
 {
     if (to->missing_bytes == 0) {
-        if (source_is_full(s->reshard.source)) return PAUSE_EVENT;
-        if (!source_begin_large(s, to, e, resume_after_effect(s, to))) return PAUSE_TIMER;
+        if (source_is_window_full(s->reshard.source)) return PAUSE_EVENT;
+        if (!source_begin_large_value(s, to, e, resume_position_after_effect(s, to)))
+            return PAUSE_TIMER;
     }
     while (*budget_bytes > 0) {
         const size_t left = to->missing_bytes;
         const size_t len = left < STORE_PIECE_BYTES ? left : STORE_PIECE_BYTES;
-        reshard_stream_fill(to, (struct bytes){e->value.at + e->value.len - left, len});
+        reshard_stream_append_value(to, (struct bytes){e->value.at + e->value.len - left, len});
         *budget_bytes -= (int64_t)len;
         if (len == left) return PAUSE_DONE;
     }
@@ -41,45 +42,48 @@ static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
 }
 
 /* Returns whether the stream must receive the effect. */
-static bool needs(struct shard *s, const struct reshard_stream *x, const struct effect *e)
+static bool stream_needs_effect(struct shard *s, const struct reshard_stream *x,
+                                const struct effect *e)
 {
-    return x != NULL && (s->reshard.source->step != STEP_REPLAYS || resume_needs_effect(s, x, e));
+    return x != NULL && (s->reshard.source->step != STEP_REPLAYING || resume_needs_effect(s, x, e));
 }
 
-static void put_small(struct shard *s, const struct effect *e)
+static void route_small_effect(struct shard *s, const struct effect *e)
 {
     uint32_t n = 1;
     struct reshard_stream *x = (e->flags & EFFECT_SYSTEM) != 0 ? source_system_streams(s, e, &n)
-                                                               : source_stream_of(s, e->key);
+                                                               : source_stream_for_key(s, e->key);
 
     for (uint32_t i = 0; x != NULL && i < n; i++)
-        if (needs(s, &x[i], e)) reshard_stream_put(&x[i], e, resume_after_effect(s, &x[i]));
+        if (stream_needs_effect(s, &x[i], e))
+            reshard_stream_add_effect(&x[i], e, resume_position_after_effect(s, &x[i]));
 }
 
 /* Returns PAUSE_DONE if the effect needs no more work. */
-static enum source_pause put_effect(struct shard *s, const struct effect *e, int64_t *budget_bytes)
+static enum source_pause route_effect(struct shard *s, const struct effect *e,
+                                      int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (src->failure == RESHARD_FAILURE_NONE) src->failure = failure_of(s, e);
+    if (src->failure == RESHARD_FAILURE_NONE) src->failure = effect_failure(s, e);
     if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
     if (e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES) {
-        struct reshard_stream *to = source_stream_of(s, e->key);
-        if (needs(s, to, e)) return put_large(s, to, e, budget_bytes);
+        struct reshard_stream *to = source_stream_for_key(s, e->key);
+        if (stream_needs_effect(s, to, e)) return route_large_effect(s, to, e, budget_bytes);
     }
-    if (source_is_full(src)) return PAUSE_EVENT;
+    if (source_is_window_full(src)) return PAUSE_EVENT;
 
     const uint64_t before = src->totals.queued_bytes;
-    if (e->kind == EFFECT_RENAME && src->step == STEP_REPLAYS)
+    if (e->kind == EFFECT_RENAME && src->step == STEP_REPLAYING)
         resume_replay_rename(s, e);
     else
-        put_small(s, e);
+        route_small_effect(s, e);
     *budget_bytes -= (int64_t)(EFFECT_WORK_BYTES + src->totals.queued_bytes - before);
     return PAUSE_DONE;
 }
 
 /* Continues with the entry whose effects are `payload`. Returns PAUSE_DONE at its end. */
-static enum source_pause put_entry(struct shard *s, struct bytes payload, int64_t *budget_bytes)
+static enum source_pause route_entry(struct shard *s, struct bytes payload, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     struct cursor in = entry_effects_cursor(payload, NULL);
@@ -92,23 +96,23 @@ static enum source_pause put_entry(struct shard *s, struct bytes payload, int64_
     while (cursor_remaining(&in) > 0) {
         if (*budget_bytes <= 0) return PAUSE_BUDGET;
         check(effect_decode(&in, &e) == EFFECT_OK);
-        const enum source_pause pause = put_effect(s, &e, budget_bytes);
+        const enum source_pause pause = route_effect(s, &e, budget_bytes);
         if (pause != PAUSE_DONE) return pause;
         src->offset = (size_t)(in.at - begin);
     }
     return PAUSE_DONE;
 }
 
-enum source_pause source_tail(struct shard *s, struct log_index upto, int64_t *budget_bytes)
+enum source_pause source_tail_log(struct shard *s, struct log_index upto, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     struct bytes payload;
 
-    if (src->log.load == LOAD_FAILED) src->failure = RESHARD_FAILURE_LOG_GONE;
+    if (src->log.load == LOAD_FAILED) src->failure = RESHARD_FAILURE_LOG_TRUNCATED;
     while (src->log.next.v <= upto.v) {
         if (*budget_bytes <= 0) return PAUSE_BUDGET;
         if (!log_reader_peek(&src->log, s->raft, &payload)) return PAUSE_EVENT;
-        const enum source_pause pause = put_entry(s, payload, budget_bytes);
+        const enum source_pause pause = route_entry(s, payload, budget_bytes);
         if (pause != PAUSE_DONE) return pause;
         log_reader_advance(&src->log);
         src->offset = 0;

@@ -6,70 +6,71 @@
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
-bool shard_hold(struct shard *s, uint64_t by)
+bool shard_backup_hold(struct shard *s, uint64_t backup_id)
 {
-    if (s->hold.by != 0 || !s->ready) return false;
-    s->hold.by = by;
-    txn_wake(s, true);
+    if (s->backup_hold.backup_id != 0 || !s->is_ready) return false;
+    s->backup_hold.backup_id = backup_id;
+    txn_wake_waiters(s, true);
     return true;
 }
 
-bool shard_holds(const struct shard *s)
+bool shard_is_held_for_backup(const struct shard *s)
 {
-    return s->hold.by != 0 && !s->hold.frozen;
+    return s->backup_hold.backup_id != 0 && !s->backup_hold.is_frozen;
 }
 
-enum hold_state shard_held(const struct shard *s, uint64_t by)
+enum backup_hold_state shard_backup_hold_state(const struct shard *s, uint64_t backup_id)
 {
     uint32_t prepared;
 
-    if (s->hold.by != by) return HOLD_NONE;
-    if (s->hold.copied) return HOLD_WRITTEN;
-    if (s->hold.frozen) return HOLD_FROZEN;
-    if (s->hold.wanted.v != 0) return HOLD_FIXING;
-    (void)shard_n_open(s, &prepared);
-    return prepared > 0 ? HOLD_BEGUN : HOLD_QUIET;
+    if (s->backup_hold.backup_id != backup_id) return HOLD_NONE;
+    if (s->backup_hold.is_exported) return HOLD_WRITTEN;
+    if (s->backup_hold.is_frozen) return HOLD_FROZEN;
+    if (s->backup_hold.required_index.v != 0) return HOLD_FREEZING;
+    (void)shard_txn_count(s, &prepared);
+    return prepared > 0 ? HOLD_DRAINING : HOLD_DRAINED;
 }
 
-void shard_fix(struct shard *s, uint64_t by)
+void shard_backup_set_index(struct shard *s, uint64_t backup_id)
 {
-    check(shard_held(s, by) == HOLD_QUIET);
+    check(shard_backup_hold_state(s, backup_id) == HOLD_DRAINED);
     struct raft_info info;
     raft_info(s->raft, &info);
-    s->hold.wanted = info.last;
+    s->backup_hold.required_index = info.last;
 }
 
-struct store_export *shard_take_copy(struct shard *s, uint64_t by)
+struct store_export *shard_backup_take_export(struct shard *s, uint64_t backup_id)
 {
-    check(shard_held(s, by) == HOLD_WRITTEN);
-    struct store_export *copy = s->hold.copy;
-    s->hold = (struct shard_hold){0};
+    check(shard_backup_hold_state(s, backup_id) == HOLD_WRITTEN);
+    struct store_export *export = s->backup_hold.export;
+    s->backup_hold = (struct backup_hold){0};
     /* This server may have learned of the cutover of an ADOPT since the export was opened. */
-    if (copy != NULL) seal_filter_export(s, copy);
-    return copy;
+    if (export != NULL) seal_filter_export(s, export);
+    return export;
 }
 
-void shard_let_go(struct shard *s, uint64_t by)
+void shard_backup_release(struct shard *s, uint64_t backup_id)
 {
-    if (s->hold.by == by) hold_end(s);
+    if (s->backup_hold.backup_id == backup_id) backup_hold_end(s);
 }
 
 /* ---- called by the shard ---- */
 
-void hold_end(struct shard *s)
+void backup_hold_end(struct shard *s)
 {
-    if (s->hold.copy != NULL) store_export_close(s->hold.copy);
-    s->hold = (struct shard_hold){0};
+    if (s->backup_hold.export != NULL) store_export_close(s->backup_hold.export);
+    s->backup_hold = (struct backup_hold){0};
 }
 
-bool hold_is_due(const struct shard *s)
+bool backup_hold_needs_freeze(const struct shard *s)
 {
-    return s->hold.wanted.v != 0 && !s->hold.frozen && s->applied.v >= s->hold.wanted.v;
+    return s->backup_hold.required_index.v != 0 && !s->backup_hold.is_frozen &&
+           s->applied.v >= s->backup_hold.required_index.v;
 }
 
-void hold_copy(struct shard *s)
+void backup_hold_open_export(struct shard *s)
 {
-    if (!s->hold.frozen || s->hold.copied) return;
-    s->hold.copied = true;
-    s->hold.copy = shard_export(s);
+    if (!s->backup_hold.is_frozen || s->backup_hold.is_exported) return;
+    s->backup_hold.is_exported = true;
+    s->backup_hold.export = shard_open_export(s);
 }

@@ -4,48 +4,48 @@
 
 #include "shard/txn/txn.h"
 
-enum { COMMITTED_MAX = 1024 };
+enum { COMMIT_INDEXES_MAX = 1024 };
 
 /* The struct is allocated on first use, because a server may have thousands of shards. */
-struct claims {
-    struct hmap open;         /* Maps the hash of a transaction id to its struct txn_open. */
+struct shard_txns {
+    struct hmap open_txns;    /* Maps the hash of a transaction id to its struct open_txn. */
     struct hmap reservations; /* Maps the hash of an id to its struct reservation. */
-    /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
-    struct hmap keys;
+    /* The locked keys: maps claim_table_key() to CLAIM_WRITER or the reader count. */
+    struct hmap locked_keys;
     /* Hashes of the transaction ids that must not be prepared in this term, because this
      * shard has reported to another shard that it has no record of them. */
-    struct hmap marks;
+    struct hmap blocked_ids;
     uint32_t n_prepared;
     uint32_t n_holders; /* Prepared transactions and reservations that hold claims. */
     uint32_t n_writes;  /* Number of write claims. */
-    /* The waiting requests: maps shard_request.ticket to a struct want. */
-    struct hmap wants;
-    struct hmap lines; /* Maps claim_key() to the first waiter in that key's queue. */
-    uint32_t n_plain;  /* Number of waiting requests that are not transactions. */
+    /* The waiting requests: maps shard_request.ticket to a struct key_waiter. */
+    struct hmap waiters;
+    struct hmap key_queues;   /* Maps claim_table_key() to the first waiter in that key's queue. */
+    uint32_t n_plain_waiters; /* Number of waiting requests that are not transactions. */
     /* Log indexes of this term's entries that commit a transaction. Index i is stored in
-     * element i % COMMITTED_MAX. */
-    uint64_t committed[COMMITTED_MAX];
+     * element i % COMMIT_INDEXES_MAX. */
+    uint64_t commit_indexes[COMMIT_INDEXES_MAX];
 };
 
 /* ---- txn.c ---- */
 /* Allocates s->claims if necessary. */
-void claims_begin(struct shard *s);
+void claims_init(struct shard *s);
 /* Returns the key under which a transaction id is stored in hash tables. */
 uint64_t txn_id_hash(const struct txn_id *id);
 /* Appends the claims that the request needs, one u64 per key. A key that is both read and
  * written gets a write claim. */
-void claims_of(const struct shard *s, const struct shard_request *q, struct buf *out);
-/* Locks the keys of one holder. `claims` is a list from claims_of(). */
-void claims_take(struct claims *c, struct bytes claims);
-/* Undoes claims_take(), but wakes no waiting request. */
-void claims_give_back(struct claims *c, struct bytes claims);
+void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out);
+/* Locks the keys of one holder. `claims` is a list from claims_collect(). */
+void claims_lock_keys(struct shard_txns *c, struct bytes claims);
+/* Undoes claims_lock_keys(), but wakes no waiting request. */
+void claims_unlock_keys(struct shard_txns *c, struct bytes claims);
 /* Wakes the requests that can proceed because `claims` were given back. */
-void claims_wake(struct shard *s, struct bytes claims);
+void claims_wake_waiters(struct shard *s, struct bytes claims);
 
 /* ---- reservation.c ---- */
 struct reservation;
 /* Returns the reservation that the request names, or NULL if the shard has none. */
-struct reservation *reservation_of(const struct shard *s, const struct shard_request *q);
+struct reservation *reservation_of_request(const struct shard *s, const struct shard_request *q);
 /* Gives back the claims of `r`, so that they do not block the holder's own request. The
  * caller must call reservation_resume() before another request runs. */
 void reservation_suspend(struct shard *s, const struct reservation *r);

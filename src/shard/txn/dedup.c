@@ -25,35 +25,35 @@
 #include "shard/txn/record_codec.h"
 
 enum {
-    DEDUP_ANSWER_MAX = 4096,
+    DEDUP_REPLY_BYTES_MAX = 4096,
     SWEEP_ENTRY_MAX = 256, /* Maximum number of old request ids removed per log entry. */
     SWEEP_STEPS_MIN = 64,
     /* The scan for old request ids is paced so that visiting all ids takes about this
-     * many calls of shard_expire(). */
+     * many calls of shard_remove_expired(). */
     SWEEP_CALLS = 600,
 };
-static_assert(DEDUP_HEAD_BYTES + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
+static_assert(DEDUP_HEAD_BYTES + DEDUP_REPLY_BYTES_MAX <= SYSTEM_VALUE_MAX,
               "a record must fit in a system item");
-static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX, "an id must fit in a system key");
+static_assert(1 + 2 + SHARD_REQUEST_ID_MAX <= SYSTEM_KEY_MAX, "an id must fit in a system key");
 
 struct dedup_key {
-    uint8_t at[1 + 2 + SHARD_DEDUP_MAX];
+    uint8_t at[1 + 2 + SHARD_REQUEST_ID_MAX];
     size_t len;
 };
 
-static uint8_t kind_of(const struct shard *s)
+static uint8_t dedup_item_kind(const struct shard *s)
 {
     return s->acceptor == NULL ? SYSTEM_DEDUP : SYSTEM_PAXOS_DEDUP;
 }
 
-static struct dedup_key key_of(const struct shard *s, struct bytes id)
+static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
 {
-    struct dedup_key key = {.at = {kind_of(s)}, .len = 1};
+    struct dedup_key key = {.at = {dedup_item_kind(s)}, .len = 1};
 
-    check(id.len > 0 && id.len <= SHARD_DEDUP_MAX);
+    check(id.len > 0 && id.len <= SHARD_REQUEST_ID_MAX);
     if (s->acceptor != NULL) {
-        key.at[key.len++] = (uint8_t)(s->acceptor->bucket >> 8);
-        key.at[key.len++] = (uint8_t)s->acceptor->bucket;
+        key.at[key.len++] = (uint8_t)(s->acceptor->slot >> 8);
+        key.at[key.len++] = (uint8_t)s->acceptor->slot;
     }
     memcpy(key.at + key.len, id.at, id.len);
     key.len += id.len;
@@ -63,11 +63,11 @@ static struct dedup_key key_of(const struct shard *s, struct bytes id)
 /* Returns a hash of the commands and the reply format, which detects the reuse of a
  * request id for other commands. Watched keys are excluded, because a retry runs WATCH
  * again and gets other log indexes. */
-static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
+static uint64_t request_fingerprint(const struct shard_request *q, uint8_t resp_version)
 {
-    uint64_t h = (uint64_t)resp << 1 | q->exec;
+    uint64_t h = (uint64_t)resp_version << 1 | q->is_exec;
 
-    if (q->asked != 0) return q->asked;
+    if (q->txn_fingerprint != 0) return q->txn_fingerprint;
     for (uint32_t i = 0; i < q->n_commands; i++) {
         h = h * 31 + q->n_args[i];
         for (uint32_t k = 0; k < q->n_args[i]; k++)
@@ -78,18 +78,18 @@ static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
 
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    const struct dedup_key key = key_of(s, q->dedup);
+    const struct dedup_key key = dedup_item_key(s, q->request_id);
     struct dedup_value first;
     struct item item;
 
     if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
-    if (item.changed_at_index.v > s->seen.v) s->seen = item.changed_at_index;
+    if (item.changed_at_index.v > s->read_dependency.v) s->read_dependency = item.changed_at_index;
     /* A resharding changes how a request is divided among shards. The fingerprint and the
      * reply of one division do not fit another. */
     const bool is_known = dedup_value_decode(item.value, &first);
-    const bool is_same = is_known && first.fingerprint == fingerprint(q, reply->version);
-    const bool is_redivided = item.changed_at_index.v <= s->reshard.ended.v &&
-                              (q->claims || !is_same);
+    const bool is_same = is_known && first.fingerprint == request_fingerprint(q, reply->version);
+    const bool is_redivided = item.changed_at_index.v <= s->reshard.last_record_index.v &&
+                              (q->is_cross_shard || !is_same);
     if (!is_known || is_redivided || (is_same && !first.has_reply))
         reply_error(reply, error_by_code(ERROR_REQUEST_DONE)->text);
     else if (!is_same)
@@ -99,20 +99,20 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
     return true;
 }
 
-bool shard_has_done(const struct shard *s, struct bytes dedup)
+bool shard_has_request_id(const struct shard *s, struct bytes request_id)
 {
     struct item item;
 
-    if (dedup.len == 0) return false;
-    const struct dedup_key key = key_of(s, dedup);
+    if (request_id.len == 0) return false;
+    const struct dedup_key key = dedup_item_key(s, request_id);
     return store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item);
 }
 
-uint64_t shard_remembered(const struct shard *s)
+uint64_t shard_count_dedup_items(const struct shard *s)
 {
-    const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
-    const uint64_t others = buckets + shard_locks(s) + s->locks.has_last + (s->eviction != NULL) +
-                            s->reshard.n_streams;
+    const uint64_t n_slot_records = s->acceptor == NULL ? 0 : s->acceptor->n_slot_records;
+    const uint64_t others = n_slot_records + shard_count_locks(s) + s->locks.has_last_token +
+                            (s->eviction != NULL) + s->reshard.n_streams;
     const uint64_t all = store_system_item_count(s->store);
 
     return all > others ? all - others : 0;
@@ -120,14 +120,15 @@ uint64_t shard_remembered(const struct shard *s)
 
 bool dedup_has_space(const struct shard *s)
 {
-    return shard_remembered(s) < s->config.dedup_max + s->reshard.inherited_requests;
+    return shard_count_dedup_items(s) < s->config.dedup_max + s->reshard.inherited_requests;
 }
 
-void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp, struct bytes answer)
+void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t resp_version,
+                        struct bytes encoded_reply)
 {
-    const struct dedup_key key = key_of(s, q->dedup);
-    const struct dedup_value record = {answer.len <= DEDUP_ANSWER_MAX, fingerprint(q, resp),
-                                       answer};
+    const struct dedup_key key = dedup_item_key(s, q->request_id);
+    const struct dedup_value record = {encoded_reply.len <= DEDUP_REPLY_BYTES_MAX,
+                                       request_fingerprint(q, resp_version), encoded_reply};
     struct buf value = buf_new(s->config.mem);
 
     dedup_value_encode(&value, &record);
@@ -138,76 +139,80 @@ void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp, 
         .key = {key.at, key.len},
         .value = buf_bytes(&value),
     };
-    if (s->config.bug_once_unlogged)
+    if (s->config.bug_dedup_unlogged)
         store_stage(s->store, s->next_index, &e);
     else
-        shard_emit(s, &e);
+        shard_emit_effect(s, &e);
     buf_free(&value);
 }
 
 /* ---- removing old ids ---- */
 
-void dedup_age(struct shard *s, struct instant now)
+void dedup_sample_applied(struct shard *s, struct instant now)
 {
-    struct shard_ages *a = &s->ages;
+    struct applied_samples *a = &s->applied_samples;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
     /* An idle follower runs no event loop iterations, so it may sample the applied index
      * only minutes after applying the last entry. Record the time at which the applied
      * index changed and use that time for the sample, so that request ids do not seem
      * younger than they are. */
-    if (a->newest.applied.v != s->applied.v) a->newest = (struct shard_age){now, s->applied};
-    while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
-        a->older = a->old;
-        a->old = a->at[a->first].applied;
-        a->first = (a->first + 1) % SHARD_AGES_MAX;
+    if (a->newest.applied.v != s->applied.v) a->newest = (struct applied_sample){now, s->applied};
+    while (a->n > 0 && a->ring[a->first].when.ns + keep_ns <= now.ns) {
+        a->previous_expired_upto = a->expired_upto;
+        a->expired_upto = a->ring[a->first].applied;
+        a->first = (a->first + 1) % APPLIED_SAMPLES_MAX;
         a->n--;
     }
-    if (now.ns < a->next.ns || a->n == SHARD_AGES_MAX) return;
-    const uint32_t last = (a->first + a->n++) % SHARD_AGES_MAX;
-    a->at[last] = (struct shard_age){a->newest.when.ns != 0 ? a->newest.when : now, s->applied};
+    if (now.ns < a->next_sample_at.ns || a->n == APPLIED_SAMPLES_MAX) return;
+    const uint32_t last = (a->first + a->n++) % APPLIED_SAMPLES_MAX;
+    a->ring[last] = (struct applied_sample){a->newest.when.ns != 0 ? a->newest.when : now,
+                                            s->applied};
     a->newest.when.ns = 0;
-    a->next.ns = now.ns + keep_ns / (SHARD_AGES_MAX - 2);
+    a->next_sample_at.ns = now.ns + keep_ns / (APPLIED_SAMPLES_MAX - 2);
 }
 
-void dedup_sweep(struct shard *s)
+void dedup_remove_old_ids(struct shard *s)
 {
-    const uint64_t end = system_kind_start(kind_of(s) + 1).v;
-    uint64_t steps = SWEEP_STEPS_MIN + shard_remembered(s) / SWEEP_CALLS;
-    uint32_t forgotten = 0, skip = 0;
+    const uint64_t end = system_kind_start(dedup_item_kind(s) + 1).v;
+    uint64_t steps = SWEEP_STEPS_MIN + shard_count_dedup_items(s) / SWEEP_CALLS;
+    uint32_t n_removed = 0, skip = 0;
     struct key_position place;
     struct bytes key;
     struct item item;
 
-    if (s->ages.old.v == 0 || shard_remembered(s) == 0) return;
-    if (s->dedup_at.v == 0) {
-        s->dedup_at = system_kind_start(kind_of(s));
-        s->reshard.sweeps_inherited = s->reshard.ended.v <= s->ages.old.v;
+    if (s->applied_samples.expired_upto.v == 0 || shard_count_dedup_items(s) == 0) return;
+    if (s->dedup_cursor.v == 0) {
+        s->dedup_cursor = system_kind_start(dedup_item_kind(s));
+        s->reshard.sweeps_inherited = s->reshard.last_record_index.v <=
+                                      s->applied_samples.expired_upto.v;
     }
-    while (steps-- > 0 && forgotten < SWEEP_ENTRY_MAX) {
-        if (!store_next_key(s->store, s->dedup_at, skip, &place, &key, &item) || place.v >= end) {
-            s->dedup_at.v = 0;
+    while (steps-- > 0 && n_removed < SWEEP_ENTRY_MAX) {
+        if (!store_next_key(s->store, s->dedup_cursor, skip, &place, &key, &item) ||
+            place.v >= end) {
+            s->dedup_cursor.v = 0;
             if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;
         }
-        if (place.v != s->dedup_at.v) skip = 0;
-        s->dedup_at = place;
+        if (place.v != s->dedup_cursor.v) skip = 0;
+        s->dedup_cursor = place;
         skip++;
-        if (item.changed_at_index.v > s->ages.old.v) continue;
+        if (item.changed_at_index.v > s->applied_samples.expired_upto.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
         memcpy(copy, key.at, key.len);
         const struct effect e = {
             .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
-        if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.changed_at_index)) continue;
-        shard_emit(s, &e);
+        if (s->acceptor != NULL && !acceptor_begin_id_removal(s, e.key, item.changed_at_index))
+            continue;
+        shard_emit_effect(s, &e);
         /* `skip` counts the items already visited at this position in the store's key
          * order. The deleted item no longer appears in the scan, so do not count it. */
         skip--;
-        forgotten++;
+        n_removed++;
     }
     /* The store orders request ids by hash. Let the next call continue at the next hash
      * value. Any remaining ids with the current hash are left to the next full scan. */
-    s->dedup_at.v++;
+    s->dedup_cursor.v++;
 }

@@ -38,27 +38,27 @@ enum {
     NAME_MAX_BYTES = SYSTEM_KEY_MAX - 1,
     LOCKS_MAX = 65536,
     DAY_MS = 86400000,
-    EARLY_MS = 1000,
-    EXPIRED_MAX = 128, /* Maximum expired locks removed per log entry. */
-    LISTED = 256,      /* Approximate number of locks per LOCK LIST page. */
+    TOKEN_WAIT_MS = 1000,
+    EXPIRED_MAX = 128,     /* Maximum expired locks removed per log entry. */
+    LIST_PAGE_LOCKS = 256, /* Approximate number of locks per LOCK LIST page. */
     /* Retry delay if the leader cannot log the removal of an expired lock. */
-    AGAIN_MS = 100,
+    EXPIRE_RETRY_MS = 100,
 };
 #define TOKEN_MAX ((INT64_C(1) << 53) - 1)
 /* A new leader may have to wait before it issues the first fencing token. Requests that
- * wait for that use this value in shard_parking.what, instead of a lock's hash. */
-#define TOKENS UINT64_MAX
+ * wait for that use this value in shard_last_lock_wait.wakeup_id, instead of a lock's hash. */
+#define TOKEN_WAKEUP_ID UINT64_MAX
 
 struct lease {
     /* Heap node keyed by the lease's end time, in ns of the leader's monotonic clock. */
     struct heap_node end;
-    struct log_index granted;
+    struct log_index grant_index;
     uint32_t ttl_ms;
     uint32_t len;
     uint8_t name[];
 };
 
-struct ask { /* The arguments of LOCK ACQUIRE. */
+struct acquire_args { /* The arguments of LOCK ACQUIRE. */
     struct bytes name, owner;
     int64_t ttl_ms, wait_ms;
 };
@@ -68,94 +68,98 @@ static uint64_t name_hash(struct bytes name)
     return hash64(name);
 }
 
-static struct bytes name_of(const struct lease *lease)
+static struct bytes lease_name(const struct lease *lease)
 {
     return (struct bytes){lease->name, lease->len};
 }
 
-static struct instant after(const struct shard *s, uint64_t ms)
+static struct instant instant_after_ms(const struct shard *s, uint64_t ms)
 {
     return (struct instant){s->now.ns + ms * NS_PER_MS};
 }
 
 /* ---- items ---- */
 
-static uint32_t remaining_ms(const struct lock *lock)
+static uint32_t remaining_ms(const struct lock_record *lock)
 {
     return lock->ttl_ms - lock->used_ms;
 }
 
-struct item_key {
+struct lock_item_key {
     uint8_t at[SYSTEM_KEY_MAX];
     size_t len;
 };
 
-static struct bytes key_of(struct item_key *room, enum system_kind kind, struct bytes name)
+static struct bytes make_item_key(struct lock_item_key *scratch, enum system_kind kind,
+                                  struct bytes name)
 {
-    room->at[0] = (uint8_t)kind;
-    if (name.len > 0) memcpy(room->at + 1, name.at, name.len);
-    return (struct bytes){room->at, 1 + name.len};
+    scratch->at[0] = (uint8_t)kind;
+    if (name.len > 0) memcpy(scratch->at + 1, name.at, name.len);
+    return (struct bytes){scratch->at, 1 + name.len};
 }
 
 /* Decodes a lock item. The WAL and the storage engine have checksums, and a resharding
  * validates the locks that it receives, so a malformed value is a bug and aborts. */
-static struct lock read_lock(struct bytes value)
+static struct lock_record decode_stored_lock(struct bytes value)
 {
-    struct lock lock;
+    struct lock_record lock;
 
     check(lock_decode(value, &lock));
     return lock;
 }
 
-static bool find(struct shard *s, enum system_kind kind, struct bytes name, struct lock *out)
+static bool find_lock_item(struct shard *s, enum system_kind kind, struct bytes name,
+                           struct lock_record *out)
 {
-    struct item_key key;
+    struct lock_item_key key;
     struct item item;
-    const bool found = store_find_system_item(s->store, key_of(&key, kind, name), &item);
+    const bool found = store_find_system_item(s->store, make_item_key(&key, kind, name), &item);
 
-    evaluation_saw(s, found, &item);
-    if (found) *out = read_lock(item.value);
+    evaluation_record_read(s, found, &item);
+    if (found) *out = decode_stored_lock(item.value);
     return found;
 }
 
 /* Encodes a lock for the store. Older servers do not know `used_ms`; as new leaders they
  * restart a lock's timer from the TTL field. So while the cluster has older servers, this
  * function uses format 1 and puts the remaining time in the TTL field. */
-static void encode(const struct shard *s, const struct lock *lock, struct buf *out)
+static void encode_lock_for_cluster(const struct shard *s, const struct lock_record *lock,
+                                    struct buf *out)
 {
     const struct meta *m = s->config.meta;
-    struct lock stored = *lock;
+    struct lock_record stored = *lock;
 
-    if (m != NULL && m->cluster.feature < META_FEATURE_LOCK_REMAINDER)
-        stored = (struct lock){lock->token, remaining_ms(lock), lock->owner, 0};
+    if (m != NULL && m->cluster.feature_level < META_FEATURE_LOCK_REMAINDER)
+        stored = (struct lock_record){lock->token, remaining_ms(lock), lock->owner, 0};
     lock_encode(out, &stored);
 }
 
-static void put(struct shard *s, enum system_kind kind, struct bytes name, const struct lock *lock,
-                bool is_new)
+static void emit_lock_item(struct shard *s, enum system_kind kind, struct bytes name,
+                           const struct lock_record *lock, bool is_new)
 {
     struct buf value = buf_new(s->config.mem);
-    struct item_key key;
+    struct lock_item_key key;
 
-    encode(s, lock, &value);
+    encode_lock_for_cluster(s, lock, &value);
     const struct effect e = {
         .kind = EFFECT_PUT,
         .flags = EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0),
         .type = ITEM_STRING,
-        .key = key_of(&key, kind, name),
+        .key = make_item_key(&key, kind, name),
         .value = buf_bytes(&value),
     };
-    shard_emit(s, &e);
+    shard_emit_effect(s, &e);
     buf_free(&value);
 }
 
-static void clear(struct shard *s, struct bytes name)
+static void emit_lock_removal(struct shard *s, struct bytes name)
 {
-    struct item_key key;
-    const struct effect e = {
-        .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key_of(&key, SYSTEM_LOCK, name)};
+    struct lock_item_key key;
+    const struct effect e = {.kind = EFFECT_DELETE,
+                             .flags = EFFECT_SYSTEM,
+                             .key = make_item_key(&key, SYSTEM_LOCK, name)};
 
-    shard_emit(s, &e);
+    shard_emit_effect(s, &e);
 }
 
 /* ---- leases ---- */
@@ -175,60 +179,60 @@ static struct lease *lease_new(struct shard *s, struct bytes name)
     return lease;
 }
 
-static void lease_set(struct shard *s, struct lease *lease, uint32_t ttl_ms)
+static void lease_set_ttl(struct shard *s, struct lease *lease, uint32_t ttl_ms)
 {
     lease->ttl_ms = ttl_ms;
-    heap_set(&s->locks.ends, &lease->end, after(s, ttl_ms).ns);
+    heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, ttl_ms).ns);
 }
 
 static void lease_free(struct shard *s, struct lease *lease)
 {
-    hmap_remove(&s->locks.leases, name_hash(name_of(lease)));
-    heap_remove(&s->locks.ends, &lease->end);
+    hmap_remove(&s->locks.leases, name_hash(lease_name(lease)));
+    heap_remove(&s->locks.leases_by_end, &lease->end);
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
 }
 
 /* Returns whether the lock's time has run out. The time does not begin before the entry
  * that grants the lock is committed. */
-static bool has_ended(const struct shard *s, const struct lease *lease)
+static bool is_lease_expired(const struct shard *s, const struct lease *lease)
 {
-    return lease->end.key <= s->now.ns && lease->granted.v <= s->applied.v;
+    return lease->end.key <= s->now.ns && lease->grant_index.v <= s->applied.v;
 }
 
-void shard_note_freed(struct shard *s, uint64_t what)
+void shard_queue_wakeup(struct shard *s, uint64_t wakeup_id)
 {
-    buf_put(&s->locks.freed, &what, sizeof what);
+    buf_put(&s->locks.wakeups, &wakeup_id, sizeof wakeup_id);
 }
 
 /* ---- the leader's duties ---- */
 
-void lock_begin(struct shard *s)
+void lock_init_state(struct shard *s)
 {
     s->locks.leases = hmap_new(s->config.mem);
-    s->locks.ends = heap_new(s->config.mem);
-    s->locks.freed = buf_new(s->config.mem);
+    s->locks.leases_by_end = heap_new(s->config.mem);
+    s->locks.wakeups = buf_new(s->config.mem);
 }
 
-void lock_end(struct shard *s)
+void lock_reset_state(struct shard *s)
 {
-    lock_free(s);
+    lock_free_state(s);
     s->locks = (struct shard_locks){.term = {0}};
-    lock_begin(s);
+    lock_init_state(s);
 }
 
-void lock_free(struct shard *s)
+void lock_free_state(struct shard *s)
 {
     struct heap_node *node;
 
-    while ((node = heap_min(&s->locks.ends)) != NULL)
+    while ((node = heap_min(&s->locks.leases_by_end)) != NULL)
         lease_free(s, (struct lease *)(void *)node);
     hmap_free(&s->locks.leases);
-    heap_free(&s->locks.ends);
-    buf_free(&s->locks.freed);
+    heap_free(&s->locks.leases_by_end);
+    buf_free(&s->locks.wakeups);
 }
 
 static bool next_lock(const struct shard *s, struct key_position *from, uint32_t *skip,
-                      struct bytes *name, struct lock *lock)
+                      struct bytes *name, struct lock_record *lock)
 {
     struct key_position place;
     struct bytes key;
@@ -240,141 +244,143 @@ static bool next_lock(const struct shard *s, struct key_position *from, uint32_t
     *skip = place.v == from->v ? *skip + 1 : 1;
     *from = place;
     *name = (struct bytes){key.at + 1, key.len - 1};
-    *lock = read_lock(item.value);
+    *lock = decode_stored_lock(item.value);
     return true;
 }
 
-static void take_over(struct shard *s)
+static void start_all_leases(struct shard *s)
 {
     struct key_position from = system_kind_start(SYSTEM_LOCK);
     uint32_t skip = 0;
     struct bytes name;
-    struct lock lock;
+    struct lock_record lock;
 
-    s->locks.term = s->lead_term;
-    s->locks.begun = s->now;
+    s->locks.term = s->leader_term;
+    s->locks.leader_since = s->now;
     while (next_lock(s, &from, &skip, &name, &lock))
-        lease_set(s, lease_new(s, name), remaining_ms(&lock));
-    s->locks.has_last = find(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0}, &lock);
+        lease_set_ttl(s, lease_new(s, name), remaining_ms(&lock));
+    s->locks.has_last_token = find_lock_item(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0},
+                                             &lock);
 }
 
-bool lock_emit_remaining(struct shard *s, struct key_position *place, uint32_t *skip, uint32_t most)
+bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
+                               uint32_t locks_max)
 {
     struct bytes name;
-    struct lock lock;
+    struct lock_record lock;
 
-    for (; most > 0; most--) {
+    for (; locks_max > 0; locks_max--) {
         if (!next_lock(s, place, skip, &name, &lock)) return false;
         const struct lease *lease = lease_find(s, name);
         /* The entry that grants the lock is not committed, so the lock's time has not
          * begun. */
-        if (lease->granted.v > s->applied.v) continue;
+        if (lease->grant_index.v > s->applied.v) continue;
         const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns : 1;
         const uint64_t left_ms = (left_ns + NS_PER_MS - 1) / NS_PER_MS;
         if (left_ms >= remaining_ms(&lock)) continue;
         lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
-        put(s, SYSTEM_LOCK, name, &lock, false);
+        emit_lock_item(s, SYSTEM_LOCK, name, &lock, false);
     }
     return true;
 }
 
-bool lock_is_sound(const struct shard *s)
+bool lock_leases_are_valid(const struct shard *s)
 {
     struct key_position from = system_kind_start(SYSTEM_LOCK);
     uint32_t skip = 0;
     uint64_t n = 0;
     struct bytes name;
-    struct lock lock;
+    struct lock_record lock;
 
-    if (!s->ready || s->locks.term.v != s->lead_term.v) return true;
+    if (!s->is_ready || s->locks.term.v != s->leader_term.v) return true;
     for (; next_lock(s, &from, &skip, &name, &lock); n++)
         if (lease_find(s, name) == NULL) return false;
-    return n == shard_locks(s);
+    return n == shard_count_locks(s);
 }
 
-static struct lease *due(const struct shard *s)
+static struct lease *first_expired_lease(const struct shard *s)
 {
-    struct heap_node *node = heap_min(&s->locks.ends);
+    struct heap_node *node = heap_min(&s->locks.leases_by_end);
 
     return node != NULL && node->key <= s->now.ns ? (struct lease *)(void *)node : NULL;
 }
 
-static void expire(struct shard *s)
+static void remove_expired_locks(struct shard *s)
 {
     struct lease *lease;
     struct shard_reply_condition condition;
 
-    if (due(s) == NULL || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
-    evaluation_begin(s, s->wall);
-    for (uint32_t n = 0; n < EXPIRED_MAX && (lease = due(s)) != NULL; n++) {
-        if (!has_ended(s, lease)) {
-            lease_set(s, lease, lease->ttl_ms);
+    if (first_expired_lease(s) == NULL || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
+    evaluation_begin_entry(s, s->wall);
+    for (uint32_t n = 0; n < EXPIRED_MAX && (lease = first_expired_lease(s)) != NULL; n++) {
+        if (!is_lease_expired(s, lease)) {
+            lease_set_ttl(s, lease, lease->ttl_ms);
             continue;
         }
         /* The destinations of a resharding would not learn of a release after END. */
-        if (reshard_is_frozen(s, name_of(lease))) {
-            heap_set(&s->locks.ends, &lease->end, after(s, AGAIN_MS).ns);
+        if (reshard_is_key_frozen(s, lease_name(lease))) {
+            heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, EXPIRE_RETRY_MS).ns);
             continue;
         }
-        clear(s, name_of(lease));
-        shard_note_freed(s, name_hash(name_of(lease)));
+        emit_lock_removal(s, lease_name(lease));
+        shard_queue_wakeup(s, name_hash(lease_name(lease)));
         lease_free(s, lease);
     }
-    evaluation_end(s, READ_ANY, &condition);
+    evaluation_end_entry(s, READ_ANY, &condition);
 }
 
 void lock_on_iteration(struct shard *s)
 {
     struct shard_locks *l = &s->locks;
 
-    if (!s->ready || s->site != NULL) return;
-    if (l->early.ns != 0 && l->early.ns <= s->now.ns) {
-        l->early.ns = 0;
-        shard_note_freed(s, TOKENS);
+    if (!s->is_ready || s->site != NULL) return;
+    if (l->token_wait_until.ns != 0 && l->token_wait_until.ns <= s->now.ns) {
+        l->token_wait_until.ns = 0;
+        shard_queue_wakeup(s, TOKEN_WAKEUP_ID);
     }
-    expire(s);
+    remove_expired_locks(s);
 }
 
-struct instant lock_wake(struct shard *s)
+struct instant lock_wake_time(struct shard *s)
 {
     /* A destination of a resharding starts the leases when it begins to serve. */
-    if (!s->ready || s->site != NULL || s->reshard.importing) return (struct instant){0};
-    if (s->locks.term.v != s->lead_term.v) take_over(s);
+    if (!s->is_ready || s->site != NULL || s->reshard.importing) return (struct instant){0};
+    if (s->locks.term.v != s->leader_term.v) start_all_leases(s);
 
-    const struct heap_node *node = heap_min(&s->locks.ends);
-    struct instant wake = s->locks.early;
+    const struct heap_node *node = heap_min(&s->locks.leases_by_end);
+    struct instant wake = s->locks.token_wait_until;
     if (node != NULL && (wake.ns == 0 || node->key < wake.ns)) wake.ns = node->key;
-    return wake.ns != 0 && wake.ns <= s->now.ns ? after(s, AGAIN_MS) : wake;
+    return wake.ns != 0 && wake.ns <= s->now.ns ? instant_after_ms(s, EXPIRE_RETRY_MS) : wake;
 }
 
-bool shard_freed(struct shard *s, uint64_t *what)
+bool shard_next_wakeup(struct shard *s, uint64_t *wakeup_id)
 {
-    struct buf *freed = &s->locks.freed;
+    struct buf *freed = &s->locks.wakeups;
 
     if (freed->len == 0) return false;
-    memcpy(what, freed->at, sizeof *what);
-    buf_remove_prefix(freed, sizeof *what);
+    memcpy(wakeup_id, freed->at, sizeof *wakeup_id);
+    buf_remove_prefix(freed, sizeof *wakeup_id);
     return true;
 }
 
-uint64_t shard_locks(const struct shard *s)
+uint64_t shard_count_locks(const struct shard *s)
 {
     return s->locks.leases.count;
 }
 
 /* ---- arguments ---- */
 
-static bool is_name(struct bytes b)
+static bool is_valid_name(struct bytes b)
 {
     return b.len > 0 && b.len <= NAME_MAX_BYTES;
 }
 
-static enum error_code read_ttl(struct bytes text, int64_t *ms)
+static enum error_code parse_ttl(struct bytes text, int64_t *ms)
 {
     return parse_i64(text, ms) && *ms > 0 && *ms <= DAY_MS ? ERROR_NONE : ERROR_LOCK_TTL;
 }
 
-static enum error_code read_token(struct bytes text, uint64_t *token)
+static enum error_code parse_token(struct bytes text, uint64_t *token)
 {
     int64_t v;
 
@@ -384,169 +390,184 @@ static enum error_code read_token(struct bytes text, uint64_t *token)
 }
 
 /* Parses LOCK ACQUIRE name ttl-ms [OWNER id] [WAIT ms]. */
-static enum error_code read_ask(const struct bytes *args, uint32_t n_args, struct ask *ask)
+static enum error_code parse_acquire_args(const struct bytes *args, uint32_t n_args,
+                                          struct acquire_args *acquire)
 {
-    *ask = (struct ask){.name = args[2]};
-    enum error_code o = is_name(args[2]) ? read_ttl(args[3], &ask->ttl_ms) : ERROR_LOCK_NAME;
+    *acquire = (struct acquire_args){.name = args[2]};
+    enum error_code error = is_valid_name(args[2]) ? parse_ttl(args[3], &acquire->ttl_ms)
+                                                   : ERROR_LOCK_NAME;
 
-    for (uint32_t i = 4; o == ERROR_NONE && i < n_args; i += 2) {
+    for (uint32_t i = 4; error == ERROR_NONE && i < n_args; i += 2) {
         const struct bytes value = i + 1 < n_args ? args[i + 1] : (struct bytes){NULL, 0};
         if (i + 1 < n_args && bytes_equal_nocase(args[i], "owner")) {
-            ask->owner = value;
-            if (!is_name(value)) o = ERROR_LOCK_NAME;
+            acquire->owner = value;
+            if (!is_valid_name(value)) error = ERROR_LOCK_NAME;
         } else if (i + 1 < n_args && bytes_equal_nocase(args[i], "wait")) {
-            if (!parse_i64(value, &ask->wait_ms) || ask->wait_ms < 0 || ask->wait_ms > DAY_MS)
-                o = ERROR_LOCK_WAIT;
+            if (!parse_i64(value, &acquire->wait_ms) || acquire->wait_ms < 0 ||
+                acquire->wait_ms > DAY_MS)
+                error = ERROR_LOCK_WAIT;
         } else {
-            o = ERROR_SYNTAX;
+            error = ERROR_SYNTAX;
         }
     }
-    return o;
+    return error;
 }
 
-uint64_t shard_patience(const struct command *command, const struct bytes *args, uint32_t n_args)
+uint64_t shard_lock_wait_ms(const struct command *command, const struct bytes *args,
+                            uint32_t n_args)
 {
-    struct ask ask;
+    struct acquire_args acquire;
 
     if (command->id != COMMAND_LOCK_ACQUIRE) return 0;
-    return read_ask(args, n_args, &ask) == ERROR_NONE ? (uint64_t)ask.wait_ms : 0;
+    return parse_acquire_args(args, n_args, &acquire) == ERROR_NONE ? (uint64_t)acquire.wait_ms : 0;
 }
 
 /* ---- LOCK ACQUIRE ---- */
 
-enum standing {
-    STANDING_FREE = 1,
+enum lock_availability {
+    LOCK_AVAILABLE = 1,
     /* The lock is already held by the owner that the request names with OWNER. */
-    STANDING_OWN,
+    LOCK_HELD_BY_CALLER,
     /* Another client holds the lock, or earlier requests are waiting for it. */
-    STANDING_HELD,
+    LOCK_HELD_BY_OTHER,
     /* The lock is free, but this new leader must first wait out the possible clock
      * difference between servers. No fencing token has been issued since the shard was
      * created or last recovered by force, so the next token depends on the clock alone to
      * be higher than all earlier ones. */
-    STANDING_EARLY,
+    LOCK_AWAITS_TOKEN,
 };
 
-static bool is_early(struct shard *s)
+static bool must_wait_for_token(struct shard *s)
 {
     const struct bytes none = {NULL, 0};
-    struct lock last;
+    struct lock_record last;
 
-    if (s->now.ns >= s->locks.begun.ns + EARLY_MS * NS_PER_MS) return false;
-    return !find(s, SYSTEM_FENCING_TOKEN, none, &last) || last.ttl_ms != term_epoch(s->lead_term);
+    if (s->now.ns >= s->locks.leader_since.ns + TOKEN_WAIT_MS * NS_PER_MS) return false;
+    return !find_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last) ||
+           last.ttl_ms != term_epoch(s->leader_term);
 }
 
 /* Returns the state of a lock for an acquire request. Fills in `lock` if the lock's item
  * exists. */
-static enum standing standing(struct shard *s, const struct shard_request *q, const struct ask *ask,
-                              struct lock *lock)
+static enum lock_availability check_availability(struct shard *s, const struct shard_request *q,
+                                                 const struct acquire_args *acquire,
+                                                 struct lock_record *lock)
 {
-    const struct lease *lease = lease_find(s, ask->name);
+    const struct lease *lease = lease_find(s, acquire->name);
 
-    if (find(s, SYSTEM_LOCK, ask->name, lock) && lease != NULL && !has_ended(s, lease))
-        return ask->owner.len > 0 && bytes_equal(ask->owner, lock->owner) ? STANDING_OWN
-                                                                          : STANDING_HELD;
-    if (q->lines != NULL && hmap_find(q->lines, name_hash(ask->name)) != NULL) return STANDING_HELD;
-    return is_early(s) ? STANDING_EARLY : STANDING_FREE;
+    if (find_lock_item(s, SYSTEM_LOCK, acquire->name, lock) && lease != NULL &&
+        !is_lease_expired(s, lease))
+        return acquire->owner.len > 0 && bytes_equal(acquire->owner, lock->owner)
+                   ? LOCK_HELD_BY_CALLER
+                   : LOCK_HELD_BY_OTHER;
+    if (q->lock_queues != NULL && hmap_find(q->lock_queues, name_hash(acquire->name)) != NULL)
+        return LOCK_HELD_BY_OTHER;
+    return must_wait_for_token(s) ? LOCK_AWAITS_TOKEN : LOCK_AVAILABLE;
 }
 
-bool lock_parks(struct shard *s, const struct shard_request *q)
+bool lock_acquire_must_wait(struct shard *s, const struct shard_request *q)
 {
-    struct shard_parking *p = &s->locks.parking;
-    struct lock lock;
-    struct ask ask;
+    struct shard_lock_wait *p = &s->locks.last_wait;
+    struct lock_record lock;
+    struct acquire_args acquire;
 
     if (q->n_commands != 1 || q->commands[0]->id != COMMAND_LOCK_ACQUIRE) return false;
-    if (q->no_locks != ERROR_NONE) return false;
-    if (read_ask(q->args[0], q->n_args[0], &ask) != ERROR_NONE) return false;
-    switch (standing(s, q, &ask, &lock)) {
-    case STANDING_FREE:
-    case STANDING_OWN: return false;
-    case STANDING_HELD:
-        p->what = name_hash(ask.name);
-        p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) +
-                      (uint64_t)ask.wait_ms * NS_PER_MS;
+    if (q->lock_error != ERROR_NONE) return false;
+    if (parse_acquire_args(q->args[0], q->n_args[0], &acquire) != ERROR_NONE) return false;
+    switch (check_availability(s, q, &acquire, &lock)) {
+    case LOCK_AVAILABLE:
+    case LOCK_HELD_BY_CALLER: return false;
+    case LOCK_HELD_BY_OTHER:
+        p->wakeup_id = name_hash(acquire.name);
+        p->until.ns = (q->arrived_at.ns != 0 ? q->arrived_at.ns : s->now.ns) +
+                      (uint64_t)acquire.wait_ms * NS_PER_MS;
         break;
-    case STANDING_EARLY:
-        p->what = TOKENS;
-        p->until.ns = s->locks.early.ns = s->locks.begun.ns + EARLY_MS * NS_PER_MS;
+    case LOCK_AWAITS_TOKEN:
+        p->wakeup_id = TOKEN_WAKEUP_ID;
+        p->until.ns = s->locks.token_wait_until.ns = s->locks.leader_since.ns +
+                                                     TOKEN_WAIT_MS * NS_PER_MS;
         break;
     }
     return p->until.ns > s->now.ns;
 }
 
-struct shard_parking shard_parking(const struct shard *s)
+struct shard_lock_wait shard_last_lock_wait(const struct shard *s)
 {
-    return s->locks.parking;
+    return s->locks.last_wait;
 }
 
-static uint64_t next_token(struct shard *s, struct wall_time now)
+static uint64_t issue_token(struct shard *s, struct wall_time now)
 {
     const struct bytes none = {NULL, 0};
     const uint64_t now_us = now.ms > 0 ? (uint64_t)now.ms * 1000 : 0;
-    struct lock last = {.token = 0};
+    struct lock_record last = {.token = 0};
 
-    const bool found = find(s, SYSTEM_FENCING_TOKEN, none, &last);
-    if (s->config.lock_bugs.forgets) last.token = 0;
+    const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last);
+    if (s->config.lock_bugs.ignores_last_token) last.token = 0;
     last.token++;
     if (now_us > last.token && now_us < (uint64_t)TOKEN_MAX) last.token = now_us;
-    last.ttl_ms = term_epoch(s->lead_term);
+    last.ttl_ms = term_epoch(s->leader_term);
     last.owner = none;
-    put(s, SYSTEM_FENCING_TOKEN, none, &last, !found);
-    s->locks.has_last = true;
+    emit_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last, !found);
+    s->locks.has_last_token = true;
     return last.token;
 }
 
-static void grant(struct shard *s, const struct ask *ask, struct wall_time now, struct reply *reply)
+static void grant_lock(struct shard *s, const struct acquire_args *acquire, struct wall_time now,
+                       struct reply *reply)
 {
-    struct lease *lease = lease_find(s, ask->name);
+    struct lease *lease = lease_find(s, acquire->name);
     const bool is_new = lease == NULL;
 
-    if (is_new ? shard_locks(s) >= LOCKS_MAX : !bytes_equal(name_of(lease), ask->name)) {
+    if (is_new ? shard_count_locks(s) >= LOCKS_MAX
+               : !bytes_equal(lease_name(lease), acquire->name)) {
         reply_error(reply, error_by_code(ERROR_LOCK_FULL)->text);
         return;
     }
-    const struct lock lock = {next_token(s, now), (uint32_t)ask->ttl_ms, ask->owner, 0};
-    put(s, SYSTEM_LOCK, ask->name, &lock, is_new);
-    if (is_new) lease = lease_new(s, ask->name);
-    lease->granted = s->next_index;
-    lease_set(s, lease, lock.ttl_ms);
+    const struct lock_record lock = {issue_token(s, now), (uint32_t)acquire->ttl_ms, acquire->owner,
+                                     0};
+    emit_lock_item(s, SYSTEM_LOCK, acquire->name, &lock, is_new);
+    if (is_new) lease = lease_new(s, acquire->name);
+    lease->grant_index = s->next_index;
+    lease_set_ttl(s, lease, lock.ttl_ms);
     reply_int(reply, (int64_t)lock.token);
 }
 
 /* Extends a lock to at least `ttl_ms` from now; never shortens it. A new leader would
  * restart the lock's timer with the remaining time that was last logged for the lock. So
  * the extension must be logged if `ttl_ms` exceeds that logged time. */
-static void prolong(struct shard *s, struct bytes name, struct lock *lock, uint32_t ttl_ms)
+static void extend_lock(struct shard *s, struct bytes name, struct lock_record *lock,
+                        uint32_t ttl_ms)
 {
     const struct lock_bugs *bugs = &s->config.lock_bugs;
     struct lease *lease = lease_find(s, name);
 
     const uint32_t logged_ms = bugs->stale_remainder ? lock->ttl_ms : remaining_ms(lock);
-    if (ttl_ms > logged_ms && !bugs->unlogged) {
+    if (ttl_ms > logged_ms && !bugs->renewal_unlogged) {
         if (ttl_ms > lock->ttl_ms) lock->ttl_ms = ttl_ms;
         lock->used_ms = lock->ttl_ms - ttl_ms;
-        put(s, SYSTEM_LOCK, name, lock, false);
+        emit_lock_item(s, SYSTEM_LOCK, name, lock, false);
     }
-    if (after(s, ttl_ms).ns > lease->end.key || bugs->shortens) lease_set(s, lease, ttl_ms);
+    if (instant_after_ms(s, ttl_ms).ns > lease->end.key || bugs->renewal_shortens)
+        lease_set_ttl(s, lease, ttl_ms);
 }
 
-static enum error_code acquire(struct shard *s, const struct shard_request *q,
-                               const struct command_call *call)
+static enum error_code run_lock_acquire(struct shard *s, const struct shard_request *q,
+                                        const struct command_call *call)
 {
-    struct lock lock;
-    struct ask ask;
-    const enum error_code o = read_ask(call->args, call->n_args, &ask);
+    struct lock_record lock;
+    struct acquire_args acquire;
+    const enum error_code error = parse_acquire_args(call->args, call->n_args, &acquire);
 
-    if (o != ERROR_NONE) return o;
-    switch (standing(s, q, &ask, &lock)) {
-    case STANDING_FREE: grant(s, &ask, call->now, call->reply); break;
-    case STANDING_OWN:
+    if (error != ERROR_NONE) return error;
+    switch (check_availability(s, q, &acquire, &lock)) {
+    case LOCK_AVAILABLE: grant_lock(s, &acquire, call->now, call->reply); break;
+    case LOCK_HELD_BY_CALLER:
         reply_int(call->reply, (int64_t)lock.token);
-        prolong(s, ask.name, &lock, (uint32_t)ask.ttl_ms);
+        extend_lock(s, acquire.name, &lock, (uint32_t)acquire.ttl_ms);
         break;
-    case STANDING_HELD:
-    case STANDING_EARLY: reply_null(call->reply); break;
+    case LOCK_HELD_BY_OTHER:
+    case LOCK_AWAITS_TOKEN: reply_null(call->reply); break;
     }
     return ERROR_NONE;
 }
@@ -555,64 +576,66 @@ static enum error_code acquire(struct shard *s, const struct shard_request *q,
 
 /* Checks that the lock is held with the token in `text`. Returns ERROR_FENCED if it is
  * not. */
-static enum error_code held(struct shard *s, struct bytes name, struct bytes text,
-                            struct lock *lock)
+static enum error_code check_token(struct shard *s, struct bytes name, struct bytes text,
+                                   struct lock_record *lock)
 {
     uint64_t token;
-    const enum error_code o = is_name(name) ? read_token(text, &token) : ERROR_LOCK_NAME;
+    const enum error_code error = is_valid_name(name) ? parse_token(text, &token) : ERROR_LOCK_NAME;
 
-    if (o != ERROR_NONE) return o;
-    return find(s, SYSTEM_LOCK, name, lock) && lock->token == token ? ERROR_NONE : ERROR_FENCED;
+    if (error != ERROR_NONE) return error;
+    return find_lock_item(s, SYSTEM_LOCK, name, lock) && lock->token == token ? ERROR_NONE
+                                                                              : ERROR_FENCED;
 }
 
-static enum error_code renew(struct shard *s, const struct command_call *call)
+static enum error_code run_lock_renew(struct shard *s, const struct command_call *call)
 {
-    struct lock lock;
+    struct lock_record lock;
     int64_t ttl_ms;
-    enum error_code o = read_ttl(call->args[4], &ttl_ms);
+    enum error_code error = parse_ttl(call->args[4], &ttl_ms);
 
-    if (o == ERROR_NONE) o = held(s, call->args[2], call->args[3], &lock);
-    if (o != ERROR_NONE) return o;
-    prolong(s, call->args[2], &lock, (uint32_t)ttl_ms);
+    if (error == ERROR_NONE) error = check_token(s, call->args[2], call->args[3], &lock);
+    if (error != ERROR_NONE) return error;
+    extend_lock(s, call->args[2], &lock, (uint32_t)ttl_ms);
     reply_ok(call->reply);
     return ERROR_NONE;
 }
 
-static enum error_code release(struct shard *s, const struct command_call *call)
+static enum error_code run_lock_release(struct shard *s, const struct command_call *call)
 {
     const struct bytes name = call->args[2];
-    struct lock lock;
-    const enum error_code o = held(s, name, call->args[3], &lock);
+    struct lock_record lock;
+    const enum error_code error = check_token(s, name, call->args[3], &lock);
 
-    if (o != ERROR_NONE && o != ERROR_FENCED) return o;
-    reply_int(call->reply, o == ERROR_NONE);
-    if (o == ERROR_NONE) lock_drop(s, name);
+    if (error != ERROR_NONE && error != ERROR_FENCED) return error;
+    reply_int(call->reply, error == ERROR_NONE);
+    if (error == ERROR_NONE) lock_remove(s, name);
     return ERROR_NONE;
 }
 
 /* Releasing the lock discarded its timer, so the actual time left is unknown. Each lock
  * restarts with its logged remaining time, as on a new leader. */
-void lock_undone(struct shard *s, const struct shard_request *q)
+void lock_on_rollback(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
-        struct lock lock;
+        struct lock_record lock;
         if (q->commands[i]->id != COMMAND_LOCK_RELEASE) continue;
         const struct bytes name = q->args[i][2];
-        if (is_name(name) && find(s, SYSTEM_LOCK, name, &lock) && lease_find(s, name) == NULL)
-            lease_set(s, lease_new(s, name), remaining_ms(&lock));
+        if (is_valid_name(name) && find_lock_item(s, SYSTEM_LOCK, name, &lock) &&
+            lease_find(s, name) == NULL)
+            lease_set_ttl(s, lease_new(s, name), remaining_ms(&lock));
     }
 }
 
-enum error_code lock_fences(struct shard *s, const struct shard_request *q)
+enum error_code lock_check_fences(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
-        struct lock lock;
+        struct lock_record lock;
         if (LIKELY(q->commands[i]->id != COMMAND_FENCE)) continue;
-        if (q->no_locks != ERROR_NONE) return q->no_locks;
-        if (!q->exec && !q->claims) return ERROR_FENCE_ALONE;
-        s->proves = true;
-        const enum error_code o = held(s, q->args[i][1], q->args[i][2], &lock);
-        if (o != ERROR_NONE) return o;
+        if (q->lock_error != ERROR_NONE) return q->lock_error;
+        if (!q->is_exec && !q->is_cross_shard) return ERROR_FENCE_ALONE;
+        s->must_confirm_leader = true;
+        const enum error_code error = check_token(s, q->args[i][1], q->args[i][2], &lock);
+        if (error != ERROR_NONE) return error;
     }
     return ERROR_NONE;
 }
@@ -621,30 +644,30 @@ enum error_code lock_fences(struct shard *s, const struct shard_request *q)
 
 uint64_t lock_last_token(struct shard *s)
 {
-    struct lock last;
+    struct lock_record last;
 
-    return find(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last) ? last.token : 0;
+    return find_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last) ? last.token : 0;
 }
 
-bool lock_must_wait(struct shard *s)
+bool lock_must_wait_for_token(struct shard *s)
 {
-    return s->locks.term.v != s->lead_term.v || is_early(s);
+    return s->locks.term.v != s->leader_term.v || must_wait_for_token(s);
 }
 
 void lock_inherit_token(struct shard *s, uint64_t token)
 {
-    struct lock last = {.ttl_ms = term_epoch(s->lead_term)};
-    const bool found = find(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last);
+    struct lock_record last = {.ttl_ms = term_epoch(s->leader_term)};
+    const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last);
 
     if (token > last.token) last.token = token;
-    put(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last, !found);
+    emit_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last, !found);
 }
 
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
 {
     struct key_position from = system_kind_start(SYSTEM_LOCK);
     struct bytes name, found;
-    struct lock lock;
+    struct lock_record lock;
     uint64_t n = 0;
 
     for (uint32_t skip = 0; next_lock(s, &from, &skip, &name, &lock);)
@@ -652,30 +675,32 @@ uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
     return n;
 }
 
-bool lock_was_granted(const struct shard *s)
+bool lock_was_ever_granted(const struct shard *s)
 {
-    struct item_key key;
+    struct lock_item_key key;
     struct item item;
 
-    return store_find_system_item(s->store, key_of(&key, SYSTEM_FENCING_TOKEN, BYTES_OF("")),
+    return store_find_system_item(s->store, make_item_key(&key, SYSTEM_FENCING_TOKEN, BYTES_OF("")),
                                   &item) &&
-           read_lock(item.value).token > 0;
+           decode_stored_lock(item.value).token > 0;
 }
 
-void lock_drop(struct shard *s, struct bytes name)
+void lock_remove(struct shard *s, struct bytes name)
 {
-    clear(s, name);
+    emit_lock_removal(s, name);
     lease_free(s, lease_find(s, name));
-    shard_note_freed(s, name_hash(name));
+    shard_queue_wakeup(s, name_hash(name));
 }
 
 /* ---- LOCK INFO, LOCK LIST ---- */
 
 static void reply_lock_info(const struct shard *s, const struct shard_request *q, struct bytes name,
-                            const struct lock *lock, struct reply *reply)
+                            const struct lock_record *lock, struct reply *reply)
 {
     const struct lease *lease = lease_find(s, name);
-    const struct shard_line *line = q->lines == NULL ? NULL : hmap_find(q->lines, name_hash(name));
+    const struct shard_lock_queue *queue = q->lock_queues == NULL
+                                               ? NULL
+                                               : hmap_find(q->lock_queues, name_hash(name));
     const uint64_t end_ns = lease == NULL ? 0 : lease->end.key;
 
     reply_map(reply, 6);
@@ -687,16 +712,16 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     reply_map_field_uint(reply, "ttl-ms", lock->ttl_ms);
     reply_map_field_uint(reply, "left-ms",
                          end_ns > s->now.ns ? (end_ns - s->now.ns) / NS_PER_MS : 0);
-    reply_map_field_uint(reply, "waiting", line == NULL ? 0 : line->n);
+    reply_map_field_uint(reply, "waiting", queue == NULL ? 0 : queue->n);
 }
 
-static enum error_code info(struct shard *s, const struct shard_request *q,
-                            const struct command_call *call)
+static enum error_code run_lock_info(struct shard *s, const struct shard_request *q,
+                                     const struct command_call *call)
 {
-    struct lock lock;
+    struct lock_record lock;
 
-    if (!is_name(call->args[2])) return ERROR_LOCK_NAME;
-    if (find(s, SYSTEM_LOCK, call->args[2], &lock))
+    if (!is_valid_name(call->args[2])) return ERROR_LOCK_NAME;
+    if (find_lock_item(s, SYSTEM_LOCK, call->args[2], &lock))
         reply_lock_info(s, q, call->args[2], &lock, call->reply);
     else
         reply_null(call->reply);
@@ -706,28 +731,28 @@ static enum error_code info(struct shard *s, const struct shard_request *q,
 /* Executes `LOCK LIST position` for one shard, where `position` says where to continue.
  * The reply is [next position, [lock ...]], like a shard's reply to SCAN
  * (data/command.h). */
-static enum error_code list(struct shard *s, const struct shard_request *q,
-                            const struct command_call *call)
+static enum error_code run_lock_list(struct shard *s, const struct shard_request *q,
+                                     const struct command_call *call)
 {
     struct buf rows = buf_new(s->config.mem);
-    struct reply told = {&rows, call->reply->version};
+    struct reply rows_reply = {&rows, call->reply->version};
     const uint64_t first = system_kind_start(SYSTEM_LOCK).v;
     struct key_position at, before;
     struct bytes name;
-    struct lock lock;
-    uint32_t n = 0, looked = 0, skip = 0;
+    struct lock_record lock;
+    uint32_t n = 0, n_visited = 0, skip = 0;
     int64_t place;
     bool more;
 
     if (call->n_args != 3 || !parse_i64(call->args[2], &place)) return ERROR_CURSOR;
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
-        if (looked++ >= LISTED && at.v != before.v) break;
+        if (n_visited++ >= LIST_PAGE_LOCKS && at.v != before.v) break;
         if (!caller_may_see_key(call->caller, call->command, name, EXPOSES_VALUE)) continue;
-        reply_lock_info(s, q, name, &lock, &told);
+        reply_lock_info(s, q, name, &lock, &rows_reply);
         n++;
     }
-    evaluation_saw(s, false, NULL);
+    evaluation_record_read(s, false, NULL);
     reply_array(call->reply, 2);
     if (more)
         reply_bulk_int(call->reply, (int64_t)at.v);
@@ -739,25 +764,25 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
     return ERROR_NONE;
 }
 
-void lock_run(void *ctx, const struct command_call *call)
+void lock_run_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
-    enum error_code o = q->no_locks;
+    enum error_code error = q->lock_error;
 
-    s->proves = true;
-    if (o == ERROR_NONE) {
+    s->must_confirm_leader = true;
+    if (error == ERROR_NONE) {
         /* Only commands with CF_LOCK reach this function. */
         switch ((int)call->command->id) {
-        case COMMAND_LOCK_ACQUIRE: o = acquire(s, q, call); break;
-        case COMMAND_LOCK_RENEW: o = renew(s, call); break;
-        case COMMAND_LOCK_RELEASE: o = release(s, call); break;
-        case COMMAND_LOCK_INFO: o = info(s, q, call); break;
-        case COMMAND_LOCK_LIST: o = list(s, q, call); break;
-        /* FENCE only replies OK here, because lock_fences() has checked its token before
+        case COMMAND_LOCK_ACQUIRE: error = run_lock_acquire(s, q, call); break;
+        case COMMAND_LOCK_RENEW: error = run_lock_renew(s, call); break;
+        case COMMAND_LOCK_RELEASE: error = run_lock_release(s, call); break;
+        case COMMAND_LOCK_INFO: error = run_lock_info(s, q, call); break;
+        case COMMAND_LOCK_LIST: error = run_lock_list(s, q, call); break;
+        /* FENCE only replies OK here, because lock_check_fences() has checked its token before
          * the request's commands ran. */
         case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }
-    if (o != ERROR_NONE) shard_reply_error(s, call->reply, o, call->command->name);
+    if (error != ERROR_NONE) shard_reply_error(s, call->reply, error, call->command->name);
 }

@@ -33,7 +33,7 @@ enum {
     CHANGE_REPEAT_MS = 1000,
 };
 
-static struct instant give_up_time(const struct shard *s)
+static struct instant handoff_deadline(const struct shard *s)
 {
     return (struct instant){s->now.ns +
                             rtt_timeout_ns(s->config.raft.election_ns / 2, 2, shard_rtt_ns(s))};
@@ -45,82 +45,83 @@ static bool can_log(const struct shard *s)
 {
     const enum raft_propose_result result = raft_may_propose(s->raft);
 
-    return s->ready && (result == RAFT_PROPOSED || result == RAFT_FULL);
+    return s->is_ready && (result == RAFT_PROPOSED || result == RAFT_UNCOMMITTED_LIMIT);
 }
 
 static bool waits_for_commit(const struct shard *s)
 {
-    return s->locks.carry.awaited.v > s->applied.v || raft_may_propose(s->raft) == RAFT_FULL;
+    return s->locks.handoff.awaited_index.v > s->applied.v ||
+           raft_may_propose(s->raft) == RAFT_UNCOMMITTED_LIMIT;
 }
 
 /* Starts to log the remaining time of every lock, unless there are no locks or that was
  * done within the last `repeat_ms`. Returns whether logging is in progress. */
-static bool start_pass(struct shard *s, uint64_t repeat_ms)
+static bool start_handoff(struct shard *s, uint64_t repeat_ms)
 {
-    struct lock_carry *c = &s->locks.carry;
+    struct lock_handoff *c = &s->locks.handoff;
 
     if (c->active) return true;
-    if (shard_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.restarts) return false;
-    if (c->ended.ns != 0 && s->now.ns < c->ended.ns + repeat_ms * NS_PER_MS) return false;
-    *c = (struct lock_carry){
-        .active = true, .place = system_kind_start(SYSTEM_LOCK), .give_up = give_up_time(s)};
+    if (shard_count_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.skips_handoff) return false;
+    if (c->ended_at.ns != 0 && s->now.ns < c->ended_at.ns + repeat_ms * NS_PER_MS) return false;
+    *c = (struct lock_handoff){
+        .active = true, .place = system_kind_start(SYSTEM_LOCK), .deadline = handoff_deadline(s)};
     return true;
 }
 
-static void end_pass(struct shard *s)
+static void end_handoff(struct shard *s)
 {
-    struct lock_carry *c = &s->locks.carry;
+    struct lock_handoff *c = &s->locks.handoff;
     const struct raft_event transfer = {.kind = RAFT_TRANSFER_TO, .now = s->now, .peer = c->to};
 
     c->active = false;
-    c->ended = s->now;
-    if (!c->transfers) return;
-    evaluation_close(s);
+    c->ended_at = s->now;
+    if (!c->should_transfer) return;
+    evaluation_flush_shared_entry(s);
     raft_step(s->raft, &transfer);
 }
 
 /* Logs the remaining times of the next batch of locks. Returns false after the last
  * lock. */
-static bool log_batch(struct shard *s)
+static bool log_lock_batch(struct shard *s)
 {
-    struct lock_carry *c = &s->locks.carry;
+    struct lock_handoff *c = &s->locks.handoff;
     struct shard_reply_condition condition;
 
-    evaluation_begin(s, s->wall);
-    const bool more = lock_emit_remaining(s, &c->place, &c->skip, BATCH_LOCKS);
-    evaluation_end(s, READ_ANY, &condition);
-    if (++c->batches % WINDOW_BATCHES == 0) c->awaited = raft_last(s->raft);
-    c->give_up = give_up_time(s);
+    evaluation_begin_entry(s, s->wall);
+    const bool more = lock_emit_remaining_times(s, &c->place, &c->skip, BATCH_LOCKS);
+    evaluation_end_entry(s, READ_ANY, &condition);
+    if (++c->n_batches % WINDOW_BATCHES == 0) c->awaited_index = raft_last_index(s->raft);
+    c->deadline = handoff_deadline(s);
     return more;
 }
 
-bool lock_carry_delays_transfer(struct shard *s, struct server_id to)
+bool lock_handoff_delays_transfer(struct shard *s, struct server_id to)
 {
-    if (!start_pass(s, TRANSFER_REPEAT_MS)) return false;
-    s->locks.carry.transfers = true;
-    s->locks.carry.to = to;
+    if (!start_handoff(s, TRANSFER_REPEAT_MS)) return false;
+    s->locks.handoff.should_transfer = true;
+    s->locks.handoff.to = to;
     return true;
 }
 
-bool lock_carry_delays_change(struct shard *s, const struct raft_config *next)
+bool lock_handoff_delays_config_change(struct shard *s, const struct raft_config *next)
 {
     const struct raft_members members = raft_config_members(next);
 
-    return !raft_members_has_voter(&members, s->config.self) && start_pass(s, CHANGE_REPEAT_MS);
+    return !raft_members_has_voter(&members, s->config.self) && start_handoff(s, CHANGE_REPEAT_MS);
 }
 
-void lock_carry_on_iteration(struct shard *s)
+void lock_handoff_on_iteration(struct shard *s)
 {
-    const struct lock_carry *c = &s->locks.carry;
+    const struct lock_handoff *c = &s->locks.handoff;
 
     if (LIKELY(!c->active)) return;
     const bool continues = can_log(s) &&
-                           (waits_for_commit(s) ? s->now.ns < c->give_up.ns : log_batch(s));
-    if (!continues) end_pass(s);
+                           (waits_for_commit(s) ? s->now.ns < c->deadline.ns : log_lock_batch(s));
+    if (!continues) end_handoff(s);
 }
 
-struct instant lock_carry_wake(const struct shard *s)
+struct instant lock_handoff_wake_time(const struct shard *s)
 {
-    if (LIKELY(!s->locks.carry.active)) return (struct instant){0};
-    return waits_for_commit(s) ? s->locks.carry.give_up : s->now;
+    if (LIKELY(!s->locks.handoff.active)) return (struct instant){0};
+    return waits_for_commit(s) ? s->locks.handoff.deadline : s->now;
 }

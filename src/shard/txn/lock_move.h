@@ -9,13 +9,14 @@
 uint64_t lock_last_token(struct shard *s);
 /* Returns whether the leader must still wait out the difference between clocks before it
  * may issue a token. */
-bool lock_must_wait(struct shard *s);
+bool lock_must_wait_for_token(struct shard *s);
 /* Adds an effect to the current entry that raises the last token to at least `token`.
- * The next token then needs no wait, so lock_must_wait() must be false in every source. */
+ * The next token then needs no wait, so lock_must_wait_for_token() must be false in every
+ * source. */
 void lock_inherit_token(struct shard *s, uint64_t token);
 /* Returns the number of locks whose names have the keyspace prefix `prefix`. */
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix);
 /* Returns whether the shard, or its source in a resharding, has ever granted a lock. */
-bool lock_was_granted(const struct shard *s);
+bool lock_was_ever_granted(const struct shard *s);
 /* Adds the removal of the lock `name`, which must exist, to the current entry. */
-void lock_drop(struct shard *s, struct bytes name);
+void lock_remove(struct shard *s, struct bytes name);

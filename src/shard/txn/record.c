@@ -8,17 +8,17 @@
 enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2 };
 enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 
-static struct bytes item_key(uint8_t room[KEY_BYTES], const struct txn_id *id, uint32_t part)
+static struct bytes txn_item_key(uint8_t scratch[KEY_BYTES], const struct txn_id *id, uint32_t part)
 {
-    room[0] = SYSTEM_TXN;
-    store_u32le(room + 1, id->server.v);
-    store_u64le(room + 5, id->incarnation.v);
-    store_u64le(room + 13, id->number);
-    store_u32le(room + 21, part);
-    return (struct bytes){room, KEY_BYTES};
+    scratch[0] = SYSTEM_TXN;
+    store_u32le(scratch + 1, id->server.v);
+    store_u64le(scratch + 5, id->incarnation.v);
+    store_u64le(scratch + 13, id->number);
+    store_u32le(scratch + 21, part);
+    return (struct bytes){scratch, KEY_BYTES};
 }
 
-bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part)
+bool txn_parse_item_key(struct bytes key, struct txn_id *id, uint32_t *part)
 {
     if (key.len != KEY_BYTES || key.at[0] != SYSTEM_TXN) return false;
     id->server.v = load_u32le(key.at + 1);
@@ -28,7 +28,7 @@ bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part)
     return true;
 }
 
-bool txn_read_done(struct bytes record, struct bytes *groups)
+bool txn_parse_done_record(struct bytes record, struct bytes *groups)
 {
     struct cursor in = cursor_of(record);
     uint8_t format, state, narrow = 0;
@@ -53,7 +53,7 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
 
     while (effect_decode(&all, &e) == EFFECT_OK) {
         struct cursor in = cursor_of(e.value);
-        if ((e.flags & EFFECT_SYSTEM) != 0 && txn_read_key(e.key, &id, &part) && part == 0 &&
+        if ((e.flags & EFFECT_SYSTEM) != 0 && txn_parse_item_key(e.key, &id, &part) && part == 0 &&
             get_u8(&in, &format) && format == FORMAT_NARROW && get_u8(&in, &state) &&
             state == TXN_PREPARED && get_u32(&in, &parts) && parts == 1 && get_u8(&in, &n_groups) &&
             get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) && get_u32(&in, &n) &&
@@ -66,27 +66,27 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
 
 uint64_t txn_id_hash(const struct txn_id *id)
 {
-    uint8_t room[KEY_BYTES];
+    uint8_t scratch[KEY_BYTES];
 
-    return hash64(item_key(room, id, 0));
+    return hash64(txn_item_key(scratch, id, 0));
 }
 
 bool txn_record_find_item(struct shard *s, const struct txn_id *id, uint32_t part,
                           struct item *item)
 {
-    uint8_t room[KEY_BYTES];
-    const bool found = store_find_system_item(s->store, item_key(room, id, part), item);
+    uint8_t scratch[KEY_BYTES];
+    const bool found = store_find_system_item(s->store, txn_item_key(scratch, id, part), item);
 
-    if (shard_is_halted(s)) s->ready = false;
+    if (shard_is_halted(s)) s->is_ready = false;
     return found;
 }
 
-void txn_record_load(struct txn_record *r, size_t len)
+void txn_record_load(struct txn_record_reader *r, size_t len)
 {
     struct item item;
 
-    for (; r->bytes.len < len && r->loaded < r->parts; r->loaded++) {
-        if (!txn_record_find_item(r->shard, r->id, r->loaded, &item)) {
+    for (; r->bytes.len < len && r->n_loaded < r->n_parts; r->n_loaded++) {
+        if (!txn_record_find_item(r->shard, r->id, r->n_loaded, &item)) {
             check(shard_is_halted(r->shard));
             r->is_corrupt = true;
             return;
@@ -95,7 +95,7 @@ void txn_record_load(struct txn_record *r, size_t len)
     }
 }
 
-size_t txn_record_skip(struct txn_record *r, size_t len)
+size_t txn_record_skip(struct txn_record_reader *r, size_t len)
 {
     txn_record_load(r, r->at + len);
     if (r->is_corrupt) return 0;
@@ -104,7 +104,7 @@ size_t txn_record_skip(struct txn_record *r, size_t len)
     return r->at - len;
 }
 
-uint32_t txn_record_number(struct txn_record *r, size_t len)
+uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len)
 {
     const size_t at = txn_record_skip(r, len);
 
@@ -112,26 +112,26 @@ uint32_t txn_record_number(struct txn_record *r, size_t len)
     return len == 1 ? r->bytes.at[at] : load_u32le(r->bytes.at + at);
 }
 
-struct txn_record_head txn_record_open(struct txn_record *r, struct shard *s,
+struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard *s,
                                        const struct txn_id *id)
 {
     struct txn_record_head h = {0};
 
-    *r = (struct txn_record){s, id, buf_new(s->config.mem), .parts = 1};
-    const uint32_t format = txn_record_number(r, 1), state = txn_record_number(r, 1);
+    *r = (struct txn_record_reader){s, id, buf_new(s->config.mem), .n_parts = 1};
+    const uint32_t format = txn_record_read_number(r, 1), state = txn_record_read_number(r, 1);
     if (r->is_corrupt) return h;
     check(format == FORMAT_NARROW || format == FORMAT_WIDE);
-    check(state > TXN_NOTHING && state < TXN_STATE_END);
+    check(state > TXN_NO_RECORD && state < TXN_STATE_END);
     h.state = (enum txn_state)state;
-    r->parts = txn_record_number(r, 4);
-    h.groups_len = txn_record_number(r, format == FORMAT_WIDE ? 4 : 1) * sizeof(uint32_t);
+    r->n_parts = txn_record_read_number(r, 4);
+    h.groups_len = txn_record_read_number(r, format == FORMAT_WIDE ? 4 : 1) * sizeof(uint32_t);
     h.groups_at = txn_record_skip(r, h.groups_len);
-    if (h.state == TXN_PREPARED) h.claims_len = txn_record_number(r, 4) * sizeof(uint64_t);
+    if (h.state == TXN_PREPARED) h.claims_len = txn_record_read_number(r, 4) * sizeof(uint64_t);
     h.claims_at = txn_record_skip(r, h.claims_len);
     return h;
 }
 
-void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state state)
+void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_state state)
 {
     const uint32_t n = txn_n_groups(txn);
 
@@ -145,39 +145,39 @@ void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state 
     buf_put(out, txn->groups.at, txn->groups.len);
 }
 
-static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part, struct bytes value,
-                      uint8_t flags)
+static void emit_record_part(struct shard *s, const struct txn_id *id, uint32_t part,
+                             struct bytes value, uint8_t flags)
 {
-    uint8_t room[KEY_BYTES];
+    uint8_t scratch[KEY_BYTES];
     const struct effect e = {
         .kind = value.len > 0 ? EFFECT_PUT : EFFECT_DELETE,
         .flags = EFFECT_SYSTEM | flags,
         .type = value.len > 0 ? ITEM_STRING : ITEM_NONE,
-        .key = item_key(room, id, part),
+        .key = txn_item_key(scratch, id, part),
         .value = value,
     };
 
-    shard_emit(s, &e);
+    shard_emit_effect(s, &e);
 }
 
 void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from, uint32_t upto)
 {
     for (uint32_t i = upto; i-- > from;)
-        emit_part(s, id, i, (struct bytes){NULL, 0}, 0);
+        emit_record_part(s, id, i, (struct bytes){NULL, 0}, 0);
 }
 
-void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *whole,
+void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *record,
                      uint32_t old_parts)
 {
-    const uint32_t parts = (uint32_t)((whole->len - 1) / SYSTEM_VALUE_MAX + 1);
+    const uint32_t parts = (uint32_t)((record->len - 1) / SYSTEM_VALUE_MAX + 1);
 
-    store_u32le(whole->at + 2, parts);
+    store_u32le(record->at + 2, parts);
     txn_record_clear_parts(s, id, parts, old_parts);
     for (uint32_t i = parts; i-- > 0;) {
         const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
-        const size_t left = whole->len - from;
-        const struct bytes part = {whole->at + from,
+        const size_t left = record->len - from;
+        const struct bytes part = {record->at + from,
                                    left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
-        emit_part(s, id, i, part, i >= old_parts ? EFFECT_CREATED : 0);
+        emit_record_part(s, id, i, part, i >= old_parts ? EFFECT_CREATED : 0);
     }
 }

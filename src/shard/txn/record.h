@@ -7,11 +7,11 @@
 #include "shard/txn/txn.h"
 
 /* Reads a transaction's record, whose items are loaded only as far as needed. */
-struct txn_record {
+struct txn_record_reader {
     struct shard *shard;
     const struct txn_id *id;
     struct buf bytes; /* The concatenated values of the items that are loaded. */
-    uint32_t loaded, parts;
+    uint32_t n_loaded, n_parts;
     size_t at; /* The offset in `bytes` of the next field. */
     /* An item is corrupt, so the replica has halted. All further fields read as 0. */
     bool is_corrupt;
@@ -27,20 +27,20 @@ struct txn_record_head {
 bool txn_record_find_item(struct shard *s, const struct txn_id *id, uint32_t part,
                           struct item *item);
 /* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
-void txn_record_load(struct txn_record *r, size_t len);
+void txn_record_load(struct txn_record_reader *r, size_t len);
 /* Advances past the next `len` bytes and returns their offset. The WAL and the storage
  * engine have checksums, so a malformed record is a bug and aborts. */
-size_t txn_record_skip(struct txn_record *r, size_t len);
+size_t txn_record_skip(struct txn_record_reader *r, size_t len);
 /* Reads a u8 or a u32. */
-uint32_t txn_record_number(struct txn_record *r, size_t len);
+uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len);
 /* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
  * caller must check r->is_corrupt, and free r->bytes. */
-struct txn_record_head txn_record_open(struct txn_record *r, struct shard *s,
+struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard *s,
                                        const struct txn_id *id);
 /* Appends the header of a record. txn_record_emit() fills in the number of parts. */
-void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state state);
+void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_state state);
 /* Emits the effects that delete the items from number `from` up to, but not including, `upto`. */
 void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from, uint32_t upto);
-/* Stores the record `whole`, which replaces a record of `old_parts` items. */
-void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *whole,
+/* Stores the record `record`, which replaces a record of `old_parts` items. */
+void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *record,
                      uint32_t old_parts);

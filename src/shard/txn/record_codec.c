@@ -4,7 +4,7 @@
 
 enum { LOCK_FORMAT = 1, LOCK_FORMAT_USED = 2, DEDUP_FORMAT = 1 };
 
-void lock_encode(struct buf *out, const struct lock *lock)
+void lock_encode(struct buf *out, const struct lock_record *lock)
 {
     buf_put_u8(out, lock->used_ms > 0 ? LOCK_FORMAT_USED : LOCK_FORMAT);
     buf_put_u64(out, lock->token);
@@ -13,7 +13,7 @@ void lock_encode(struct buf *out, const struct lock *lock)
     if (lock->owner.len > 0) buf_put(out, lock->owner.at, lock->owner.len);
 }
 
-bool lock_decode(struct bytes value, struct lock *out)
+bool lock_decode(struct bytes value, struct lock_record *out)
 {
     struct cursor in = cursor_of(value);
     uint8_t format;

@@ -5,7 +5,7 @@
 
 #include "base/buf.h"
 
-struct lock {
+struct lock_record {
     uint64_t token;
     uint32_t ttl_ms;
     /* The OWNER argument of LOCK ACQUIRE. The bytes are in the store and are valid until
@@ -17,9 +17,9 @@ struct lock {
 };
 
 /* Appends a lock's value. Format 2 is used if `used_ms` is not 0. */
-void lock_encode(struct buf *out, const struct lock *lock);
+void lock_encode(struct buf *out, const struct lock_record *lock);
 /* Returns false if `value` is not the value of a lock. */
-MUST_USE bool lock_decode(struct bytes value, struct lock *out);
+MUST_USE bool lock_decode(struct bytes value, struct lock_record *out);
 
 enum { DEDUP_HEAD_BYTES = 1 + 1 + 8 }; /* The part of a value before the reply. */
 

@@ -7,30 +7,30 @@
 
 struct reservation {
     struct txn_id id;
-    struct instant used;
+    struct instant last_used_at;
     struct buf claims;
 };
 
-static struct reservation *find(const struct shard *s, const struct txn_id *id)
+static struct reservation *find_reservation(const struct shard *s, const struct txn_id *id)
 {
-    if (s->claims == NULL || s->claims->reservations.count == 0) return NULL;
-    return hmap_find(&s->claims->reservations, txn_id_hash(id));
+    if (s->txns == NULL || s->txns->reservations.count == 0) return NULL;
+    return hmap_find(&s->txns->reservations, txn_id_hash(id));
 }
 
-struct reservation *reservation_of(const struct shard *s, const struct shard_request *q)
+struct reservation *reservation_of_request(const struct shard *s, const struct shard_request *q)
 {
-    return q->reservation == NULL ? NULL : find(s, &q->reservation->id);
+    return q->reservation == NULL ? NULL : find_reservation(s, &q->reservation->id);
 }
 
 void reservation_suspend(struct shard *s, const struct reservation *r)
 {
-    claims_give_back(s->claims, buf_bytes(&r->claims));
+    claims_unlock_keys(s->txns, buf_bytes(&r->claims));
 }
 
 void reservation_resume(struct shard *s, struct reservation *r)
 {
-    claims_take(s->claims, buf_bytes(&r->claims));
-    r->used = s->now;
+    claims_lock_keys(s->txns, buf_bytes(&r->claims));
+    r->last_used_at = s->now;
 }
 
 /* Evaluates the commands of `q` and rolls them back. Appends their replies, or nothing if
@@ -39,34 +39,34 @@ void reservation_resume(struct shard *s, struct reservation *r)
  * The replies only guide the coordinator's plan, so they need no reply condition. The
  * exception is a request with a request id. A deposed leader may miss the first execution
  * of that request, and its replies could lead to a plan that never checks the id. */
-static void try_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
-                         struct shard_reply_condition *condition)
+static void dry_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             struct shard_reply_condition *condition)
 {
     /* Command 0 is expected to give an empty reply, which never happens. */
     static const uint8_t never[sizeof(uint32_t) + 1] = {0};
     const size_t before = reply->out->len;
     struct shard_request trial = *q;
 
-    trial.expects = (struct bytes){never, sizeof never};
-    const enum txn_vote vote = evaluation_try(s, &trial, reply, NULL);
-    check(vote != TXN_YES);
-    if (vote != TXN_OTHER && vote != TXN_KNOWN) reply->out->len = before;
-    evaluation_end(s, q->dedup.len > 0 ? READ_LINEARIZABLE : READ_ANY, condition);
-    if (q->dedup.len == 0) *condition = (struct shard_reply_condition){0};
+    trial.expected_replies = (struct bytes){never, sizeof never};
+    const enum txn_vote vote = evaluation_vote_on_txn(s, &trial, reply, NULL);
+    check(vote != TXN_VOTE_YES);
+    if (vote != TXN_VOTE_REPLY_DIFFERS && vote != TXN_VOTE_DUPLICATE) reply->out->len = before;
+    evaluation_end_entry(s, q->request_id.len > 0 ? READ_LINEARIZABLE : READ_ANY, condition);
+    if (q->request_id.len == 0) *condition = (struct shard_reply_condition){0};
 }
 
 void reservation_grant(struct shard *s, const struct shard_request *q, struct reply *reply,
                        struct shard_reply_condition *condition)
 {
     *condition = (struct shard_reply_condition){0};
-    if (q->n_commands > 0) try_commands(s, q, reply, condition);
-    if (reservation_of(s, q) != NULL) return;
+    if (q->n_commands > 0) dry_run_commands(s, q, reply, condition);
+    if (reservation_of_request(s, q) != NULL) return;
 
     struct reservation *r = mem_alloc(s->config.mem, sizeof *r);
     *r = (struct reservation){.id = q->reservation->id, .claims = buf_new(s->config.mem)};
-    claims_of(s, q, &r->claims);
-    claims_begin(s);
-    hmap_put(&s->claims->reservations, txn_id_hash(&r->id), r);
+    claims_collect(s, q, &r->claims);
+    claims_init(s);
+    hmap_put(&s->txns->reservations, txn_id_hash(&r->id), r);
     reservation_resume(s, r);
 }
 
@@ -78,12 +78,12 @@ static void reservation_free(struct shard *s, struct reservation *r)
 
 void reservation_release(struct shard *s, const struct txn_id *id)
 {
-    struct reservation *r = find(s, id);
+    struct reservation *r = find_reservation(s, id);
 
     if (r == NULL) return;
-    hmap_remove(&s->claims->reservations, txn_id_hash(id));
+    hmap_remove(&s->txns->reservations, txn_id_hash(id));
     reservation_suspend(s, r);
-    claims_wake(s, buf_bytes(&r->claims));
+    claims_wake_waiters(s, buf_bytes(&r->claims));
     reservation_free(s, r);
 }
 
@@ -92,23 +92,23 @@ void reservations_free(struct shard *s)
     uint64_t at = 0, hash;
     void *r;
 
-    while (hmap_next(&s->claims->reservations, &at, &hash, &r)) {
+    while (hmap_next(&s->txns->reservations, &at, &hash, &r)) {
         reservation_suspend(s, r);
         reservation_free(s, r);
     }
-    hmap_free(&s->claims->reservations);
+    hmap_free(&s->txns->reservations);
 }
 
-bool shard_end_reservations(struct shard *s, reservation_ends_fn *ends, const void *ctx)
+bool shard_end_reservations(struct shard *s, reservation_should_end_fn *ends, const void *ctx)
 {
     struct buf ended = buf_new(s->config.mem);
     uint64_t at = 0, hash;
     void *value;
 
-    if (s->claims == NULL || s->claims->reservations.count == 0) return false;
-    while (hmap_next(&s->claims->reservations, &at, &hash, &value)) {
+    if (s->txns == NULL || s->txns->reservations.count == 0) return false;
+    while (hmap_next(&s->txns->reservations, &at, &hash, &value)) {
         const struct reservation *r = value;
-        if (ends(ctx, &r->id, r->used)) buf_put(&ended, &r->id, sizeof r->id);
+        if (ends(ctx, &r->id, r->last_used_at)) buf_put(&ended, &r->id, sizeof r->id);
     }
     const struct txn_id *ids = (const void *)ended.at;
     for (size_t i = 0; i < ended.len / sizeof *ids; i++)

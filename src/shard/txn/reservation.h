@@ -23,14 +23,15 @@
 /* The part of a PREPARE request that concerns a reservation. */
 struct reservation_request {
     struct txn_id id; /* Differs from the id of the transaction and in each shard. */
-    /* The claims to reserve, each a u64 from txn_claim(). The shard then prepares
-     * nothing, and votes TXN_RESERVED. If empty, the request is an ordinary PREPARE by
+    /* The claims to reserve, each a u64 from txn_claim_for_key(). The shard then prepares
+     * nothing, and votes TXN_VOTE_RESERVED. If empty, the request is an ordinary PREPARE by
      * the holder of the reservation. */
     struct bytes claims;
 };
 
 /* Returns whether a reservation should end. `used` is the time of its last request. */
-typedef bool reservation_ends_fn(const void *ctx, const struct txn_id *id, struct instant used);
+typedef bool reservation_should_end_fn(const void *ctx, const struct txn_id *id,
+                                       struct instant used);
 /* Ends the reservations for which `ends` returns true. Returns whether the shard had any
  * reservation before the call. */
-bool shard_end_reservations(struct shard *s, reservation_ends_fn *ends, const void *ctx);
+bool shard_end_reservations(struct shard *s, reservation_should_end_fn *ends, const void *ctx);

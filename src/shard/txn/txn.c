@@ -19,32 +19,32 @@
 enum { TIME_BYTES_MAX = 16 }; /* The time in a PREPARED record, with its header. */
 
 /* A request that waits for keys that transactions have locked. The request has a place in
- * each key's queue, in arrival order. shard_freed() returns its `ticket` once none of the
- * keys is locked. A request that is itself a transaction (`claims`) must also wait for
+ * each key's queue, in arrival order. shard_next_wakeup() returns its `ticket` once none of the
+ * keys is locked. A request that is itself a transaction (`is_txn`) must also wait for
  * earlier requests that need the same keys. */
-struct want {
+struct key_waiter {
     uint64_t ticket;
-    bool claims;
-    uint32_t n;
-    struct place {
+    bool is_txn;
+    uint32_t n_keys;
+    struct key_queue_node {
         uint64_t claim;
-        struct want *want;
+        struct key_waiter *waiter;
         /* Neighbours in the key's queue of waiting requests. The first request's `prev`
          * points to the last request. */
-        struct place *next, *prev;
-    } of[];
+        struct key_queue_node *next, *prev;
+    } nodes[];
 };
 
-/* Values in the table of locked keys (claims.keys), stored instead of pointers:
- * CLAIM_WRITES for one writer, or CLAIM_READER times the number of readers. */
-enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
+/* Values in the table of locked keys (claims.locked_keys), stored instead of pointers:
+ * CLAIM_WRITER for one writer, or CLAIM_READER times the number of readers. */
+enum { CLAIM_WRITER = 1, CLAIM_READER = 2 };
 /* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
  * transaction's lock on any key also counts as a lock on this pseudo-key. */
-enum { CLAIM_ALL = 0 };
+enum { CLAIM_ALL_KEYS = 0 };
 
 /* ---- claims ---- */
 
-static uint64_t claim_key(uint64_t claim)
+static uint64_t claim_table_key(uint64_t claim)
 {
     /* A transaction's lock on a key (claim) is the key's hash, with the lowest bit set
      * for a write lock. Always setting that bit here maps the read and write locks of one
@@ -52,49 +52,51 @@ static uint64_t claim_key(uint64_t claim)
     return claim | 1;
 }
 
-static uintptr_t claimed(const struct claims *c, uint64_t claim)
+static uintptr_t get_key_holders(const struct shard_txns *c, uint64_t claim)
 {
-    if (claim_key(claim) == claim_key(CLAIM_ALL))
-        return c->n_writes > 0 ? CLAIM_WRITES : (uintptr_t)c->n_holders * CLAIM_READER;
-    return (uintptr_t)hmap_find(&c->keys, claim_key(claim));
+    if (claim_table_key(claim) == claim_table_key(CLAIM_ALL_KEYS))
+        return c->n_writes > 0 ? CLAIM_WRITER : (uintptr_t)c->n_holders * CLAIM_READER;
+    return (uintptr_t)hmap_find(&c->locked_keys, claim_table_key(claim));
 }
 
-static void claim_set(struct claims *c, uint64_t claim, uintptr_t how)
+static void set_key_holders(struct shard_txns *c, uint64_t claim, uintptr_t holders)
 {
-    if (how != 0)
-        hmap_put(&c->keys, claim_key(claim), (void *)how);
+    if (holders != 0)
+        hmap_put(&c->locked_keys, claim_table_key(claim), (void *)holders);
     else
-        hmap_remove(&c->keys, claim_key(claim));
+        hmap_remove(&c->locked_keys, claim_table_key(claim));
 }
 
 /* Returns whether a transaction holds a lock that conflicts with `claim`, a read or write
  * lock on one key. */
-static bool is_taken(const struct claims *c, uint64_t claim)
+static bool has_conflicting_lock(const struct shard_txns *c, uint64_t claim)
 {
-    const uintptr_t how = claimed(c, claim);
+    const uintptr_t holders = get_key_holders(c, claim);
 
-    return how != 0 && ((claim & 1) != 0 || how == CLAIM_WRITES);
+    return holders != 0 && ((claim & 1) != 0 || holders == CLAIM_WRITER);
 }
 
-void claims_take(struct claims *c, struct bytes claims)
+void claims_lock_keys(struct shard_txns *c, struct bytes claims)
 {
     uint64_t claim;
 
     for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
         const bool writes = (claim & 1) != 0;
-        claim_set(c, claim, claimed(c, claim) + (writes ? CLAIM_WRITES : CLAIM_READER));
+        set_key_holders(c, claim,
+                        get_key_holders(c, claim) + (writes ? CLAIM_WRITER : CLAIM_READER));
         c->n_writes += writes;
     }
     c->n_holders++;
 }
 
-void claims_give_back(struct claims *c, struct bytes claims)
+void claims_unlock_keys(struct shard_txns *c, struct bytes claims)
 {
     uint64_t claim;
 
     for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
         const bool writes = (claim & 1) != 0;
-        claim_set(c, claim, claimed(c, claim) - (writes ? CLAIM_WRITES : CLAIM_READER));
+        set_key_holders(c, claim,
+                        get_key_holders(c, claim) - (writes ? CLAIM_WRITER : CLAIM_READER));
         c->n_writes -= writes;
     }
     c->n_holders--;
@@ -102,34 +104,34 @@ void claims_give_back(struct claims *c, struct bytes claims)
 
 /* ---- queues of waiting requests ---- */
 
-static struct place *line_first(const struct claims *c, uint64_t claim)
+static struct key_queue_node *key_queue_first(const struct shard_txns *c, uint64_t claim)
 {
-    return hmap_find(&c->lines, claim_key(claim));
+    return hmap_find(&c->key_queues, claim_table_key(claim));
 }
 
-static void line_join(struct claims *c, struct place *p)
+static void key_queue_append(struct shard_txns *c, struct key_queue_node *p)
 {
-    struct place *first = line_first(c, p->claim);
+    struct key_queue_node *first = key_queue_first(c, p->claim);
 
     p->prev = first == NULL ? p : first->prev;
     if (first == NULL) {
-        hmap_put(&c->lines, claim_key(p->claim), p);
+        hmap_put(&c->key_queues, claim_table_key(p->claim), p);
     } else {
         first->prev->next = p;
         first->prev = p;
     }
 }
 
-static void line_leave(struct claims *c, const struct place *p)
+static void key_queue_remove(struct shard_txns *c, const struct key_queue_node *p)
 {
-    struct place *first = line_first(c, p->claim), *next = p->next;
+    struct key_queue_node *first = key_queue_first(c, p->claim), *next = p->next;
 
     if (first != p)
         p->prev->next = next;
     else if (next != NULL)
-        hmap_put(&c->lines, claim_key(p->claim), next);
+        hmap_put(&c->key_queues, claim_table_key(p->claim), next);
     else
-        hmap_remove(&c->lines, claim_key(p->claim));
+        hmap_remove(&c->key_queues, claim_table_key(p->claim));
     if (next != NULL)
         next->prev = p->prev;
     else
@@ -139,188 +141,191 @@ static void line_leave(struct claims *c, const struct place *p)
 /* Returns whether a request that has waited longer than `w` needs one of the same keys. A
  * later transaction must not overtake such a request (C3 in txn.h). Two reads of a key do
  * not conflict. */
-static bool is_behind(const struct claims *c, const struct want *w)
+static bool has_earlier_waiter(const struct shard_txns *c, const struct key_waiter *w)
 {
-    if (line_first(c, CLAIM_ALL) != NULL) return true;
-    for (uint32_t i = 0; i < w->n; i++) {
-        const struct place *p = line_first(c, w->of[i].claim);
-        for (; p != NULL && p->want != w; p = p->next)
-            if (((p->claim | w->of[i].claim) & 1) != 0) return true;
+    if (key_queue_first(c, CLAIM_ALL_KEYS) != NULL) return true;
+    for (uint32_t i = 0; i < w->n_keys; i++) {
+        const struct key_queue_node *p = key_queue_first(c, w->nodes[i].claim);
+        for (; p != NULL && p->waiter != w; p = p->next)
+            if (((p->claim | w->nodes[i].claim) & 1) != 0) return true;
     }
     return false;
 }
 
-static bool may_go(const struct claims *c, const struct want *w)
+static bool can_waiter_proceed(const struct shard_txns *c, const struct key_waiter *w)
 {
-    for (uint32_t i = 0; i < w->n; i++)
-        if (is_taken(c, w->of[i].claim)) return false;
-    return !w->claims || !is_behind(c, w);
+    for (uint32_t i = 0; i < w->n_keys; i++)
+        if (has_conflicting_lock(c, w->nodes[i].claim)) return false;
+    return !w->is_txn || !has_earlier_waiter(c, w);
 }
 
 /* Wakes the requests in one key's queue that can now proceed. */
-static void line_look(struct shard *s, uint64_t claim)
+static void wake_key_queue(struct shard *s, uint64_t claim)
 {
     /* Set once the loop has passed a waiting transaction that writes the key.
      * Transactions later in the queue must not overtake that writer. */
-    bool barred = false;
+    bool has_passed_writer = false;
 
-    for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
-        const bool claims = p->want->claims;
-        if (!(barred && claims) && may_go(s->claims, p->want)) shard_note_freed(s, p->want->ticket);
-        barred |= claims && (p->claim & 1) != 0;
-        if (barred && s->claims->n_plain == 0) return;
+    for (const struct key_queue_node *p = key_queue_first(s->txns, claim); p != NULL; p = p->next) {
+        const bool is_txn = p->waiter->is_txn;
+        if (!(has_passed_writer && is_txn) && can_waiter_proceed(s->txns, p->waiter))
+            shard_queue_wakeup(s, p->waiter->ticket);
+        has_passed_writer |= is_txn && (p->claim & 1) != 0;
+        if (has_passed_writer && s->txns->n_plain_waiters == 0) return;
     }
 }
 
-void claims_wake(struct shard *s, struct bytes claims)
+void claims_wake_waiters(struct shard *s, struct bytes claims)
 {
     uint64_t claim;
 
-    line_look(s, CLAIM_ALL);
+    wake_key_queue(s, CLAIM_ALL_KEYS);
     for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);)
-        line_look(s, claim);
+        wake_key_queue(s, claim);
 }
 
-void txn_wake(struct shard *s, bool all)
+void txn_wake_waiters(struct shard *s, bool all)
 {
     uint64_t at = 0, ticket;
     void *w;
 
-    while (s->claims != NULL && hmap_next(&s->claims->wants, &at, &ticket, &w))
-        if (all || may_go(s->claims, w)) shard_note_freed(s, ticket);
+    while (s->txns != NULL && hmap_next(&s->txns->waiters, &at, &ticket, &w))
+        if (all || can_waiter_proceed(s->txns, w)) shard_queue_wakeup(s, ticket);
 }
 
-static void want_free(struct shard *s, struct want *w)
+static void waiter_free(struct shard *s, struct key_waiter *w)
 {
-    mem_free(s->config.mem, w, sizeof *w + w->n * sizeof *w->of);
+    mem_free(s->config.mem, w, sizeof *w + w->n_keys * sizeof *w->nodes);
 }
 
-void shard_wants_no_more(struct shard *s, uint64_t ticket)
+void shard_cancel_key_wait(struct shard *s, uint64_t ticket)
 {
-    struct want *w = s->claims == NULL ? NULL : hmap_remove(&s->claims->wants, ticket);
+    struct key_waiter *w = s->txns == NULL ? NULL : hmap_remove(&s->txns->waiters, ticket);
 
     if (w == NULL) return;
-    s->claims->n_plain -= !w->claims;
-    for (uint32_t i = 0; i < w->n; i++)
-        line_leave(s->claims, &w->of[i]);
-    for (uint32_t i = 0; i < w->n; i++) {
-        if (claim_key(w->of[i].claim) == claim_key(CLAIM_ALL))
-            txn_wake(s, false);
+    s->txns->n_plain_waiters -= !w->is_txn;
+    for (uint32_t i = 0; i < w->n_keys; i++)
+        key_queue_remove(s->txns, &w->nodes[i]);
+    for (uint32_t i = 0; i < w->n_keys; i++) {
+        if (claim_table_key(w->nodes[i].claim) == claim_table_key(CLAIM_ALL_KEYS))
+            txn_wake_waiters(s, false);
         else
-            line_look(s, w->of[i].claim);
+            wake_key_queue(s, w->nodes[i].claim);
     }
-    want_free(s, w);
+    waiter_free(s, w);
 }
 
 /* ---- PREPARED and DONE records in memory ---- */
 
-static size_t open_size(const struct txn_open *o)
+static size_t open_txn_size(const struct open_txn *o)
 {
-    return sizeof *o + o->txn.groups.len + o->claims.len + txn_n_groups(&o->txn) * sizeof *o->heard;
+    return sizeof *o + o->txn.groups.len + o->claims.len +
+           txn_n_groups(&o->txn) * sizeof *o->has_reported;
 }
 
-static void open_drop(struct shard *s, const struct txn_id *id)
+static void remove_open_txn(struct shard *s, const struct txn_id *id)
 {
-    struct txn_open *o = hmap_remove(&s->claims->open, txn_id_hash(id));
+    struct open_txn *o = hmap_remove(&s->txns->open_txns, txn_id_hash(id));
 
     if (o == NULL) return;
     if (o->state == TXN_PREPARED) {
-        claims_give_back(s->claims, o->claims);
-        s->claims->n_prepared--;
-        claims_wake(s, o->claims);
+        claims_unlock_keys(s->txns, o->claims);
+        s->txns->n_prepared--;
+        claims_wake_waiters(s, o->claims);
     }
-    mem_free(s->config.mem, o, open_size(o));
+    mem_free(s->config.mem, o, open_txn_size(o));
 }
 
-static void open_add(struct shard *s, const struct txn_id *id, struct log_index change,
-                     bool inherited)
+static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_index change,
+                         bool inherited)
 {
-    struct txn_record r;
+    struct txn_record_reader r;
     const struct txn_record_head h = txn_record_open(&r, s, id);
 
     if (r.is_corrupt) {
         buf_free(&r.bytes);
         return;
     }
-    const struct txn_open sizes = {.txn.groups.len = h.groups_len, .claims.len = h.claims_len};
-    struct txn_open *o = mem_alloc_zeroed(s->config.mem, open_size(&sizes));
+    const struct open_txn sizes = {.txn.groups.len = h.groups_len, .claims.len = h.claims_len};
+    struct open_txn *o = mem_alloc_zeroed(s->config.mem, open_txn_size(&sizes));
     uint8_t *claims = o->storage + h.groups_len;
 
-    *o = (struct txn_open){.txn = {*id, {o->storage, h.groups_len}},
+    *o = (struct open_txn){.txn = {*id, {o->storage, h.groups_len}},
                            .state = h.state,
                            .change = change,
                            .since = s->now,
-                           .heard = (bool *)(claims + h.claims_len),
-                           .left = inherited,
-                           .parts = r.parts,
+                           .has_reported = (bool *)(claims + h.claims_len),
+                           .is_in_doubt = inherited,
+                           .n_parts = r.n_parts,
                            .claims = {claims, h.claims_len}};
     memcpy(o->storage, r.bytes.at + h.groups_at, h.groups_len);
     memcpy(claims, r.bytes.at + h.claims_at, h.claims_len);
     buf_free(&r.bytes);
     if (o->state == TXN_PREPARED) {
-        claims_take(s->claims, o->claims);
-        s->claims->n_prepared++;
+        claims_lock_keys(s->txns, o->claims);
+        s->txns->n_prepared++;
     }
-    const void *old = hmap_put(&s->claims->open, txn_id_hash(id), o);
+    const void *old = hmap_put(&s->txns->open_txns, txn_id_hash(id), o);
     check(old == NULL);
 }
 
-void claims_begin(struct shard *s)
+void claims_init(struct shard *s)
 {
-    if (s->claims != NULL) return;
-    s->claims = mem_alloc(s->config.mem, sizeof *s->claims);
-    *s->claims = (struct claims){.open = hmap_new(s->config.mem),
-                                 .reservations = hmap_new(s->config.mem),
-                                 .keys = hmap_new(s->config.mem),
-                                 .marks = hmap_new(s->config.mem),
-                                 .wants = hmap_new(s->config.mem),
-                                 .lines = hmap_new(s->config.mem)};
+    if (s->txns != NULL) return;
+    s->txns = mem_alloc(s->config.mem, sizeof *s->txns);
+    *s->txns = (struct shard_txns){.open_txns = hmap_new(s->config.mem),
+                                   .reservations = hmap_new(s->config.mem),
+                                   .locked_keys = hmap_new(s->config.mem),
+                                   .blocked_ids = hmap_new(s->config.mem),
+                                   .waiters = hmap_new(s->config.mem),
+                                   .key_queues = hmap_new(s->config.mem)};
 }
 
-static void wants_free(struct shard *s)
+static void free_all_waiters(struct shard *s)
 {
     uint64_t at = 0, ticket;
     void *w;
 
-    while (hmap_next(&s->claims->wants, &at, &ticket, &w))
-        want_free(s, w);
-    hmap_free(&s->claims->wants);
-    hmap_free(&s->claims->lines);
-    s->claims->n_plain = 0;
+    while (hmap_next(&s->txns->waiters, &at, &ticket, &w))
+        waiter_free(s, w);
+    hmap_free(&s->txns->waiters);
+    hmap_free(&s->txns->key_queues);
+    s->txns->n_plain_waiters = 0;
 }
 
-void txn_free(struct shard *s)
+void txn_free_state(struct shard *s)
 {
     uint64_t at = 0, hash;
     void *value;
 
-    if (s->claims == NULL) return;
-    while (hmap_next(&s->claims->open, &at, &hash, &value))
-        mem_free(s->config.mem, value, open_size(value));
+    if (s->txns == NULL) return;
+    while (hmap_next(&s->txns->open_txns, &at, &hash, &value))
+        mem_free(s->config.mem, value, open_txn_size(value));
     reservations_free(s);
-    wants_free(s);
-    hmap_free(&s->claims->open);
-    hmap_free(&s->claims->keys);
-    hmap_free(&s->claims->marks);
-    mem_free(s->config.mem, s->claims, sizeof *s->claims);
-    s->claims = NULL;
+    free_all_waiters(s);
+    hmap_free(&s->txns->open_txns);
+    hmap_free(&s->txns->locked_keys);
+    hmap_free(&s->txns->blocked_ids);
+    mem_free(s->config.mem, s->txns, sizeof *s->txns);
+    s->txns = NULL;
 }
 
 /* A transaction's record is stored in several numbered items. Only item 0 triggers an
  * update. It is written last and deleted last, so the other items are already in their
  * final state. */
-void txn_note(struct shard *s, struct log_index index, const struct effect *e, bool inherited)
+void txn_on_effect(struct shard *s, struct log_index index, const struct effect *e, bool inherited)
 {
     struct txn_id id;
     uint32_t part;
 
-    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_read_key(e->key, &id, &part) || part != 0) return;
-    claims_begin(s);
-    open_drop(s, &id);
-    if (e->kind == EFFECT_PUT) open_add(s, &id, index, inherited);
+    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_parse_item_key(e->key, &id, &part) || part != 0)
+        return;
+    claims_init(s);
+    remove_open_txn(s, &id);
+    if (e->kind == EFFECT_PUT) add_open_txn(s, &id, index, inherited);
 }
 
-void txn_rebuild(struct shard *s)
+void txn_rebuild_state(struct shard *s)
 {
     const struct key_position end = system_kind_start(SYSTEM_TXN + 1);
     struct key_position from = system_kind_start(SYSTEM_TXN), at;
@@ -328,319 +333,326 @@ void txn_rebuild(struct shard *s)
     struct bytes key;
     struct item item;
 
-    txn_free(s);
+    txn_free_state(s);
     while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const struct log_index change = item.changed_at_index;
         struct txn_id id;
         uint32_t part;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
-        if (!txn_read_key(key, &id, &part) || part != 0) continue;
-        claims_begin(s);
-        open_add(s, &id, change, true);
+        if (!txn_parse_item_key(key, &id, &part) || part != 0) continue;
+        claims_init(s);
+        add_open_txn(s, &id, change, true);
     }
 }
 
 /* ---- deciding whether a request must wait ---- */
 
 /* Returns the claims that the request asks to reserve. */
-static struct bytes reserves(const struct shard_request *q)
+static struct bytes claims_to_reserve(const struct shard_request *q)
 {
     return q->reservation != NULL ? q->reservation->claims : BYTES_OF("");
 }
 
-static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wall_time now)
+static bool is_key_blocked(struct shard *s, struct bytes key, bool writes, struct wall_time now)
 {
-    const uintptr_t how = claimed(s->claims, txn_claim(key, writes));
+    const uintptr_t holders = get_key_holders(s->txns, txn_claim_for_key(key, writes));
 
-    if (how == 0) return false;
+    if (holders == 0) return false;
     /* Reading an expired key logs the key's removal, so that read counts as a write. */
-    return writes || how == CLAIM_WRITES || evaluation_is_past(s, key, now);
+    return writes || holders == CLAIM_WRITER || evaluation_is_key_expired(s, key, now);
 }
 
-static bool command_waits(struct shard *s, const struct shard_request *q, uint32_t i)
+static bool is_command_blocked(struct shard *s, const struct shard_request *q, uint32_t i)
 {
     const struct command *c = q->commands[i];
     const bool writes = (c->flags & CF_WRITE) != 0;
     uint32_t at = 0;
 
-    if (c->flags & CF_FANOUT) return is_taken(s->claims, CLAIM_ALL | writes);
+    if (c->flags & CF_FANOUT) return has_conflicting_lock(s->txns, CLAIM_ALL_KEYS | writes);
     while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
-        if (key_waits(s, q->args[i][at], writes, q->now)) return true;
+        if (is_key_blocked(s, q->args[i][at], writes, q->now)) return true;
     return false;
 }
 
-static bool is_claimed(struct shard *s, const struct shard_request *q)
+static bool is_request_blocked(struct shard *s, const struct shard_request *q)
 {
     uint64_t claim;
 
-    for (struct cursor in = cursor_of(reserves(q)); get_u64(&in, &claim);)
-        if (is_taken(s->claims, claim)) return true;
-    if (q->dedup.len > 0 && key_waits(s, q->dedup, true, q->now)) return true;
+    for (struct cursor in = cursor_of(claims_to_reserve(q)); get_u64(&in, &claim);)
+        if (has_conflicting_lock(s->txns, claim)) return true;
+    if (q->request_id.len > 0 && is_key_blocked(s, q->request_id, true, q->now)) return true;
     for (uint32_t i = 0; i < q->n_watches; i++)
-        if (key_waits(s, q->watches[i].key, false, q->now)) return true;
+        if (is_key_blocked(s, q->watches[i].key, false, q->now)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_waits(s, q, i)) return true;
+        if (is_command_blocked(s, q, i)) return true;
     return false;
 }
 
-static void claims_put(struct buf *claims, struct bytes key, bool writes)
+static void append_claim(struct buf *claims, struct bytes key, bool writes)
 {
-    buf_put_u64(claims, txn_claim(key, writes));
+    buf_put_u64(claims, txn_claim_for_key(key, writes));
 }
 
-static int by_value(const void *a, const void *b)
+static int compare_claims(const void *a, const void *b)
 {
     const uint64_t x = load_u64le(a), y = load_u64le(b);
 
     return x < y ? -1 : x > y;
 }
 
-void claims_of(const struct shard *s, const struct shard_request *q, struct buf *out)
+void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out)
 {
-    buf_put(out, reserves(q).at, reserves(q).len);
-    if (q->dedup.len > 0) claims_put(out, q->dedup, true);
+    buf_put(out, claims_to_reserve(q).at, claims_to_reserve(q).len);
+    if (q->request_id.len > 0) append_claim(out, q->request_id, true);
     for (uint32_t i = 0; i < q->n_watches; i++)
-        claims_put(out, q->watches[i].key, false);
+        append_claim(out, q->watches[i].key, false);
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct command *c = q->commands[i];
         const bool writes = (c->flags & CF_WRITE) != 0;
         uint32_t at = 0;
-        if (s->config.txn_bugs.free_read && q->claims && !writes) continue;
-        if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL | writes);
+        if (s->config.txn_bugs.skips_read_locks && q->is_cross_shard && !writes) continue;
+        if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
         while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
-            claims_put(out, q->args[i][at], writes);
+            append_claim(out, q->args[i][at], writes);
     }
     const size_t n = out->len / sizeof(uint64_t);
-    size_t kept = 0;
-    if (n > 0) qsort(out->at, n, sizeof(uint64_t), by_value);
+    size_t n_unique = 0;
+    if (n > 0) qsort(out->at, n, sizeof(uint64_t), compare_claims);
     for (size_t i = 0; i < n; i++) {
         const uint64_t claim = load_u64le(out->at + i * sizeof claim);
-        if (kept > 0 && (load_u64le(out->at + (kept - 1) * sizeof claim) | 1) == (claim | 1))
-            kept--;
-        store_u64le(out->at + kept++ * sizeof claim, claim);
+        if (n_unique > 0 &&
+            (load_u64le(out->at + (n_unique - 1) * sizeof claim) | 1) == (claim | 1))
+            n_unique--;
+        store_u64le(out->at + n_unique++ * sizeof claim, claim);
     }
-    out->len = kept * sizeof(uint64_t);
+    out->len = n_unique * sizeof(uint64_t);
 }
 
-static struct want *want_new(struct shard *s, const struct shard_request *q, struct buf *claims)
+static struct key_waiter *waiter_new(struct shard *s, const struct shard_request *q,
+                                     struct buf *claims)
 {
-    claims_of(s, q, claims);
+    claims_collect(s, q, claims);
     const uint32_t n = (uint32_t)(claims->len / sizeof(uint64_t));
-    struct want *w = mem_alloc_zeroed(s->config.mem, sizeof *w + n * sizeof *w->of);
+    struct key_waiter *w = mem_alloc_zeroed(s->config.mem, sizeof *w + n * sizeof *w->nodes);
 
     w->ticket = q->ticket;
-    w->claims = q->claims;
-    w->n = n;
+    w->is_txn = q->is_cross_shard;
+    w->n_keys = n;
     for (uint32_t i = 0; i < n; i++)
-        w->of[i] = (struct place){.claim = load_u64le(claims->at + i * sizeof(uint64_t)),
-                                  .want = w};
+        w->nodes[i] = (struct key_queue_node){
+            .claim = load_u64le(claims->at + i * sizeof(uint64_t)), .waiter = w};
     buf_free(claims);
     return w;
 }
 
-static void want_add(struct shard *s, struct want *w)
+static void waiter_enqueue(struct shard *s, struct key_waiter *w)
 {
-    hmap_put(&s->claims->wants, w->ticket, w);
-    s->claims->n_plain += !w->claims;
-    for (uint32_t i = 0; i < w->n; i++)
-        line_join(s->claims, &w->of[i]);
+    hmap_put(&s->txns->waiters, w->ticket, w);
+    s->txns->n_plain_waiters += !w->is_txn;
+    for (uint32_t i = 0; i < w->n_keys; i++)
+        key_queue_append(s->txns, &w->nodes[i]);
 }
 
-bool txn_is_behind(struct shard *s, const struct shard_request *q)
+bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
 {
-    const struct claims *c = s->claims;
+    const struct shard_txns *c = s->txns;
 
-    if (q->claims && shard_holds(s) && !s->config.txn_bugs.unheld) return true;
-    if (c == NULL || (c->n_holders == 0 && c->wants.count == 0)) return false;
+    if (q->is_cross_shard && shard_is_held_for_backup(s) && !s->config.txn_bugs.ignores_backup_hold)
+        return true;
+    if (c == NULL || (c->n_holders == 0 && c->waiters.count == 0)) return false;
 
-    const struct want *own = hmap_find(&c->wants, q->ticket);
-    bool waits = is_claimed(s, q);
-    if (reservation_of(s, q) != NULL) return waits;
-    if (own != NULL) return waits || !may_go(c, own);
+    const struct key_waiter *own = hmap_find(&c->waiters, q->ticket);
+    bool waits = is_request_blocked(s, q);
+    if (reservation_of_request(s, q) != NULL) return waits;
+    if (own != NULL) return waits || !can_waiter_proceed(c, own);
     /* A request that is not a transaction takes no locks and so delays no other request.
      * If its keys are not locked, it need not queue behind other waiting requests. */
-    if (s->lead_term.v == 0 || (!waits && !q->claims)) return waits;
+    if (s->leader_term.v == 0 || (!waits && !q->is_cross_shard)) return waits;
     struct buf claims = buf_new(s->config.mem);
-    struct want *w = want_new(s, q, &claims);
-    waits = waits || is_behind(c, w);
+    struct key_waiter *w = waiter_new(s, q, &claims);
+    waits = waits || has_earlier_waiter(c, w);
     if (waits && q->ticket != 0)
-        want_add(s, w);
+        waiter_enqueue(s, w);
     else
-        want_free(s, w);
+        waiter_free(s, w);
     return waits;
 }
 
 /* Queues the running request until the key lock `claim` is available. Always returns
  * true. */
-static bool wait_for(struct shard *s, uint64_t claim)
+static bool queue_for_claim(struct shard *s, uint64_t claim)
 {
     const struct shard_request *q = s->request;
 
-    if (s->lead_term.v == 0 || q->ticket == 0) return true;
+    if (s->leader_term.v == 0 || q->ticket == 0) return true;
     struct buf claims = buf_new(s->config.mem);
     buf_put_u64(&claims, claim);
-    shard_wants_no_more(s, q->ticket);
-    want_add(s, want_new(s, q, &claims));
+    shard_cancel_key_wait(s, q->ticket);
+    waiter_enqueue(s, waiter_new(s, q, &claims));
     return true;
 }
 
 /* A script that waits for a locked key queues as a writer even if it only reads, so that
  * no other transaction locks the key while the script waits. */
-bool txn_meets(struct shard *s, struct bytes key, bool writes)
+bool txn_delays_script_key(struct shard *s, struct bytes key, bool writes)
 {
-    return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
-           wait_for(s, txn_claim(key, true));
+    return s->txns != NULL && is_key_blocked(s, key, writes, s->request->now) &&
+           queue_for_claim(s, txn_claim_for_key(key, true));
 }
 
-bool txn_meets_any_write(struct shard *s)
+bool txn_delays_all_keys_access(struct shard *s)
 {
-    return s->claims != NULL && is_taken(s->claims, CLAIM_ALL) && wait_for(s, CLAIM_ALL);
+    return s->txns != NULL && has_conflicting_lock(s->txns, CLAIM_ALL_KEYS) &&
+           queue_for_claim(s, CLAIM_ALL_KEYS);
 }
 
-bool txn_has_claimed(const struct shard *s, struct bytes key)
+bool txn_is_key_locked(const struct shard *s, struct bytes key)
 {
-    return s->claims != NULL && claimed(s->claims, txn_claim(key, true)) != 0;
+    return s->txns != NULL && get_key_holders(s->txns, txn_claim_for_key(key, true)) != 0;
 }
 
 /* ---- preparing ---- */
 
-static size_t bytes_max(const struct shard *s)
+static size_t txn_bytes_max(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return m == NULL || m->cluster.feature >= META_FEATURE_RESERVE ? TXN_BYTES_MAX
-                                                                   : TXN_LEVEL_3_BYTES;
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_TXN_RESERVATIONS
+               ? TXN_BYTES_MAX
+               : TXN_LEVEL_3_BYTES;
 }
 
-static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
-                          struct bytes effects, struct wall_time now)
+static void emit_prepared_record(struct shard *s, const struct txn *txn, struct bytes claims,
+                                 struct bytes effects, struct wall_time now)
 {
     /* Store the keyspace events in the transaction's PREPARED record, so that any leader
      * that commits the transaction can send them. */
-    const bool tells = s->events != NULL && s->events->out.len <= bytes_max(s);
-    const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
-    struct buf whole = buf_new(s->config.mem);
+    const bool stores_events = s->events != NULL && s->events->out.len <= txn_bytes_max(s);
+    const struct bytes events = stores_events ? buf_bytes(&s->events->out) : BYTES_OF("");
+    struct buf record = buf_new(s->config.mem);
 
-    txn_record_put_head(&whole, txn, TXN_PREPARED);
-    buf_reserve(&whole,
+    txn_record_encode_header(&record, txn, TXN_PREPARED);
+    buf_reserve(&record,
                 2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX + effects.len);
-    buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
-    buf_put(&whole, claims.at, claims.len);
-    buf_put_u32(&whole, (uint32_t)events.len);
-    buf_put(&whole, events.at, events.len);
-    entry_time_put(s, &whole, NULL);
-    buf_put(&whole, effects.at, effects.len);
-    evaluation_begin(s, now);
-    txn_record_emit(s, &txn->id, &whole, 0);
-    buf_free(&whole);
+    buf_put_u32(&record, (uint32_t)(claims.len / sizeof(uint64_t)));
+    buf_put(&record, claims.at, claims.len);
+    buf_put_u32(&record, (uint32_t)events.len);
+    buf_put(&record, events.at, events.len);
+    entry_time_encode(s, &record, NULL);
+    buf_put(&record, effects.at, effects.len);
+    evaluation_begin_entry(s, now);
+    txn_record_emit(s, &txn->id, &record, 0);
+    buf_free(&record);
 }
 
-static bool has_room(const struct shard *s, const struct txn_id *id)
+static bool can_add_open_txn(const struct shard *s, const struct txn_id *id)
 {
-    return s->claims == NULL || (s->claims->open.count < TXN_OPEN_MAX &&
-                                 hmap_find(&s->claims->open, txn_id_hash(id)) == NULL);
+    return s->txns == NULL || (s->txns->open_txns.count < TXN_OPEN_MAX &&
+                               hmap_find(&s->txns->open_txns, txn_id_hash(id)) == NULL);
 }
 
-static bool is_marked(const struct shard *s, const struct txn_id *id)
+static bool is_id_blocked(const struct shard *s, const struct txn_id *id)
 {
-    return s->claims != NULL && hmap_find(&s->claims->marks, txn_id_hash(id)) != NULL;
+    return s->txns != NULL && hmap_find(&s->txns->blocked_ids, txn_id_hash(id)) != NULL;
 }
 
-static void prepare(struct shard *s, const struct shard_request *q, const struct txn *txn,
-                    struct reply *reply, struct shard_reply_condition *condition,
-                    enum txn_vote *vote)
+static void prepare_txn(struct shard *s, const struct shard_request *q, const struct txn *txn,
+                        struct reply *reply, struct shard_reply_condition *condition,
+                        enum txn_vote *vote)
 {
     const size_t before = reply->out->len;
     struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
 
-    claims_of(s, q, &claims);
+    claims_collect(s, q, &claims);
     *condition = (struct shard_reply_condition){0};
-    *vote = evaluation_try(s, q, reply, &effects);
-    if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, condition);
-    if (claims.len + effects.len > bytes_max(s)) *vote = TXN_LONG;
-    if (*vote == TXN_YES) {
-        emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
-        evaluation_end(s, READ_ANY, condition);
-    } else if (*vote == TXN_CHANGED || *vote == TXN_LONG) {
+    *vote = evaluation_vote_on_txn(s, q, reply, &effects);
+    if (*vote != TXN_VOTE_YES) evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+    if (claims.len + effects.len > txn_bytes_max(s)) *vote = TXN_VOTE_TOO_LARGE;
+    if (*vote == TXN_VOTE_YES) {
+        emit_prepared_record(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
+        evaluation_end_entry(s, READ_ANY, condition);
+    } else if (*vote == TXN_VOTE_WATCH_CHANGED || *vote == TXN_VOTE_TOO_LARGE) {
         reply->out->len = before;
     }
     buf_free(&claims);
     buf_free(&effects);
 }
 
-static enum shard_refusal may_prepare(struct shard *s, const struct shard_request *q,
-                                      const struct txn_id *id)
+static enum shard_refusal check_can_prepare(struct shard *s, const struct shard_request *q,
+                                            const struct txn_id *id)
 {
-    enum shard_refusal refusal = evaluation_may_run(s, q);
-    if (refusal == SHARD_TAKEN) refusal = shard_may_write(s, q);
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (is_marked(s, id)) return SHARD_NOT_LEADER;
-    return has_room(s, id) ? SHARD_TAKEN : SHARD_FULL;
+    enum shard_refusal refusal = evaluation_check_can_run(s, q);
+    if (refusal == SHARD_ACCEPTED) refusal = shard_check_can_write(s, q);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (is_id_blocked(s, id)) return SHARD_NOT_LEADER;
+    return can_add_open_txn(s, id) ? SHARD_ACCEPTED : SHARD_BACKLOG_FULL;
 }
 
-enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
-                                 const struct txn *txn, struct reply *reply,
-                                 struct shard_reply_condition *condition, enum txn_vote *vote)
+enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request *q,
+                                     const struct txn *txn, struct reply *reply,
+                                     struct shard_reply_condition *condition, enum txn_vote *vote)
 {
-    struct reservation *own = reservation_of(s, q);
+    struct reservation *own = reservation_of_request(s, q);
 
-    if (q->at.ns > s->now.ns) s->now = q->at;
+    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
     if (own != NULL) reservation_suspend(s, own);
-    enum shard_refusal refusal = may_prepare(s, q, &txn->id);
-    if (refusal == SHARD_TAKEN && reserves(q).len > 0) {
-        *vote = TXN_RESERVED;
+    enum shard_refusal refusal = check_can_prepare(s, q, &txn->id);
+    if (refusal == SHARD_ACCEPTED && claims_to_reserve(q).len > 0) {
+        *vote = TXN_VOTE_RESERVED;
         reservation_grant(s, q, reply, condition);
-    } else if (refusal == SHARD_TAKEN) {
-        prepare(s, q, txn, reply, condition, vote);
-        if (*vote != TXN_YES && corruption_makes_wait(s)) refusal = SHARD_BUSY;
+    } else if (refusal == SHARD_ACCEPTED) {
+        prepare_txn(s, q, txn, reply, condition, vote);
+        if (*vote != TXN_VOTE_YES && corruption_delays_request(s)) refusal = SHARD_BUSY;
     }
     if (own == NULL) return refusal;
     reservation_resume(s, own);
-    if (refusal == SHARD_TAKEN && *vote == TXN_YES) reservation_release(s, &q->reservation->id);
+    if (refusal == SHARD_ACCEPTED && *vote == TXN_VOTE_YES)
+        reservation_release(s, &q->reservation->id);
     return refusal;
 }
 
 /* ---- commit, abort and status queries ---- */
 
-static enum shard_refusal may_log(const struct shard *s)
+static enum shard_refusal check_can_log(const struct shard *s)
 {
     static const struct shard_request none = {.n_commands = 0};
 
-    return shard_may_write(s, &none);
+    return shard_check_can_write(s, &none);
 }
 
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 {
-    struct txn_record r;
+    struct txn_record_reader r;
 
     (void)txn_record_open(&r, s, id);
-    (void)txn_record_skip(&r, txn_record_number(&r, 4));
+    (void)txn_record_skip(&r, txn_record_read_number(&r, 4));
     txn_record_load(&r, r.at + TIME_BYTES_MAX);
     int64_t time_ms = 0;
     if (!r.is_corrupt)
-        time_ms = entry_time_of((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
+        time_ms = entry_time_decode((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
     buf_free(&r.bytes);
     return time_ms;
 }
 
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
  * Otherwise the caller must free r->bytes. */
-static bool open_complete_record(struct txn_record *r, struct shard *s, const struct txn_id *id)
+static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
+                                 const struct txn_id *id)
 {
     (void)txn_record_open(r, s, id);
-    buf_reserve(&r->bytes, (size_t)(r->parts - r->loaded) * SYSTEM_VALUE_MAX);
+    buf_reserve(&r->bytes, (size_t)(r->n_parts - r->n_loaded) * SYSTEM_VALUE_MAX);
     txn_record_load(r, SIZE_MAX);
     if (r->is_corrupt) buf_free(&r->bytes);
     return !r->is_corrupt;
 }
 
 /* Begins the resolving entry with the effects of the PREPARED record `r`. */
-static void emit_effects(struct shard *s, const struct txn_record *r)
+static void emit_prepared_effects(struct shard *s, const struct txn_record_reader *r)
 {
     struct bytes events;
     struct effect e;
-    enum effect_result got;
+    enum effect_result result;
     uint32_t n = 0;
 
     struct cursor in = cursor_of(buf_bytes(&r->bytes));
@@ -648,142 +660,146 @@ static void emit_effects(struct shard *s, const struct txn_record *r)
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
     const struct bytes effects = {in.at, cursor_remaining(&in)};
-    entry_time_put(s, &s->entry,
-                   &(struct entry_time){.prepared_ms = entry_time_of(effects).time_ms,
-                                        .prepared_index = shard_open(s, r->id)->change});
+    entry_time_encode(s, &s->entry,
+                      &(struct entry_time){.prepared_ms = entry_time_decode(effects).time_ms,
+                                           .prepared_index = shard_txn_find(s, r->id)->change});
     in = entry_effects_cursor(effects, NULL);
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        shard_emit(s, &e);
-    check(got == EFFECT_END);
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK)
+        shard_emit_effect(s, &e);
+    check(result == EFFECT_END);
 }
 
-enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id, enum txn_end end,
-                                struct shard_reply_condition *condition)
+enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
+                                     enum txn_decision decision,
+                                     struct shard_reply_condition *condition)
 {
     reservation_release(s, id);
-    const enum shard_refusal refusal = may_log(s);
-    if (refusal != SHARD_TAKEN) return refusal;
+    const enum shard_refusal refusal = check_can_log(s);
+    if (refusal != SHARD_ACCEPTED) return refusal;
     *condition = (struct shard_reply_condition){0};
-    struct txn_open *o = shard_open(s, id);
-    if (o != NULL && end == TXN_LEFT) o->left = true;
-    if (o == NULL || o->state != TXN_PREPARED || end == TXN_LEFT) return SHARD_TAKEN;
+    struct open_txn *o = shard_txn_find(s, id);
+    if (o != NULL && decision == TXN_IN_DOUBT) o->is_in_doubt = true;
+    if (o == NULL || o->state != TXN_PREPARED || decision == TXN_IN_DOUBT) return SHARD_ACCEPTED;
 
-    const bool commit = end == TXN_COMMITS;
-    const uint32_t parts = o->parts;
-    struct txn_record prepared;
-    if (commit && !open_complete_record(&prepared, s, id)) return may_log(s);
+    const bool commit = decision == TXN_COMMIT;
+    const uint32_t parts = o->n_parts;
+    struct txn_record_reader prepared;
+    if (commit && !open_complete_record(&prepared, s, id)) return check_can_log(s);
 
     struct buf done = buf_new(s->config.mem);
-    txn_record_put_head(&done, &o->txn, TXN_DONE);
-    evaluation_begin(s, s->wall);
+    txn_record_encode_header(&done, &o->txn, TXN_DONE);
+    evaluation_begin_entry(s, s->wall);
     if (commit) {
-        emit_effects(s, &prepared);
+        emit_prepared_effects(s, &prepared);
         buf_free(&prepared.bytes);
     }
-    if (commit && !s->config.txn_bugs.undone)
+    if (commit && !s->config.txn_bugs.omits_done_record)
         txn_record_emit(s, id, &done, parts);
     else
         txn_record_clear_parts(s, id, 0, parts);
-    evaluation_end(s, READ_ANY, condition);
-    if (commit) s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
+    evaluation_end_entry(s, READ_ANY, condition);
+    if (commit)
+        s->txns->commit_indexes[condition->index.v % COMMIT_INDEXES_MAX] = condition->index.v;
     buf_free(&done);
-    return SHARD_TAKEN;
+    return SHARD_ACCEPTED;
 }
 
-bool txn_has_decided(const struct shard *s, struct log_index index)
+bool txn_is_commit_entry(const struct shard *s, struct log_index index)
 {
-    return s->claims != NULL && s->claims->committed[index.v % COMMITTED_MAX] == index.v;
+    return s->txns != NULL && s->txns->commit_indexes[index.v % COMMIT_INDEXES_MAX] == index.v;
 }
 
 /* If the shard has no record and the asking shard is PREPARED, the id is first blocked
  * from being prepared in this term (C2 in txn.h). The reply then waits until a majority
  * confirms this leader, which proves that no newer leader has prepared the
  * transaction. */
-enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
-                              enum txn_state *state, struct shard_reply_condition *condition)
+enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *id, bool prepared,
+                                         enum txn_state *state,
+                                         struct shard_reply_condition *condition)
 {
-    const enum shard_refusal refusal = may_log(s);
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (!raft_may_read(s->raft)) return SHARD_BUSY;
+    const enum shard_refusal refusal = check_can_log(s);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (!raft_may_confirm_reads(s->raft)) return SHARD_BUSY;
 
     struct item item;
     const bool found = txn_record_find_item(s, id, 0, &item);
-    if (shard_is_halted(s)) return may_log(s);
-    const struct txn_open *o = shard_open(s, id);
+    if (shard_is_halted(s)) return check_can_log(s);
+    const struct open_txn *o = shard_txn_find(s, id);
     check(found == (o != NULL));
-    *state = o != NULL ? o->state : TXN_NOTHING;
+    *state = o != NULL ? o->state : TXN_NO_RECORD;
     /* With ACK async the reply does not wait for the commit. If a failover undid DONE after
      * the asking shard had removed its record, this shard would abort. */
-    if (o != NULL && o->change.v > s->applied.v && raft_answers_at_once(s->raft))
+    if (o != NULL && o->change.v > s->applied.v && raft_is_ack_async(s->raft))
         *state = TXN_PREPARED;
-    if (o == NULL && prepared && !s->config.txn_bugs.unmarked) {
-        claims_begin(s);
-        hmap_put(&s->claims->marks, txn_id_hash(id), s->claims);
+    if (o == NULL && prepared && !s->config.txn_bugs.skips_blocking_id) {
+        claims_init(s);
+        hmap_put(&s->txns->blocked_ids, txn_id_hash(id), s->txns);
     }
-    evaluation_begin(s, s->wall);
-    evaluation_saw(s, found, &item);
-    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE, condition);
-    return SHARD_TAKEN;
+    evaluation_begin_entry(s, s->wall);
+    evaluation_record_read(s, found, &item);
+    evaluation_end_entry(s, s->config.txn_bugs.skips_leader_check ? READ_ANY : READ_LINEARIZABLE,
+                         condition);
+    return SHARD_ACCEPTED;
 }
 
-enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint32_t n)
+enum shard_refusal shard_txn_remove_done(struct shard *s, const struct txn_id *ids, uint32_t n)
 {
-    const enum shard_refusal refusal = may_log(s);
-    if (refusal != SHARD_TAKEN) return refusal;
+    const enum shard_refusal refusal = check_can_log(s);
+    if (refusal != SHARD_ACCEPTED) return refusal;
 
     struct shard_reply_condition condition;
-    evaluation_begin(s, s->wall);
+    evaluation_begin_entry(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
-        const struct txn_open *o = shard_open(s, &ids[i]);
-        if (o != NULL && o->state == TXN_DONE) txn_record_clear_parts(s, &ids[i], 0, o->parts);
+        const struct open_txn *o = shard_txn_find(s, &ids[i]);
+        if (o != NULL && o->state == TXN_DONE) txn_record_clear_parts(s, &ids[i], 0, o->n_parts);
     }
-    evaluation_end(s, READ_ANY, &condition);
-    return SHARD_TAKEN;
+    evaluation_end_entry(s, READ_ANY, &condition);
+    return SHARD_ACCEPTED;
 }
 
-void txn_term_ends(struct shard *s)
+void txn_on_step_down(struct shard *s)
 {
-    if (s->claims == NULL) return;
-    hmap_free(&s->claims->marks);
-    s->claims->marks = hmap_new(s->config.mem);
-    memset(s->claims->committed, 0, sizeof s->claims->committed);
+    if (s->txns == NULL) return;
+    hmap_free(&s->txns->blocked_ids);
+    s->txns->blocked_ids = hmap_new(s->config.mem);
+    memset(s->txns->commit_indexes, 0, sizeof s->txns->commit_indexes);
     reservations_free(s);
-    txn_wake(s, true);
-    wants_free(s);
+    txn_wake_waiters(s, true);
+    free_all_waiters(s);
 }
 
 /* ---- inspection ---- */
 
-struct txn_open *shard_open(const struct shard *s, const struct txn_id *id)
+struct open_txn *shard_txn_find(const struct shard *s, const struct txn_id *id)
 {
-    struct txn_open *o = s->claims == NULL ? NULL : hmap_find(&s->claims->open, txn_id_hash(id));
+    struct open_txn *o = s->txns == NULL ? NULL : hmap_find(&s->txns->open_txns, txn_id_hash(id));
 
     return o != NULL && txn_id_equal(&o->txn.id, id) ? o : NULL;
 }
 
-struct txn_open *shard_open_next(const struct shard *s, uint64_t *at)
+struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at)
 {
     uint64_t hash;
     void *value;
 
-    if (s->claims == NULL || !hmap_next(&s->claims->open, at, &hash, &value)) return NULL;
+    if (s->txns == NULL || !hmap_next(&s->txns->open_txns, at, &hash, &value)) return NULL;
     return value;
 }
 
-uint32_t shard_n_open(const struct shard *s, uint32_t *prepared)
+uint32_t shard_txn_count(const struct shard *s, uint32_t *prepared)
 {
-    *prepared = s->claims == NULL ? 0 : s->claims->n_prepared;
-    return s->claims == NULL ? 0 : (uint32_t)s->claims->open.count;
+    *prepared = s->txns == NULL ? 0 : s->txns->n_prepared;
+    return s->txns == NULL ? 0 : (uint32_t)s->txns->open_txns.count;
 }
 
-bool shard_settled(const struct shard *s, struct log_index upto)
+bool shard_txns_resolved_upto(const struct shard *s, struct log_index upto)
 {
     uint32_t prepared;
     uint64_t at = 0;
-    const struct txn_open *o;
+    const struct open_txn *o;
 
-    (void)shard_n_open(s, &prepared);
-    while (prepared > 0 && (o = shard_open_next(s, &at)) != NULL)
+    (void)shard_txn_count(s, &prepared);
+    while (prepared > 0 && (o = shard_txn_next(s, &at)) != NULL)
         if (o->state == TXN_PREPARED && o->change.v <= upto.v) return false;
     return true;
 }

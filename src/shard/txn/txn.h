@@ -2,15 +2,15 @@
 /* A shard's role as participant in the two-phase commit of a cross-shard transaction. The
  * coordinator is in src/txn. A "claim" is a transaction's lock on a key.
  *
- *      shard_prepare()  PREPARED: the effects are logged but not applied, and the keys
+ *      shard_txn_prepare()  PREPARED: the effects are logged but not applied, and the keys
  *                       are claimed.
- *      shard_settle()   On commit, DONE: the effects are applied and the claims released.
+ *      shard_txn_resolve()   On commit, DONE: the effects are applied and the claims released.
  *                       On abort, the record and its claims are removed.
- *      shard_forget()   The DONE record is removed.
+ *      shard_txn_remove_done()   The DONE record is removed.
  *
  * A transaction is committed exactly when all of its shards have committed a PREPARED
  * record. No separate decision is logged. A shard that receives no decision therefore
- * asks the other shards, which reply with shard_tell().
+ * asks the other shards, which reply with shard_txn_query_state().
  *
  * If every shard listed and asked all others, the cost would grow with the square of
  * their number. So from feature level 4, a transaction with more than two shards has a
@@ -79,70 +79,72 @@ static inline struct group_id txn_group(const struct txn *txn, uint32_t i)
 }
 
 /* Returns the claim with which a transaction reads or writes `key`. */
-static inline uint64_t txn_claim(struct bytes key, bool writes)
+static inline uint64_t txn_claim_for_key(struct bytes key, bool writes)
 {
     return (hash64(key) & ~UINT64_C(1)) | writes;
 }
 
-enum txn_state { TXN_NOTHING = 1, TXN_PREPARED, TXN_DONE, TXN_STATE_END };
+enum txn_state { TXN_NO_RECORD = 1, TXN_PREPARED, TXN_DONE, TXN_STATE_END };
 
-/* A shard's reply to PREPARE. Only TXN_YES means that something was prepared. */
+/* A shard's reply to PREPARE. Only TXN_VOTE_YES means that something was prepared. */
 enum txn_vote {
-    TXN_YES = 1,
+    TXN_VOTE_YES = 1,
     /* The request id was already executed; the original replies are returned. */
-    TXN_KNOWN,
-    TXN_CHANGED, /* A watched key has changed. */
+    TXN_VOTE_DUPLICATE,
+    TXN_VOTE_WATCH_CHANGED, /* A watched key has changed. */
     /* The transaction's key locks and changes in this shard together exceed
      * TXN_BYTES_MAX. */
-    TXN_LONG,
+    TXN_VOTE_TOO_LARGE,
     /* This shard's commands failed, for example on a FENCE. The reply is only the
      * error. */
-    TXN_REFUSED,
+    TXN_VOTE_ERROR,
     /* Other transactions have locked a key. src/route sends this vote, not the shard. */
-    TXN_CLAIMED,
+    TXN_VOTE_KEYS_LOCKED,
     /* A command's reply differs from the one that the coordinator expected
-     * (shard_request.expects). All replies are returned. */
-    TXN_OTHER,
+     * (shard_request.expected_replies). All replies are returned. */
+    TXN_VOTE_REPLY_DIFFERS,
     /* The reservation that the request asked for is granted. The replies that the
      * commands would give follow, if there are any. */
-    TXN_RESERVED,
+    TXN_VOTE_RESERVED,
     /* A backup has paused new transactions (backup_hold.h). src/route sends this vote. */
-    TXN_HELD,
+    TXN_VOTE_BACKUP_HOLD,
 };
 
-enum txn_end {
+enum txn_decision {
     /* Abort: a shard has refused the transaction and will never prepare it. */
-    TXN_ENDS = 0,
-    TXN_COMMITS, /* Commit: all shards are prepared. */
-    TXN_LEFT,    /* The coordinator does not know the outcome and leaves it to the shards. */
+    TXN_ABORT = 0,
+    TXN_COMMIT,   /* Commit: all shards are prepared. */
+    TXN_IN_DOUBT, /* The coordinator does not know the outcome and leaves it to the shards. */
 };
 
 /* Evaluates and prepares this shard's part of a transaction, and sets `vote`. Unlike
- * shard_run(), it appends the replies without an array header and does not make the
+ * shard_run_request(), it appends the replies without an array header and does not make the
  * effects visible. q->claims must be true. If q->reservation lists claims, the function
  * reserves them instead of preparing. */
-MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
-                                          const struct txn *txn, struct reply *reply,
-                                          struct shard_reply_condition *condition,
-                                          enum txn_vote *vote);
-/* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_LEFT). Does
+MUST_USE enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request *q,
+                                              const struct txn *txn, struct reply *reply,
+                                              struct shard_reply_condition *condition,
+                                              enum txn_vote *vote);
+/* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_IN_DOUBT). Does
  * nothing if the transaction is not PREPARED here. If `id` names a reservation, ends that
  * reservation. */
-MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id, enum txn_end end,
-                                         struct shard_reply_condition *condition);
+MUST_USE enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
+                                              enum txn_decision decision,
+                                              struct shard_reply_condition *condition);
 /* Sets `state` to the transaction's state in this shard, for another shard that asks. The
  * result is valid once `condition` is met. `prepared` means that the asking shard is
- * PREPARED and will abort on TXN_NOTHING. After returning TXN_NOTHING to such a shard,
+ * PREPARED and will abort on TXN_NO_RECORD. After returning TXN_NO_RECORD to such a shard,
  * this shard never prepares the transaction. */
-MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
-                                       enum txn_state *state,
-                                       struct shard_reply_condition *condition);
+MUST_USE enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *id,
+                                                  bool prepared, enum txn_state *state,
+                                                  struct shard_reply_condition *condition);
 /* Removes the records of those transactions in `ids` that this shard has committed (state
  * TXN_DONE). All removals go into one log entry. */
-MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint32_t n);
+MUST_USE enum shard_refusal shard_txn_remove_done(struct shard *s, const struct txn_id *ids,
+                                                  uint32_t n);
 
 /* ---- transactions that have a record, whether committed or not ---- */
-struct txn_open {
+struct open_txn {
     struct txn txn;
     enum txn_state state; /* TXN_PREPARED or TXN_DONE. */
     /* The log entry that gave the transaction its current `state`. */
@@ -150,31 +152,31 @@ struct txn_open {
     /* When this server learned that the transaction has its current `state`. */
     struct instant since;
     /* Used to resolve a transaction whose coordinator sent no decision
-     * (src/txn/in_doubt.c). `heard` has one element for each shard in txn.groups, which is set once that shard has
-     * reported its state of the transaction. `asked` is when those shards were last
-     * asked. */
-    bool *heard;
-    uint32_t n_heard; /* Number of elements of `heard` that are set. */
-    struct instant asked;
+     * (src/txn/in_doubt.c). `has_reported` has one element for each shard in txn.groups, which is
+     * set once that shard has reported its state of the transaction. `queried_at` is when those
+     * shards were last asked. */
+    bool *has_reported;
+    uint32_t n_reported; /* Number of elements of `has_reported` that are set. */
+    struct instant queried_at;
     /* The coordinator may never send a decision, because it gave up or the shard's leader
      * changed. */
-    bool left;
-    uint32_t parts;      /* Number of system items that store the record. */
+    bool is_in_doubt;
+    uint32_t n_parts;    /* Number of system items that store the record. */
     struct bytes claims; /* Each is a u64. */
-    uint8_t storage[];   /* Holds txn.groups, `claims` and `heard`. */
+    uint8_t storage[];   /* Holds txn.groups, `claims` and `has_reported`. */
 };
 /* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)
  * or committed (TXN_DONE). Returns NULL if there is no record. */
-struct txn_open *shard_open(const struct shard *s, const struct txn_id *id);
+struct open_txn *shard_txn_find(const struct shard *s, const struct txn_id *id);
 /* Iterates over this shard's transaction records and returns NULL at the end. Start with
  * `*at` set to 0. No record may be added or removed during the iteration. */
-struct txn_open *shard_open_next(const struct shard *s, uint64_t *at);
+struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at);
 /* Returns the number of this shard's transaction records, and stores the number of those
  * in state TXN_PREPARED in `prepared`. */
-uint32_t shard_n_open(const struct shard *s, uint32_t *prepared);
+uint32_t shard_txn_count(const struct shard *s, uint32_t *prepared);
 /* Returns whether every transaction that was prepared up to this index has been committed
  * or aborted. */
-bool shard_settled(const struct shard *s, struct log_index upto);
+bool shard_txns_resolved_upto(const struct shard *s, struct log_index upto);
 
 static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)
 {
@@ -182,9 +184,9 @@ static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)
            a->server.v == b->server.v;
 }
 /* Returns whether a system item's key names a part of a transaction's record, and which. */
-MUST_USE bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part);
+MUST_USE bool txn_parse_item_key(struct bytes key, struct txn_id *id, uint32_t *part);
 /* Returns whether `record` is a complete DONE record, and sets `groups` as in struct txn. */
-MUST_USE bool txn_read_done(struct bytes record, struct bytes *groups);
+MUST_USE bool txn_parse_done_record(struct bytes record, struct bytes *groups);
 /* Returns the effects of the small transaction that a log entry prepares, or else `payload`.
  * Only the mutant feed_shows_prepared calls this function. */
 struct bytes txn_bug_prepared_effects(struct bytes payload);

@@ -199,7 +199,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
         check_totals(w, m, s);
-        if (shard_is_site(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
+        if (shard_is_leaderless(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
         const bool is_raft = shard_group(s).v == META_GROUP ||
                              hmap_find(&c->leaderless_groups, shard_group(s).v) == NULL;
         if (!sites_after_iteration(w, machine, s) && is_raft) check_replica(w, machine, s);

@@ -36,7 +36,7 @@ struct log_end {
  * terms, and FAILOVER FORCE or `sennit recover` begins a new epoch. The record starts
  * with those committed entries of earlier epochs that this epoch's first leader had. The
  * new epoch is allowed to discard the committed entries which that leader lacked. */
-struct history {
+struct access_history {
     uint32_t epoch;
     /* An entry that a leader of this epoch (range of terms) created has been
      * committed. */
@@ -57,8 +57,8 @@ struct group_check {
     struct group_id group;
     /* The group did not survive `sennit recover`. The new cluster may reuse its id. */
     bool is_lost;
-    struct hmap leaders;               /* Maps each term to the leader's machine index + 1. */
-    struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
+    struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
+    struct access_history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
     /* A ring buffer of the times at which the commit index recently advanced. Only tests
      * of the MAXLAG option use this buffer. */
@@ -127,14 +127,14 @@ const struct machine *checks_machine_of(const struct world *w, struct server_id 
 
 /* ---- committed_log.c ---- */
 /* Returns the recorded log of the group's newest epoch, which may be empty. */
-const struct history *committed_log_newest(const struct group_check *g);
+const struct access_history *committed_log_newest(const struct group_check *g);
 /* Returns the recorded log with which to compare the replica's entry at `index`. */
-struct history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
-                                        const struct raft *raft, const struct raft_info *info,
-                                        uint64_t index);
+struct access_history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
+                                               const struct raft *raft,
+                                               const struct raft_info *info, uint64_t index);
 /* Records a committed entry, or compares it with the recorded entry (K2). */
 void committed_log_check_entry(struct world *w, uint32_t machine, const struct group_check *g,
-                               struct history *h, const struct raft *raft, struct term in,
+                               struct access_history *h, const struct raft *raft, struct term in,
                                uint64_t index);
 /* Checks that the leader is the only one of its term and has all committed entries (K1
  * and K3). */

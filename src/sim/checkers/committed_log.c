@@ -15,21 +15,21 @@ enum { ENTRY_BYTES = 64 };
 
 /* ---- epochs ---- */
 
-static struct history *history_of(struct group_check *g, uint32_t epoch)
+static struct access_history *history_of(struct group_check *g, uint32_t epoch)
 {
     for (uint32_t i = 0; i < g->n_epochs; i++)
         if (g->epochs[i].epoch == epoch) return &g->epochs[i];
     return NULL;
 }
 
-const struct history *committed_log_newest(const struct group_check *g)
+const struct access_history *committed_log_newest(const struct group_check *g)
 {
-    static const struct history none = {.epoch = 0};
+    static const struct access_history none = {.epoch = 0};
 
     return g->n_epochs > 0 ? &g->epochs[g->n_epochs - 1] : &none;
 }
 
-static struct committed *committed_at(struct world *w, struct history *h, uint64_t index)
+static struct committed *committed_at(struct world *w, struct access_history *h, uint64_t index)
 {
     if (index > h->cap) {
         uint64_t cap = h->cap > 0 ? h->cap * 2 : 256;
@@ -65,10 +65,10 @@ static struct log_end end_before(uint32_t epoch, const struct raft *raft,
  * `epoch` continues, or NULL if there is none. `before` is the last log entry that the
  * first leader of `epoch` inherited from older epochs. The result is the newest recorded
  * epoch that is not newer than the epoch of that entry. */
-static const struct history *history_before(const struct group_check *g, uint32_t epoch,
-                                            struct log_end before)
+static const struct access_history *history_before(const struct group_check *g, uint32_t epoch,
+                                                   struct log_end before)
 {
-    const struct history *found = NULL;
+    const struct access_history *found = NULL;
     const uint32_t newest = term_epoch(before.term);
 
     for (uint32_t i = 0; i < g->n_epochs; i++)
@@ -84,7 +84,7 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
                          const struct raft *raft, const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct history *h = history_of(g, epoch);
+    struct access_history *h = history_of(g, epoch);
 
     if (h != NULL && h->own) return;
     if (h == NULL) {
@@ -92,11 +92,11 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
         check(g->n_epochs <= EPOCHS_MAX);
         for (; at > 0 && g->epochs[at - 1].epoch > epoch; at--)
             g->epochs[at] = g->epochs[at - 1];
-        g->epochs[at] = (struct history){.epoch = epoch};
+        g->epochs[at] = (struct access_history){.epoch = epoch};
         h = &g->epochs[at];
     }
     const struct log_end end = end_before(epoch, raft, info);
-    const struct history *before = history_before(g, epoch, end);
+    const struct access_history *before = history_before(g, epoch, end);
     if (is_longer(end, h->before)) h->before = end;
     h->n = 0;
     for (uint64_t i = 1; before != NULL && i <= before->n && i <= info->last.v; i++) {
@@ -140,12 +140,12 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
  * If the replica's log ends in an older epoch, and the replica has no leader or has just
  * installed a snapshot, that older epoch is used. Such a replica may still commit old
  * entries as the only voter, or install a snapshot that was already received. */
-struct history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
-                                        const struct raft *raft, const struct raft_info *info,
-                                        uint64_t index)
+struct access_history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
+                                               const struct raft *raft,
+                                               const struct raft_info *info, uint64_t index)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct history *h = history_of(g, epoch);
+    struct access_history *h = history_of(g, epoch);
 
     const bool brought_in = info->last.v == info->base.v;
     if (term_epoch(info->last_term) < epoch && (info->leader.v == 0 || brought_in))
@@ -153,12 +153,12 @@ struct history *committed_log_for_entry(struct group_check *g, const struct repl
     if (!r->seen || r->epoch == epoch) return h;
     const struct term here = raft_term_at(raft, (struct log_index){index});
     if (h != NULL && index <= h->n && h->entries[index - 1].term.v == here.v) return h;
-    struct history *before = history_of(g, r->epoch);
+    struct access_history *before = history_of(g, r->epoch);
     return before != NULL ? before : h;
 }
 
 void committed_log_check_entry(struct world *w, uint32_t machine, const struct group_check *g,
-                               struct history *h, const struct raft *raft, struct term in,
+                               struct access_history *h, const struct raft *raft, struct term in,
                                uint64_t index)
 {
     struct raft_entry e;
@@ -207,7 +207,7 @@ void committed_log_check_entry(struct world *w, uint32_t machine, const struct g
 static void check_complete(struct world *w, uint32_t machine, struct group_check *g,
                            const struct raft *raft, const struct raft_info *info)
 {
-    const struct history *h = history_of(g, term_epoch(info->term));
+    const struct access_history *h = history_of(g, term_epoch(info->term));
     uint64_t index = h->n;
 
     /* A leader must have only the entries that were committed in earlier terms. Skip
@@ -258,7 +258,7 @@ void committed_log_check_fence(struct world *w, uint32_t machine, struct group_c
 {
     const uint32_t epoch = term_epoch(info->term);
     const struct log_end last = {info->last_term, info->last};
-    const struct history *h = history_of(g, epoch);
+    const struct access_history *h = history_of(g, epoch);
 
     if (!r->seen || r->epoch != epoch || term_epoch(last.term) >= epoch) return;
     if (last.index.v == info->base.v) return;
@@ -280,7 +280,8 @@ static bool may_lead_on(const struct world *w, struct group_id group, uint32_t n
                         const struct raft_info *info)
 {
     const struct raft_members *c = &info->config;
-    const uint32_t needed = c->rules.copies > 0 ? c->rules.copies : c->n_voters / 2u + 1;
+    const uint32_t needed = c->rules.commit_quorum > 0 ? c->rules.commit_quorum
+                                                       : c->n_voters / 2u + 1;
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < c->n_voters; i++) {
@@ -295,22 +296,23 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
                                 const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct history *h = history_of(g, epoch);
+    struct access_history *h = history_of(g, epoch);
 
     if (!info->ready || h == NULL || h->served) return;
     h->served = true;
     const struct meta_shard *record = meta_shard(&w->machines[machine].process->server->meta,
                                                  g->group);
-    const bool has_warned = record != NULL && record->epoch == epoch && record->heard > 0 &&
-                            (record->heard & META_HEARD_ENOUGH) == 0;
-    const uint32_t n_reported = has_warned ? record->heard : META_REPLICAS_MAX;
+    const bool has_warned = record != NULL && record->epoch == epoch &&
+                            record->failover_reports > 0 &&
+                            (record->failover_reports & META_FAILOVER_LOSSLESS) == 0;
+    const uint32_t n_reported = has_warned ? record->failover_reports : META_REPLICAS_MAX;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s = world_replica(m, g->group);
         struct raft_info old;
         if (s == NULL) continue;
-        old = shard_status(s);
-        struct history *past = history_of(g, term_epoch(old.term));
+        old = shard_raft_status(s);
+        struct access_history *past = history_of(g, term_epoch(old.term));
         if (past == NULL || past->epoch >= epoch) continue;
         past->outlives = past->outlives || may_lead_on(w, g->group, n_reported, &old);
         if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m))) continue;

@@ -35,7 +35,7 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
     if (m == NULL) return tell(why, "group %u: server %u is not running", group.v, id.v);
     const struct shard *s = world_replica(m, group);
     if (s == NULL) return tell(why, "group %u: %s has no replica", group.v, m->name);
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     if (info.needs_repair) return tell(why, "group %u: %s is awaiting repair", group.v, m->name);
     if (info.applied.v != leader->commit.v)
         return tell(why, "group %u: %s applied %" PRIu64 " of %" PRIu64, group.v, m->name,
@@ -55,7 +55,7 @@ static bool strangers_gone(struct world *w, struct group_id group, const struct 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (world_replica(m, group) == NULL ||
-            raft_members_has(&leader->config, server_self(m->process->server)))
+            raft_members_contains(&leader->config, server_self(m->process->server)))
             continue;
         return tell(why, "group %u: %s still has a replica that should be removed", group.v,
                     m->name);
@@ -121,8 +121,8 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     const struct shard *s = world_replica(&w->machines[leader], group);
     /* Skip the remaining Raft checks in MODE paxos and MODE multi, where each replica has
      * an independent local log. */
-    if (shard_is_acceptor(s) || shard_is_site(s)) return true;
-    const struct raft_info info = shard_status(s);
+    if (shard_is_acceptor(s) || shard_is_leaderless(s)) return true;
+    const struct raft_info info = shard_raft_status(s);
     if (!info.ready) return tell(why, "group %u: its leader is not ready", group.v);
     if (info.joint || !info.config_committed)
         return tell(why, "group %u: a membership change is unfinished", group.v);
@@ -131,7 +131,7 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
                     info.commit.v, info.last.v);
     const struct meta *meta = &w->machines[leader].process->server->meta;
     const struct meta_shard *record = meta_shard(meta, group);
-    if (record != NULL && meta_is_former(record))
+    if (record != NULL && meta_is_former_shard(record))
         return former_converged(w, meta, group, &info, why);
     const uint32_t servers = machines_started(w);
     const bool one = is_under_test(w, leader, group) && clients_one_voter(w);
@@ -171,7 +171,7 @@ static bool has_corrupt_site_log(const struct machine *m)
     const struct shard *s;
 
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
-        if (shard_is_site(s) && (raft_is_damaged(shard_raft(s)) || shard_is_recovering(s)))
+        if (shard_is_leaderless(s) && (raft_is_corrupt(shard_raft(s)) || shard_is_recovering(s)))
             return true;
     return false;
 }
@@ -207,7 +207,7 @@ bool checks_holds_nothing(struct world *w, uint32_t machine)
         if (c->groups[i].group.v == 0) continue;
         if (leader < 0) return false;
         raft_info(shard_raft(world_replica(&w->machines[leader], c->groups[i].group)), &info);
-        if (raft_members_has(&info.config, c->ids[machine])) return false;
+        if (raft_members_contains(&info.config, c->ids[machine])) return false;
     }
     return true;
 }

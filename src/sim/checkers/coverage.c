@@ -23,7 +23,7 @@ static void tell_config(struct world *w, uint32_t machine, const struct group_ch
     put_ids(&text, c->old, c->n_old);
     buf_putf(&text, "; learners");
     put_ids(&text, c->learners, c->n_learners);
-    buf_putf(&text, "; early %d ack %u", c->rules.early, c->rules.ack);
+    buf_putf(&text, "; early %d ack %u", c->rules.replies_before_commit, c->rules.ack);
     world_log(w, "     s%u: group %" PRIu32 " membership at %" PRIu64 ":%.*s", machine + 1,
               g->group.v, info->config_index.v, (int)text.len, (const char *)text.at);
     buf_free(&text);
@@ -51,9 +51,9 @@ void coverage_note_replica(struct world *w, uint32_t machine, const struct group
         world_log(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
                   info->needs_repair ? "awaiting repair" : "repaired");
     }
-    if (r->seen && info->quiet != r->quiet) {
-        marks[info->quiet ? MARK_silences : MARK_wakes]++;
-        r->woke_ns = info->quiet ? 0 : w->time.now_ns;
+    if (r->seen && info->is_idle != r->quiet) {
+        marks[info->is_idle ? MARK_silences : MARK_wakes]++;
+        r->woke_ns = info->is_idle ? 0 : w->time.now_ns;
     }
     /* An idle replica runs no election timer. For test coverage, count the cases in which
      * a replica leaves the idle state and starts an election before a full election
@@ -62,7 +62,7 @@ void coverage_note_replica(struct world *w, uint32_t machine, const struct group
         marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * NS_PER_MS;
         r->woke_ns = 0;
     }
-    r->quiet = info->quiet;
+    r->quiet = info->is_idle;
     r->needs_repair = info->needs_repair;
     r->config_index = info->config_index;
 }

@@ -7,7 +7,7 @@
 static void tell_replica(struct buf *out, const struct machine *m, const struct shard *s)
 {
     static const char *const roles[] = {"follower", "pre-candidate", "candidate", "leader"};
-    const struct raft_info i = shard_status(s);
+    const struct raft_info i = shard_raft_status(s);
     buf_putf(out,
              "  %s group %" PRIu32 " %s term %" PRIu64 " base %" PRIu64 " last %" PRIu64
              " commit %" PRIu64 " applied %" PRIu64 " durable %" PRIu64 "%s%s; voters",
@@ -22,8 +22,8 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
     if (i.config.n_learners > 0) buf_putf(out, "; learners");
     for (uint32_t k = 0; k < i.config.n_learners; k++)
         buf_putf(out, " %" PRIu32, i.config.learners[k].v);
-    struct raft_peer peer;
-    for (uint32_t k = 0; raft_peer(shard_raft(s), k, &peer); k++)
+    struct raft_peer_status peer;
+    for (uint32_t k = 0; raft_get_peer_status(shard_raft(s), k, &peer); k++)
         buf_putf(out, "; %" PRIu32 " has %" PRIu64 " next %" PRIu64 "%s%s%s", peer.id.v,
                  peer.match.v, peer.next.v, peer.active ? "" : " unreachable",
                  peer.probing ? " probing" : "", peer.snapshotting ? " snapshotting" : "");

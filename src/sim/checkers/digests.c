@@ -58,7 +58,7 @@ void checks_digests(struct world *w)
             if (s == NULL) continue;
             /* In MODE multi and MODE paxos each replica has its own log, so equal indexes
              * are a coincidence. */
-            if (!shard_is_site(s)) at[k] = shard_applied(s).v;
+            if (!shard_is_leaderless(s)) at[k] = shard_applied_index(s).v;
             digests[k] = checks_digest_of(w, shard_store(s), &keys[k]);
             for (uint32_t j = 0; j < k; j++)
                 if (at[j] == at[k] && at[j] != 0 && digests[j] != digests[k])

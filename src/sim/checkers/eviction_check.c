@@ -151,7 +151,8 @@ static bool record_locks(struct bytes record, struct bytes key)
         check(get_u32(&in, &group));
     check(get_u32(&in, &n_claims));
     for (uint32_t i = 0; i < n_claims && get_u64(&in, &claim); i++)
-        if (claim == txn_claim(key, true) || claim == txn_claim(key, false)) return true;
+        if (claim == txn_claim_for_key(key, true) || claim == txn_claim_for_key(key, false))
+            return true;
     return false;
 }
 
@@ -254,8 +255,9 @@ static void skip_setup(struct model *model, struct shard *s)
     struct store *store = shard_store(s);
     struct item item;
 
-    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_key_count(store) > 0) return;
-    model->applied = shard_applied(s);
+    if (model->applied.v != 1 || shard_raft_status(s).base.v <= 1 || store_key_count(store) > 0)
+        return;
+    model->applied = shard_applied_index(s);
     if (!store_find_system_item(store, key, &item)) return;
     stage(model, item.changed_at_index,
           &(struct effect){.kind = EFFECT_PUT,
@@ -305,12 +307,12 @@ static void note_options(struct model *model, const struct machine *m, const str
 static void compare(struct world *w, struct model *model, const struct machine *m, struct shard *s)
 {
     struct store *store = shard_store(s);
-    const struct log_index applied = shard_applied(s);
+    const struct log_index applied = shard_applied_index(s);
     struct term term;
     uint64_t keys;
 
     /* These states hold changes after the applied index. */
-    if (store_has_staged(store) || shard_is_applying(s) ||
+    if (store_has_staged(store) || shard_has_partial_entry(s) ||
         store_partial_checkpoint_index(store, &term).v > applied.v)
         return;
     const bool is_due = applied.v == model->applied.v &&
@@ -333,7 +335,7 @@ static void retire(struct eviction_check *c, struct group_id group)
 void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
-    const struct meta_keyspace *own = meta_keyspace_named(meta, BYTES_OF("own"));
+    const struct meta_keyspace *own = meta_keyspace_by_name(meta, BYTES_OF("own"));
     struct shard *s;
 
     if (own == NULL) return;
@@ -342,12 +344,12 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
     const bool is_resharded = resharded != NULL && strcmp(resharded, "own") == 0;
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
         const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
-        if (k != NULL && meta_is_former(meta_shard(meta, shard_group(s))))
+        if (k != NULL && meta_is_former_shard(meta_shard(meta, shard_group(s))))
             retire(c, shard_group(s));
         if (k != own && (k != &meta->staging || !is_resharded)) continue;
         struct model *model = model_of(c, shard_group(s));
         if (model->is_retired) continue;
-        const struct raft_info info = shard_status(s);
+        const struct raft_info info = shard_raft_status(s);
         skip_setup(model, s);
         note_options(model, m, s, &info);
         follow_log(c, model, s, info.commit);
@@ -358,11 +360,11 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
 bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes)
 {
     const struct meta *meta = reshard_newest_meta(c->world);
-    const struct meta_keyspace *own = meta_keyspace_named(meta, BYTES_OF("own"));
+    const struct meta_keyspace *own = meta_keyspace_by_name(meta, BYTES_OF("own"));
     uint64_t total = 0;
 
     for (uint32_t i = 0; i < own->policy.shards; i++) {
-        const struct model *model = model_of(c, meta_shard_of(meta, own->id, i)->group);
+        const struct model *model = model_of(c, meta_keyspace_shard_at(meta, own->id, i)->group);
         total += model->size.bytes;
         if (!model->size.is_complete || total > limit_bytes) return false;
         recount(c->world, model);

@@ -24,7 +24,7 @@ struct logs {
 /* Finds the log index that the cursor names. Returns false if the replica does not know it. */
 static bool find_cursor(struct shard *s, const struct feed_position *p, struct log_index *out)
 {
-    if (p->kind == FEED_AT_SUCCESSOR) return shard_reshard_start(s, out);
+    if (p->kind == FEED_AT_SUCCESSOR) return shard_reshard_get_import_end(s, out);
     if (p->kind == FEED_IN_LOG) *out = p->entry->index;
     return p->kind == FEED_IN_LOG;
 }
@@ -45,7 +45,7 @@ static struct logs inspect_logs(const struct world *w, const struct feed_request
             !find_cursor(s, p, &cursor) || shard_log_start(s, m->process->server->wal).v > cursor.v)
             continue;
         logs.long_enough |= 1u << i;
-        if (m->process->ready && cursor.v < shard_applied(s).v &&
+        if (m->process->ready && cursor.v < shard_applied_index(s).v &&
             (p->kind != FEED_IN_LOG || raft_term_at(shard_raft(s), cursor).v == p->entry->term.v))
             logs.sources |= 1u << i;
     }
@@ -63,7 +63,8 @@ static uint32_t listed_machines(const struct world *w, const struct feed_request
 
     for (uint32_t i = 0; shard != NULL && i < w->plan->machines; i++) {
         const struct process *p = w->machines[i].process;
-        if (p != NULL && meta_server_has(shard, p->server->identity.server)) listed |= 1u << i;
+        if (p != NULL && meta_shard_has_member(shard, p->server->identity.server))
+            listed |= 1u << i;
     }
     return listed;
 }
@@ -85,7 +86,7 @@ struct feed_request feed_request_begin(const struct machine *asked, struct bytes
     const struct world *w = asked->world;
     struct feed_name name;
 
-    check(feed_name_read(stream, &name));
+    check(feed_name_parse_text(stream, &name));
     struct feed_request q = {
         .group = name.group,
         .position = position,

@@ -146,7 +146,7 @@ bool feed_log_is_replaced(const struct world *w, struct group_id group,
     for (uint32_t i = 0; i < w->checks->n_groups; i++) {
         const struct group_check *g = &w->checks->groups[i];
         for (uint32_t k = 0; g->group.v == group.v && k < g->n_epochs; k++) {
-            const struct history *h = &g->epochs[k];
+            const struct access_history *h = &g->epochs[k];
             if (e->index.v <= h->n ? h->entries[e->index.v - 1].term.v != e->term.v
                                    : h->epoch > term_epoch(e->term))
                 return true;

@@ -96,10 +96,10 @@ static void load_state(struct site_state *state, struct shard *s)
     struct item item;
 
     feed_map_clear(&state->map);
-    evaluation_close(s);
-    site_begin(s, state->at);
+    evaluation_flush_shared_entry(s);
+    site_begin_entry(s, state->at);
     for (uint32_t skip = 0; store_next_key(s->store, from, skip, &place, &key, &item);) {
-        site_show(s, key, &item);
+        site_resolve_value(s, key, &item);
         feed_map_load_item(&state->map, s->store, key, &item);
         skip = place.v == from.v ? skip + 1 : 1;
         from = place;
@@ -203,8 +203,8 @@ static bool has_removed_server(const struct world *w)
 {
     const struct meta *meta = reshard_newest_meta(w);
 
-    for (uint32_t id = 1; meta != NULL && id < meta->cluster.next_server; id++)
-        if (meta_was_removed(meta, (struct server_id){id})) return true;
+    for (uint32_t id = 1; meta != NULL && id < meta->cluster.next_server_id; id++)
+        if (meta_server_was_removed(meta, (struct server_id){id})) return true;
     return false;
 }
 
@@ -256,16 +256,16 @@ bool multi_feed_check_error(struct world *w, struct bytes reply)
 static struct shard *site_on(const struct machine *m, const struct meta_shard *shard)
 {
     if (m->process == NULL || m->outcast ||
-        !meta_server_has(shard, m->process->server->identity.server))
+        !meta_shard_has_member(shard, m->process->server->identity.server))
         return NULL;
     return world_replica(m, shard->group);
 }
 
 static bool has_vector(const struct shard *s, const struct version_vector *v)
 {
-    const struct version_vector *own = causal_vector(s->site->causal);
+    const struct version_vector *own = causal_logged_vector(s->site->causal);
 
-    return !site_is_applying(s) && !s->open && version_vector_covers(own, v) &&
+    return !site_has_partial_entry(s) && !s->is_entry_open && version_vector_covers(own, v) &&
            version_vector_covers(v, own);
 }
 

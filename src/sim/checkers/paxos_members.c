@@ -24,7 +24,7 @@ struct members_check {
 static struct shard *acceptor_of_key(const struct machine *m, struct bytes key)
 {
     if (m->process == NULL || !m->process->ready) return NULL;
-    const struct meta_shard *record = meta_route(&m->process->server->meta, 0, key);
+    const struct meta_shard *record = meta_shard_for_key(&m->process->server->meta, 0, key);
     struct shard *s = record != NULL ? world_replica(m, record->group) : NULL;
 
     return s != NULL && shard_is_acceptor(s) ? s : NULL;
@@ -41,7 +41,7 @@ static const struct paxos *member(const struct world *w, struct server_id id)
 {
     for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
         const struct shard *s = acceptor_of(m);
-        if (s != NULL && s->ready && server_self(m->process->server).v == id.v)
+        if (s != NULL && s->is_ready && server_self(m->process->server).v == id.v)
             return s->acceptor->core;
     }
     return NULL;
@@ -53,14 +53,14 @@ static void watch_new_slots(struct members_check *c, struct shard *s)
     struct bytes key;
     struct item item;
 
-    while (c->n_slots < SLOTS_MAX && acceptor_bucket_at(at) < PAXOS_BUCKETS &&
+    while (c->n_slots < SLOTS_MAX && acceptor_slot_at(at) < PAXOS_SLOTS &&
            store_next_key(shard_store(s), at, 0, &at, &key, &item)) {
-        const uint32_t number = acceptor_bucket_at(at);
+        const uint32_t number = acceptor_slot_at(at);
         uint32_t i = 0;
         while (i < c->n_slots && c->slots[i].number != number)
             i++;
         if (i == c->n_slots) c->slots[c->n_slots++].number = number;
-        at = acceptor_place(number + 1);
+        at = acceptor_slot_start(number + 1);
     }
 }
 
@@ -72,7 +72,7 @@ static uint32_t count(const struct paxos *const *members, uint32_t n, uint32_t s
 
     for (uint32_t i = 0; i < n; i++)
         found += members[i] != NULL &&
-                 (ballot_compare(paxos_on_disk(members[i], slot), ballot) >= 0) == have;
+                 (ballot_compare(paxos_durable_ballot(members[i], slot), ballot) >= 0) == have;
     return found;
 }
 
@@ -84,7 +84,7 @@ static void check_slot(struct world *w, struct watched_slot *slot,
                    slot->number);
     for (uint32_t i = 0; i < n; i++) {
         if (members[i] == NULL) continue;
-        const struct ballot ballot = paxos_on_disk(members[i], slot->number);
+        const struct ballot ballot = paxos_durable_ballot(members[i], slot->number);
         if (ballot_compare(ballot, slot->held) > 0 &&
             2 * count(members, n, slot->number, ballot, true) > n)
             slot->held = ballot;
@@ -108,7 +108,7 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
                           paxos_epoch(s->acceptor->core) > paxos_epoch(newest->acceptor->core)))
             newest = s;
     }
-    const uint32_t n = newest == NULL ? 0 : shard_members_now(newest, ids);
+    const uint32_t n = newest == NULL ? 0 : shard_get_paxos_members(newest, ids);
     /* The running servers may all know only an outdated member list. */
     if (n == 0 || paxos_epoch(newest->acceptor->core) < c->epoch) return;
     c->epoch = paxos_epoch(newest->acceptor->core);

@@ -43,9 +43,9 @@ static bool placement_of(const struct machine *m, struct placement *out)
 {
     if (m->process == NULL) return false;
     const struct meta *meta = &m->process->server->meta;
-    const struct meta_keyspace *k = meta_keyspace_named(meta, BYTES_OF("own"));
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("own"));
     if (k == NULL) return false;
-    *out = (struct placement){meta, &k->policy, meta_shard_of(meta, k->id, 0)};
+    *out = (struct placement){meta, &k->policy, meta_keyspace_shard_at(meta, k->id, 0)};
     return out->shard != NULL;
 }
 
@@ -81,14 +81,14 @@ static void check_change(struct world *w, const struct placement *v,
 
     for (uint32_t i = 0; i < v->meta->n_servers; i++) {
         const struct meta_server *s = v->meta->servers[i];
-        if (meta_server_has(now, s->id) && !meta_server_may_have(before, s->id) &&
+        if (meta_shard_has_member(now, s->id) && !meta_shard_may_have_replica(before, s->id) &&
             quota_of(v->policy, s->region.at) == 0)
             world_fail(w, "%s gets a replica in the unlisted region %s (RG2)", s->name.at,
                        s->region.at);
         /* A forced failover appoints the longest log, wherever that is. It also changes
          * the home region without changing the record's version. */
-        if (votes(now, s->id) && !votes(before, s->id) && now->decree == DECREE_NONE &&
-            !may_vote(v->policy, s->region.at))
+        if (votes(now, s->id) && !votes(before, s->id) &&
+            now->forced_failover == FORCED_FAILOVER_NONE && !may_vote(v->policy, s->region.at))
             world_fail(w, "%s gets a vote in region %s (RG2)", s->name.at, s->region.at);
     }
 }
@@ -215,9 +215,9 @@ static const char *misplaced_region(struct world *w)
     if (!home_is_active) return NULL;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (!region_is_placed(w, &v, w->machines[i].region)) return w->machines[i].region;
-    if (meta_has_sites(v.meta, v.shard)) return NULL;
+    if (meta_shard_is_leaderless(v.meta, v.shard)) return NULL;
     /* A swarm sends FAILOVER TO for any server, and that choice lasts. */
-    if (w->plan->is_swarm && v.shard->pinned) return NULL;
+    if (w->plan->is_swarm && v.shard->is_leader_pinned) return NULL;
     if (!has_right_clock(w, &v, home)) return NULL;
     return strcmp(leader_region(w, v.shard->group), home) == 0 ? NULL : home;
 }

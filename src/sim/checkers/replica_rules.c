@@ -16,7 +16,7 @@ static bool leads_in(const struct world *w, struct server_id id, struct group_id
     const struct shard *s = m == NULL ? NULL : world_replica(m, group);
 
     if (s == NULL) return false;
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     return info.role == RAFT_LEADER && info.term.v == term.v;
 }
 
@@ -29,7 +29,7 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *s = world_replica(&w->machines[i], group);
         if (s == NULL || shard_term(s).v <= term.v) continue;
-        const struct raft_info info = shard_status(s);
+        const struct raft_info info = shard_raft_status(s);
         if (info.role == RAFT_LEADER && term_epoch(info.term) == term_epoch(term)) return true;
     }
     return false;
@@ -45,7 +45,7 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
     /* Across regions, the election timeout is up to this many round trips longer. */
     enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
 
-    if (!info->quiet ||
+    if (!info->is_idle ||
         (info->role == RAFT_LEADER ? !is_deposed(w, group, info->term)
                                    : leads_in(w, info->leader, group, info->term))) {
         r->orphan_ns = 0;
@@ -92,14 +92,15 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
     const struct machine *m = &w->machines[machine];
 
     if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
-    if (!shard_is_fresh(s, world_instant(m), lag_ns)) return;
+    if (!shard_is_within_lag(s, world_instant(m), lag_ns)) return;
     const uint64_t committed = committed_by(g, w->time.now_ns - lag_ns);
-    if (shard_applied(s).v < committed)
+    if (shard_applied_index(s).v < committed)
         world_fail(w,
                    "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
                    "only %" PRIu64 " of %" PRIu64 " entries that were committed %" PRIu32 " ms ago "
                    "(K9)",
-                   g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
+                   g->group.v, machine + 1, shard_applied_index(s).v, committed,
+                   w->plan->maxlag_ms);
 }
 
 /* ---- K10: no unnecessary snapshots ---- */
@@ -116,7 +117,7 @@ enum { KEEP_PART = 2 };
 static bool lacks_bytes(const struct group_check *g, const struct raft_info *leader,
                         struct log_index held, uint64_t *bytes)
 {
-    const struct history *h = committed_log_newest(g);
+    const struct access_history *h = committed_log_newest(g);
 
     *bytes = leader->uncommitted_bytes;
     for (uint64_t i = held.v; i < h->n; i++) {
@@ -148,13 +149,13 @@ void replica_check_snapshots(struct world *w, uint32_t machine, const struct gro
 {
     const struct machine *m = &w->machines[machine];
     const struct wal *wal = m->process->server->wal;
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     if (wal != NULL && wal_is_short_of_space(wal)) r->lost = info->applied;
     if (r->wal_read_errors != m->wal_read_errors) r->lost = info->applied;
     r->wal_read_errors = m->wal_read_errors;
     if (info->role != RAFT_LEADER) memset(r->held, 0, sizeof r->held);
-    for (uint32_t i = 0; raft_peer(raft, i, &peer); i++) {
+    for (uint32_t i = 0; raft_get_peer_status(raft, i, &peer); i++) {
         const struct machine *to = checks_machine_of(w, peer.id);
         if (to == NULL) continue;
         struct log_index *held = &r->held[to->index];
@@ -175,7 +176,7 @@ void replica_check_shown(struct world *w, uint32_t machine, struct replica_check
     struct raft_entry e;
 
     if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
-    if (info->applied.v < r->shown.v && shard_regained(s))
+    if (info->applied.v < r->shown.v && shard_has_reapplied_log(s))
         world_fail(w,
                    "group %" PRIu32 ": s%u would serve reads at index %" PRIu64 ", but had "
                    "applied %" PRIu64 " before its restart (K14)",
@@ -208,10 +209,10 @@ static bool is_shown(struct shard *s, const struct raft_entry *entry)
 
 void replica_check_ahead(struct world *w, uint32_t machine, struct shard *s)
 {
-    const struct log_index shown = shard_shown(s);
+    const struct log_index shown = shard_visible_index(s);
     struct raft_entry e;
 
-    if (shown.v == shard_applied(s).v) return;
+    if (shown.v == shard_applied_index(s).v) return;
     w->report.marks[MARK_ahead]++;
     if (!raft_entry_at(shard_raft(s), shown, &e) || !is_shown(s, &e))
         world_fail(w,
@@ -227,7 +228,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
                               const struct raft_info *info)
 {
     const struct raft_members *c = &info->config;
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
     if (!info->joint || r->joint || raft_term_at(raft, info->config_index).v != info->term.v)
         return;
@@ -235,7 +236,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
         bool is_new = true;
         for (uint32_t k = 0; k < c->n_old; k++)
             is_new = is_new && c->old[k].v != c->voters[i].v;
-        if (!is_new || !raft_peer_of(raft, c->voters[i], &peer)) continue;
+        if (!is_new || !raft_find_peer_status(raft, c->voters[i], &peer)) continue;
         const struct term term = raft_term_at(raft, peer.match);
         if (term.v != 0 && term_epoch(term) < term_epoch(info->term))
             world_fail(w,

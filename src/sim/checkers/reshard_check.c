@@ -170,7 +170,7 @@ static void list_shards(struct reshard_check *c, const struct meta *meta, uint32
     struct mem *mem = &c->world->mem;
     const struct meta_shard *record;
 
-    for (list->n = 0; (record = meta_shard_of(meta, keyspace, list->n)) != NULL;) {
+    for (list->n = 0; (record = meta_keyspace_shard_at(meta, keyspace, list->n)) != NULL;) {
         struct shard_check *shard = hmap_find(&c->shards, record->group.v);
         if (shard == NULL) {
             shard = mem_alloc_zeroed(mem, sizeof *shard);
@@ -187,7 +187,7 @@ static void list_shards(struct reshard_check *c, const struct meta *meta, uint32
 
 static void begin_attempt(struct reshard_check *c, const struct meta *meta)
 {
-    const struct bytes prefix = meta_reshard_prefix(meta);
+    const struct bytes prefix = meta_reshard_adopted_prefix(meta);
 
     list_shards(c, meta, meta->reshard.source, &c->sources);
     list_shards(c, meta, meta->reshard.staging, &c->destinations);
@@ -221,7 +221,7 @@ static void follow_drops(struct reshard_check *c, const struct meta *meta)
 {
     struct departure *d;
 
-    for (uint32_t group = 1; group < meta->cluster.next_group; group++) {
+    for (uint32_t group = 1; group < meta->cluster.next_group_id; group++) {
         const struct shard_check *shard = hmap_find(&c->shards, group);
         for (size_t i = 0; shard != NULL && (d = departure_at(shard, i)) != NULL; i++)
             d->has_ended = d->prefix.len > 0 && meta_keyspace(meta, d->keyspace) == NULL;
@@ -249,10 +249,10 @@ static bool accepts(const struct machine *m, struct shard *s, const char *name,
                                     .n_commands = 1,
                                     .now = world_wall(m),
                                     .read = READ_ANY};
-    if (writes) return shard_may_run(s, &q) == SHARD_TAKEN;
+    if (writes) return shard_check_can_run(s, &q) == SHARD_ACCEPTED;
 
     struct buf out = buf_new(&m->world->mem);
-    const bool has_read = shard_read_here(s, &q, &(struct reply){&out, 2});
+    const bool has_read = shard_read_locally(s, &q, &(struct reply){&out, 2});
     buf_free(&out);
     return has_read;
 }
@@ -282,10 +282,10 @@ static uint64_t round_of(const struct reshard_check *c, struct shard *s,
     uint64_t round = UINT64_MAX;
 
     if (!group_range_has(c->record.destinations, own->group))
-        return shard_reshard_seal(s, &seal) ? seal.round : 0;
+        return shard_reshard_find_seal(s, &seal) ? seal.round : 0;
     for (uint32_t i = 0; i < c->sources.n; i++) {
         const struct reshard_content *source = &c->sources.at[i]->seen.content;
-        const uint64_t ended = shard_reshard_ended(s, source->group);
+        const uint64_t ended = shard_reshard_last_end_round(s, source->group);
         if (reshard_content_overlaps(source, own) && ended < round) round = ended;
     }
     return round;
@@ -294,7 +294,7 @@ static uint64_t round_of(const struct reshard_check *c, struct shard *s,
 static void observe(struct reshard_check *c, const struct machine *m, struct shard *s,
                     struct observation *seen)
 {
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     const uint32_t epoch = term_epoch(raft_term_at(shard_raft(s), info.applied));
     struct term term;
 
@@ -306,7 +306,7 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
     if (wal_durable_lsn(m->process->server->wal).v != c->wal_synced[m->index].v &&
         info.durable.v > seen->synced[m->index].v)
         seen->synced[m->index] = info.durable;
-    if (epoch < seen->epoch || info.applied.v <= seen->applied.v || shard_is_applying(s) ||
+    if (epoch < seen->epoch || info.applied.v <= seen->applied.v || shard_has_partial_entry(s) ||
         store_partial_checkpoint_index(shard_store(s), &term).v > info.applied.v)
         return;
     seen->applied = info.applied;
@@ -314,7 +314,7 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
     seen->marker = reshard_last_marker(s);
     seen->round = round_of(c, s, &seen->content);
     seen->n_voters = info.config.n_voters;
-    (void)shard_n_open(s, &seen->n_prepared);
+    (void)shard_txn_count(s, &seen->n_prepared);
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
 }
 
@@ -332,14 +332,14 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
             world_fail(c->world,
                        "group %u: %s serves reads at index %" PRIu64
                        ", but the last END is at %" PRIu64 " (RS3)",
-                       shard_group(s).v, m->name, shard_shown(s).v, shard->end.v);
+                       shard_group(s).v, m->name, shard_visible_index(s).v, shard->end.v);
     }
-    if (shard->end.v != 0 && !shard->is_audited && shard_leads(s) &&
-        shard_applied(s).v >= shard->end.v && !shard_is_applying(s)) {
+    if (shard->end.v != 0 && !shard->is_audited && shard_is_ready_leader(s) &&
+        shard_applied_index(s).v >= shard->end.v && !shard_has_partial_entry(s)) {
         shard->is_audited = true;
         trees_audit_replica(m, s);
     }
-    for (size_t i = 0; shard_leads(s) && (d = departure_at(shard, i)) != NULL; i++)
+    for (size_t i = 0; shard_is_ready_leader(s) && (d = departure_at(shard, i)) != NULL; i++)
         check_departure(m, s, d);
     if (c->record.phase == RESHARD_SEALING &&
         (list_has(&c->sources, shard) || list_has(&c->destinations, shard)))
@@ -367,8 +367,8 @@ void reshard_check_iteration(struct world *w, const struct machine *m)
     if (c == NULL || (s = world_replica(m, (struct group_id){META_GROUP})) == NULL) return;
     if (m->recovering || m->outcast || !m->process->server->wal_open) return;
     if (c->recovered_ns != w->recovered_ns) follow_recovery(c, m);
-    if (shard_applied(s).v > c->meta_index.v) {
-        c->meta_index = shard_applied(s);
+    if (shard_applied_index(s).v > c->meta_index.v) {
+        c->meta_index = shard_applied_index(s);
         follow_metadata(c, &m->process->server->meta);
         follow_drops(c, &m->process->server->meta);
     }
@@ -441,7 +441,8 @@ static bool is_clean(const struct machine *m, struct buf *why)
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
         const struct meta_shard *record = meta_shard(meta, shard_group(s));
         if (shard_group(s).v == META_GROUP) continue;
-        if (record == NULL || (meta_reshard_is_staged(meta, record) && !meta_is_former(record)))
+        if (record == NULL ||
+            (meta_reshard_is_staged(meta, record) && !meta_is_former_shard(record)))
             buf_putf(why, "%s still has group %u", m->name, shard_group(s).v);
         else if (reshard_find_stray_key(s, meta, &key))
             buf_putf(why, "%s still has %.*s in group %u", m->name, (int)key.len,
@@ -504,8 +505,8 @@ bool reshard_is_importing(const struct world *w, const struct shard *s)
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, shard_group(s).v);
 
     /* A forced failover after the cutover may have discarded END. */
-    return shard != NULL && (shard->is_importing ||
-                             (shard_shown(s).v < shard->end.v && term_epoch(shard_term(s)) == 0));
+    return shard != NULL && (shard->is_importing || (shard_visible_index(s).v < shard->end.v &&
+                                                     term_epoch(shard_term(s)) == 0));
 }
 
 const struct meta *reshard_newest_meta(const struct world *w)
@@ -516,10 +517,10 @@ const struct meta *reshard_newest_meta(const struct world *w)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s = world_replica(m, (struct group_id){META_GROUP});
-        if (s == NULL || shard_applied(s).v <= applied || m->outcast ||
-            !m->process->server->meta.founded)
+        if (s == NULL || shard_applied_index(s).v <= applied || m->outcast ||
+            !m->process->server->meta.has_cluster)
             continue;
-        applied = shard_applied(s).v;
+        applied = shard_applied_index(s).v;
         newest = &m->process->server->meta;
     }
     return newest;

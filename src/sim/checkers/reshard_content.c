@@ -54,7 +54,7 @@ bool reshard_find_stray_key(struct shard *s, const struct meta *meta, struct byt
 {
     for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
         *key = x.key;
-        if (!meta_group_has(meta, shard_group(s), x.key)) return true;
+        if (!meta_group_owns_key(meta, shard_group(s), x.key)) return true;
     }
     return false;
 }
@@ -98,7 +98,7 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
     r->id = c.id;
     /* A shard numbers its own trees by log index, and imported trees from nth = 2^31. */
     if (hmap_put(&r->ids, c.id.entry << 32 | c.id.nth, r) != NULL ||
-        (c.id.nth <= INT32_MAX && c.id.entry > shard_status(r->shard).last.v + 1))
+        (c.id.nth <= INT32_MAX && c.id.entry > shard_raft_status(r->shard).last.v + 1))
         r->content->has_foreign_tree = true;
     uint64_t hash = hash64_seed(c.head, c.ttls.count + (uint64_t)c.ttls.first_expiry_ms);
     for (tree_seek_rank(&walk, &c.tree, 0); tree_next(&walk, &e);) {
@@ -161,7 +161,7 @@ void reshard_content_read(struct reshard_content *c, struct shard *s, struct byt
         .shard = s, .content = c, .ids = hmap_new(c->keys.mem), .value = buf_new(c->keys.mem)};
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(s, &seal)) seal.index.v = UINT64_MAX;
+    if (!shard_reshard_find_seal(s, &seal)) seal.index.v = UINT64_MAX;
     c->keys.len = c->locks.len = c->requests.len = c->token = 0;
     c->has_foreign_tree = false;
     for (struct walk x = {.at = {0}}; walk_next(s, &x);) {

@@ -22,7 +22,7 @@ void rollback_check_note(struct world *w, uint32_t machine, struct group_id grou
     struct buf *all = &w->checks->discarded;
     struct rollback_entry e;
 
-    if (shard_is_site(gs->shard)) return;
+    if (shard_is_leaderless(gs->shard)) return;
     if (all->len == 0) *all = buf_new(&w->mem);
     const uint32_t own = term_epoch(shard_term(gs->shard));
     const uint32_t epoch = own > gs->controller->epoch ? own : gs->controller->epoch;
@@ -35,7 +35,7 @@ void rollback_check_note(struct world *w, uint32_t machine, struct group_id grou
 static bool is_committed(const struct group_check *g, const struct listed *l)
 {
     for (uint32_t i = 0; i < g->n_epochs; i++) {
-        const struct history *h = &g->epochs[i];
+        const struct access_history *h = &g->epochs[i];
         if (h->epoch == l->epoch && l->index.v <= h->n)
             return h->entries[l->index.v - 1].term.v == l->term.v;
     }

@@ -124,8 +124,8 @@ const struct cell_write *sites_write_of(struct sites *s, uint32_t entry, const s
 
     if (e->meta.len > 0) copy.meta.at = memcpy(w + 1, e->meta.at, e->meta.len);
     copy.value.at = NULL;
-    *w = site_write_of(&copy, &stamp);
-    (void)site_cell_name(&copy, w);
+    *w = site_effect_to_write(&copy, &stamp);
+    (void)site_effect_cell_name(&copy, w);
     return w;
 }
 
@@ -140,7 +140,7 @@ static void check_level(struct sites *s, uint32_t machine, uint32_t entry, const
         too_early = too_early || s->world->machines[i].feature < META_FEATURE_MERGE;
     if (!too_early) return;
     const struct cell_write *w = sites_write_of(s, entry, e);
-    if (site_is_mass(e) || write_merge_rule(w).len > 0 ||
+    if (site_is_bulk_effect(e) || write_merge_rule(w).len > 0 ||
         (w->kind == WRITE_EXPIRY && e->field.len > 0) ||
         (w->kind == WRITE_ADD &&
          (e->value.len > 0 || write_retained_rows(w, kept, &follows) > 0 || follows.n > 0)))
@@ -204,7 +204,8 @@ static bool is_sweep(struct cursor in)
     struct effect e;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
-        if (e.field.len == 0 || (e.meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) == 0) return false;
+        if (e.field.len == 0 || (e.meta.at[0] & (SITE_META_ONLY_SEEN | SITE_META_EXPIRY)) == 0)
+            return false;
     return true;
 }
 
@@ -366,7 +367,7 @@ static bool is_leaving(const struct sites *s, uint32_t machine)
     const struct meta *meta = reshard_newest_meta(s->world);
     const struct meta_shard *record = meta != NULL ? meta_shard(meta, s->group) : NULL;
 
-    return record != NULL && !meta_server_has(record, s->logs[machine].server);
+    return record != NULL && !meta_shard_has_member(record, s->logs[machine].server);
 }
 
 static bool has_another_that_stays(const struct sites *s, uint32_t machine, uint32_t entry)
@@ -479,7 +480,7 @@ static void find_again(struct sites *s, const struct sight *seen)
  * after a full state transfer from another replica. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
 {
-    const struct version_vector *v = causal_vector(shard->site->causal);
+    const struct version_vector *v = causal_logged_vector(shard->site->causal);
     struct site_log *log = &s->logs[machine];
     struct sight says = {{0}};
 
@@ -600,10 +601,10 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
 
 static void note_settled(struct sites *s, struct site_log *log, const struct shard *shard)
 {
-    const struct settled now = causal_settled(shard->site->causal);
+    const struct stable_point now = causal_stable_point(shard->site->causal);
 
     if (now.index.v < log->settled.index.v) {
-        log->settled = (struct settled){0};
+        log->settled = (struct stable_point){0};
         log->settled_sight = (struct sight){{0}};
     }
     for (uint64_t i = log->settled.index.v; i < now.index.v && i < log->n; i++) {
@@ -658,7 +659,7 @@ void sites_after_job(struct world *w, uint32_t machine)
 {
     const struct shard *shard = w->sites != NULL ? sites_replica(w, machine) : NULL;
 
-    if (shard == NULL || !shard_is_site(shard) || !shard_leads(shard)) return;
+    if (shard == NULL || !shard_is_leaderless(shard) || !shard_is_ready_leader(shard)) return;
     if (w->sites->logs[machine].core != shard->site->causal) check_vector(w->sites, machine, shard);
 }
 
@@ -674,7 +675,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
      * caller check the Raft invariants. The exception is a shard with the group id of the
      * MODE multi shard. That shard is left over from a removed replica, and the Raft
      * invariants do not apply. */
-    if (!shard_is_site(shard))
+    if (!shard_is_leaderless(shard))
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
     /* The test plan has a MODE multi shard but not PLAN_SITES. In such a plan the
      * workload checks the replies itself, and this checker is not used. */
@@ -692,9 +693,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     begin_incarnation(s, machine, shard, &info);
     /* The server of a halted replica forwards all requests. */
     if (shard_is_halted(shard)) log->serves_ns = 0;
-    if (!shard_leads(shard)) return true;
+    if (!shard_is_ready_leader(shard)) return true;
     look_halved(s, machine, shard);
-    const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
+    const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict_policy];
     read_log(s, machine, shard, &info);
     /* A replica cannot find the conflicts of a key whose record is corrupt. */
     if (s->overruled && clashes == log->clashes && log->core == shard->site->causal &&
@@ -702,7 +703,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
         world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)", machine + 1);
     /* A partly applied entry is in the version vector and has recorded some conflicts,
      * but is not in the log yet. Clients cannot see the replica meanwhile. */
-    const bool is_applying = site_is_applying(shard);
+    const bool is_applying = site_has_partial_entry(shard);
     w->report.marks[MARK_split] += is_applying;
     if (!is_applying) {
         w->report.marks[MARK_clashes] += clashes - log->clashes;
@@ -716,7 +717,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_settled(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
-    if (shard->open || is_applying || w->machines[machine].has_flipped_byte) return true;
+    if (shard->is_entry_open || is_applying || w->machines[machine].has_flipped_byte) return true;
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0) sites_look_at(s, machine, shard, (uint32_t)(log->turns++ % s->n_keys));
@@ -758,7 +759,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
     struct came c;
 
     if (s == NULL || group.v != s->group.v) return;
-    if (server->meta.cluster.feature < META_FEATURE_REPLICATED) return;
+    if (server->meta.cluster.feature_level < META_FEATURE_REPLICATED) return;
     const struct sight all = seen_by_all(s, machine);
     while (server_rollback_entry(&entries, &saved)) {
         const struct raft_entry e = {.kind = RAFT_COMMAND, .payload = saved.payload};
@@ -799,11 +800,12 @@ void sites_describe(struct world *w, struct buf *out)
     for (uint32_t i = 0; s != NULL && i < w->plan->machines; i++) {
         struct shard *shard = sites_replica(w, i);
         if (shard == NULL) continue;
-        const struct settled settled = causal_settled(shard->site->causal);
+        const struct stable_point settled = causal_stable_point(shard->site->causal);
         buf_putf(out,
                  "  s%" PRIu32 " is at %" PRId64 " ms, causally stable at %" PRId64 ", waits for "
                  "server %" PRIu32 ", and has seen",
-                 i + 1, shard->wall.ms, settled.time_ms, causal_waits_for(shard->site->causal).v);
+                 i + 1, shard->wall.ms, settled.time_ms,
+                 causal_stability_blocker(shard->site->causal).v);
         sites_tell_sight(s, &s->logs[i].seen, out);
         tell_due(shard, out);
         buf_putf(out, "\n");

@@ -80,7 +80,7 @@ static struct site_element *element_of(struct mem *mem, struct site_key *k, enum
 
 static struct site_element *element_written(struct sites *s, const struct effect *e)
 {
-    const enum item_type type = site_cell_name(e, &(struct cell_write){0}).type;
+    const enum item_type type = site_effect_cell_name(e, &(struct cell_write){0}).type;
     const uint32_t key = sites_key(s, e->key);
 
     return element_of(&s->world->mem, &s->keys[key], type, e->field);
@@ -123,11 +123,11 @@ static void tell_mass(struct sites *s, uint32_t entry, const struct effect *e)
     struct mem *mem = &s->world->mem;
     struct bulk_write *mass = mem_alloc(mem, sizeof *mass);
     struct cell_write *write = mem_alloc(mem, sizeof *write);
-    const enum item_type type = site_cell_name(e, write).type;
+    const enum item_type type = site_effect_cell_name(e, write).type;
     const uint32_t key = sites_key(s, e->key);
 
     *mass = bulk_write_new(mem);
-    check(site_mass_decode(e, mass));
+    check(site_bulk_decode(e, mass));
     *write = (struct cell_write){.dot = mass->dot, .time = mass->time};
     write->expires_at_ms = mass->expires_at_ms;
     s->world->report.marks[mass->expires_at_ms != 0 ? MARK_mass_hides : MARK_mass_removals]++;
@@ -193,7 +193,7 @@ static void tell_write(struct sites *s, uint32_t entry, const struct effect *e)
 
 void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
 {
-    if (site_is_mass(e))
+    if (site_is_bulk_effect(e))
         tell_mass(s, entry, e);
     else
         tell_write(s, entry, e);
@@ -388,7 +388,7 @@ bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry, const
     const struct look l = {s, &s->keys[key], machine, NULL};
 
     if (!l.key->has_elements || e->kind != EFFECT_REMOVE || e->field.len == 0 ||
-        (e->meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) != 0)
+        (e->meta.at[0] & (SITE_META_ONLY_SEEN | SITE_META_EXPIRY)) != 0)
         return false;
     const struct site_element *x = element_written(s, e);
     for (uint32_t i = 0; i < x->n; i++)

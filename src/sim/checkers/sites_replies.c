@@ -42,7 +42,7 @@ bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id, co
     struct reply reply = {&s->reply, 2};
 
     s->reply.len = 0;
-    return shard_read_here(shard, &request, &reply) &&
+    return shard_read_locally(shard, &request, &reply) &&
            parse_reply(buf_bytes(&s->reply), out) == PARSED_WHOLE;
 }
 
@@ -141,7 +141,7 @@ bool sites_converged(struct world *w, struct buf *why)
         const struct sight *seen = &s->logs[i].seen;
         struct wall_time due;
         if (shard == NULL) continue;
-        if (!shard_leads(shard)) return tell(why, i, "does not serve");
+        if (!shard_is_ready_leader(shard)) return tell(why, i, "does not serve");
         if (store_has_staged(shard_store(shard))) return tell(why, i, "is writing");
         if (first == NULL) first = seen;
         if (memcmp(first, seen, sizeof *seen) != 0)

@@ -36,7 +36,7 @@ struct site_log {
     struct sight taken, ever;
     /* The causally stable point that the replica reports: no write concurrent with the
      * log up to this point can still arrive. */
-    struct settled settled;
+    struct stable_point settled;
     /* Version vector of the writes in the replica's log up to the causally stable point
      * `settled`, before which no concurrent write can still arrive. */
     struct sight settled_sight;

@@ -21,7 +21,7 @@ static bool is_healthy_now(const struct world *w)
 void stalls_charged(struct machine *m)
 {
     struct process *l = m->process;
-    const struct shard_work *work = server_work(l->server);
+    const struct shard_work_budget *work = server_work(l->server);
     const uint64_t applied = work->applied - l->checked.applied;
     const uint64_t emitted = work->emitted - l->checked.emitted;
 
@@ -92,7 +92,7 @@ static void check_checkpoint(struct machine *m, struct shard *s)
 {
     struct log_index *unfrozen = &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
     const bool is_frozen = store_has_frozen_memtable(shard_store(s));
-    const uint64_t within = shard_is_applying(s) ? shard_applied(s).v + 1 : 0;
+    const uint64_t within = shard_has_partial_entry(s) ? shard_applied_index(s).v + 1 : 0;
 
     if (within != 0 && is_frozen && unfrozen->v == within)
         world_fail(m->world, "%s begins a checkpoint within an entry (ST4)", m->name);
@@ -111,9 +111,9 @@ void stalls_after_iteration(struct machine *m)
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
     for (struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
-        const struct raft_info info = shard_status(s);
+        const struct raft_info info = shard_raft_status(s);
         check_checkpoint(m, s);
-        w->report.marks[MARK_apply_steps] += shard_is_applying(s);
+        w->report.marks[MARK_apply_steps] += shard_has_partial_entry(s);
         if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
             world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)", m->name,
                        shard_group(s).v);

@@ -31,7 +31,7 @@ struct audit {
 static _Noreturn void fail(const struct audit *a, const char *what)
 {
     world_fail(a->world, "%s, group %" PRIu32 " at %" PRIu64 ": %s", a->machine->name,
-               shard_group(a->shard).v, shard_applied(a->shard).v, what);
+               shard_group(a->shard).v, shard_applied_index(a->shard).v, what);
 }
 
 static struct bytes find_page(void *ctx, uint64_t number)
@@ -170,7 +170,7 @@ static void visit_all(struct audit *a, enum position_kind kind,
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
 {
     /* Collections of MODE multi have another layout, which sites_elements.c checks. */
-    if (shard_is_site(s) && !shard_is_acceptor(s)) return true;
+    if (shard_is_leaderless(s) && !shard_is_acceptor(s)) return true;
     struct audit a = {.world = m->world,
                       .machine = m,
                       .shard = s,
@@ -182,7 +182,7 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
     visit_all(&a, POSITION_SYSTEM, visit_system);
     visit_all(&a, POSITION_PAGE, visit_page);
     if (!store_has_staged(shard_store(s)) && !shard_is_acceptor(s))
-        compare(&a, (uint64_t)shard_group(s).v << 32 | shard_applied(s).v, a.digest,
+        compare(&a, (uint64_t)shard_group(s).v << 32 | shard_applied_index(s).v, a.digest,
                 "another replica had different collections at this index (E6)");
     const bool tidy = a.dead.count == 0;
     hmap_free(&a.reached);
@@ -241,7 +241,7 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
         }
         for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
             /* A former shard has deleted all its pages, but not the list of dead trees. */
-            const bool is_former = shard_reshard_final(s).v != 0;
+            const bool is_former = shard_reshard_final_index(s).v != 0;
             tidy &= !reshard_is_importing(w, s) && (audit(m, s, states) || is_former) &&
                     !awaits_expiry(m, s, expiring_key);
         }

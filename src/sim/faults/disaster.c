@@ -79,7 +79,7 @@ void disaster_begins(struct world *w, uint64_t number)
 
 static bool may_be_told(const struct shard *s)
 {
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     return info.role != RAFT_LEADER && info.durable.v == info.last.v;
 }
 
@@ -99,7 +99,7 @@ static void note_shard(struct world *w, struct shard *s)
         skip = keys > 0 && place.v == from.v ? skip + 1 : 1;
         from = place;
     }
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     for (uint64_t i = info.applied.v + 1; i <= info.durable.v; i++)
         if (raft_entry_at(shard_raft(s), (struct log_index){i}, &e))
             buf_put(&w->survived, e.payload.at, e.payload.len);
@@ -109,7 +109,7 @@ static void note_shard(struct world *w, struct shard *s)
  * cutover. The entry may not be applied yet. */
 static bool has_final_entry(struct shard *s)
 {
-    const struct raft_info info = shard_status(s);
+    const struct raft_info info = shard_raft_status(s);
     struct raft_entry entry;
     struct effect first, second;
 
@@ -123,20 +123,20 @@ static bool has_final_entry(struct shard *s)
             second.kind == EFFECT_FLUSH)
             return true;
     }
-    return shard_reshard_final(s).v != 0;
+    return shard_reshard_final_index(s).v != 0;
 }
 
 /* Returns the round of the cutover after which `source` deletes its keys, or 0. */
 static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
 {
-    const struct bytes prefix = meta_reshard_prefix(meta);
-    struct shard_closed closed;
+    const struct bytes prefix = meta_reshard_adopted_prefix(meta);
+    struct shard_closed_prefix closed;
     struct shard_seal seal;
 
     if (prefix.len == 0)
-        return has_final_entry(source) && shard_reshard_seal(source, &seal) ? seal.round : 0;
-    return shard_closed(source, prefix, &closed) && closed.keyspace == meta->planned.id
-               ? shard_reshard_ended(source, shard_group(source))
+        return has_final_entry(source) && shard_reshard_find_seal(source, &seal) ? seal.round : 0;
+    return shard_find_closed_prefix(source, prefix, &closed) && closed.keyspace == meta->planned.id
+               ? shard_reshard_last_end_round(source, shard_group(source))
                : 0;
 }
 
@@ -150,7 +150,7 @@ static struct shard *next_destination(const struct machine *m, struct shard *sou
 
     while (round != 0 && (s = server_shard(m->process->server, at)) != NULL)
         if (meta_reshard_role(meta, shard_group(s)) == RESHARD_ROLE_DESTINATION &&
-            shard_reshard_ended(s, shard_group(source)) == round)
+            shard_reshard_last_end_round(s, shard_group(source)) == round)
             return s;
     return NULL;
 }
@@ -190,7 +190,7 @@ static bool note_survived(struct world *w, const struct machine *m)
         const struct meta_shard *record = meta->shards[i];
         if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record)) continue;
         s = world_replica(m, record->group);
-        if (s != NULL && shard_status(s).last.v > 0 && record->keyspace != moved)
+        if (s != NULL && shard_raft_status(s).last.v > 0 && record->keyspace != moved)
             note_shard(w, s);
         else
             w->cut_ns = 0;
@@ -328,10 +328,10 @@ static void check_closed_prefixes(struct machine *m)
 
     for (uint32_t i = 0; (s = server_shard(server, &i)) != NULL;) {
         struct key_position place = {0};
-        struct shard_closed closed;
+        struct shard_closed_prefix closed;
         struct bytes name;
-        for (uint32_t skip = 0; shard_closed_next(s, &place, &skip, &name, &closed);)
-            if (closed.keyspace >= server->meta.cluster.next_keyspace)
+        for (uint32_t skip = 0; shard_next_closed_prefix(s, &place, &skip, &name, &closed);)
+            if (closed.keyspace >= server->meta.cluster.next_keyspace_id)
                 world_fail(m->world, "after sennit recover, the prefix '%.*s' stays closed",
                            (int)name.len, (const char *)name.at);
     }

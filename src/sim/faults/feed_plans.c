@@ -41,7 +41,7 @@ static const struct plan plans[] = {
         .name = "feed-txn",
         .about = "the change feed of cross-shard transactions whose coordinators are killed",
         .machines = 3, .shards = 1, .faults_ms = 12000, .feed_reader = true,
-        .first_feature = META_FEATURE, .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS,
+        .first_feature = META_FEATURE_LEVEL_MAX, .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
             {FAULT_KILL_ASKED, 2, 6, 50, 2000, 0, 1}, {FAULT_KILL_NEW_LEADER, 0, 2, 50, 2000, 0, 1},

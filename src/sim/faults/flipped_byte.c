@@ -108,7 +108,7 @@ static bool has_sole_copy(struct world *w, const struct shard *s)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *other = world_replica(&w->machines[i], shard_group(s));
         if (other != NULL && other != s &&
-            version_vector_covers(causal_vector(other->site->causal), own))
+            version_vector_covers(causal_logged_vector(other->site->causal), own))
             return false;
     }
     return true;
@@ -117,7 +117,7 @@ static bool has_sole_copy(struct world *w, const struct shard *s)
 static bool reports_stranded(struct world *w, const struct machine *m)
 {
     const struct shard *s = world_replica(m, world_first_group(w));
-    const char *problem = s == NULL ? NULL : shard_problem(s);
+    const char *problem = s == NULL ? NULL : shard_describe_problem(s);
 
     if (problem == NULL || strstr(problem, INTEGRITY_STRANDED) == NULL) return false;
     if (!has_sole_copy(w, s))

@@ -29,7 +29,7 @@ static bool is_whole(struct world *w, struct group_id group)
     const int leader = world_leader(w, group);
 
     if (leader < 0) return false;
-    const struct raft_info info = shard_status(world_replica(&w->machines[leader], group));
+    const struct raft_info info = shard_raft_status(world_replica(&w->machines[leader], group));
     if (!info.ready || info.joint || !info.config_committed) return false;
     for (uint32_t i = 0; i < info.config.n_voters; i++)
         if (was_lost(w, info.config.voters[i])) return false;
@@ -41,7 +41,7 @@ static bool is_whole(struct world *w, struct group_id group)
 static bool is_agreed(const struct world *w, const struct shard *s)
 {
     struct server_id ids[PAXOS_MEMBERS_MAX];
-    const uint32_t n = shard_members_now(s, ids);
+    const uint32_t n = shard_get_paxos_members(s, ids);
 
     for (uint32_t i = 0; i < n; i++)
         if (was_lost(w, ids[i])) return false;
@@ -58,7 +58,7 @@ static bool one_may_go(struct world *w)
             if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
             /* Skip MODE multi shards, which need no majority. A lost disk there loses
              * only the writes that no other replica has. */
-            if (shard_is_site(s)) continue;
+            if (shard_is_leaderless(s)) continue;
             if (!is_whole(w, shard_group(s))) return false;
         }
     }

@@ -358,7 +358,7 @@ struct plan {
      * SETBIT and ZADD GT, whose concurrent results are merged. These clients also set
      * TTLs more often. */
     bool merges;
-    /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE. */
+    /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE_LEVEL_MAX. */
     uint32_t first_feature;
     struct plan_fault faults[PLAN_FAULTS_MAX];
     /* The coverage counters (marks, see report.h) that must be above 0 for at least one

@@ -65,7 +65,7 @@ static uint32_t machines_of(struct world *w, struct group_id group, bool leads)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *s = world_replica(&w->machines[i], group);
-        if (s != NULL && shard_leads(s) == leads) mask |= 1u << i;
+        if (s != NULL && shard_is_ready_leader(s) == leads) mask |= 1u << i;
     }
     return mask;
 }
@@ -136,9 +136,9 @@ static void draw_shards(struct world *w, const struct meta *meta)
     const uint64_t slot = prng_below(&w->faults, SLOTS);
     const struct meta_shard *s;
 
-    for (uint32_t i = 0; (s = meta_shard_of(meta, meta->reshard.source, i)) != NULL; i++)
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(meta, meta->reshard.source, i)) != NULL; i++)
         if (s->slot_first <= slot) w->reshard_faults->source = s->group;
-    for (uint32_t i = 0; (s = meta_shard_of(meta, meta->reshard.staging, i)) != NULL; i++)
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(meta, meta->reshard.staging, i)) != NULL; i++)
         if (s->slot_first <= slot) w->reshard_faults->destination = s->group;
 }
 
@@ -172,11 +172,13 @@ static bool shows(const struct machine *m, const struct meta_reshard *newest,
     if (step == STEP_COPY) return destination != NULL && reshard_last_marker(destination).v != 0;
     if (newest->phase != RESHARD_SEALING) return false;
     if (step == STEP_SEALED)
-        return source != NULL && shard_reshard_seal(source, &seal) && seal.round == newest->round;
+        return source != NULL && shard_reshard_find_seal(source, &seal) &&
+               seal.round == newest->round;
     if (step == STEP_END_SENT)
-        return destination != NULL && shard_reshard_ended(destination, r->source) == newest->round;
-    return step == STEP_REPORTED && shard_leads(meta) &&
-           shard_status(meta).last.v > shard_applied(meta).v;
+        return destination != NULL &&
+               shard_reshard_last_end_round(destination, r->source) == newest->round;
+    return step == STEP_REPORTED && shard_is_ready_leader(meta) &&
+           shard_raft_status(meta).last.v > shard_applied_index(meta).v;
 }
 
 void reshard_faults_inspect(const struct machine *m, const struct meta_reshard *newest)

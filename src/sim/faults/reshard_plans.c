@@ -35,7 +35,7 @@ static const struct plan plans[] = {
         .about = "pipelines and transactions get no error during reshardings without faults",
         .machines = 3, .shards = 1, .faults_ms = 3000, LAN, .reply_ms = 1000,
         .traits = PLAN_PIPELINES | PLAN_TRANSACTIONS | PLAN_CROSS_SHARD,
-        .first_feature = META_FEATURE, .log_cache_bytes = 1 << 20,
+        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"default", "own"}},
         .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_serial},
         .n_marks = 4,
@@ -43,7 +43,7 @@ static const struct plan plans[] = {
     {
         .name = "reshard-resume",
         .about = "the leaders of the sources change, stop and crash during a slow copy",
-        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .first_feature = META_FEATURE,
+        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .first_feature = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"own"}, .transfer_bytes_per_s = 4 << 10},
         .faults = {
             {FAULT_FAILOVER, 16, 24, 0, 0, 0, 0}, {FAULT_STOP, 1, 2, 50, 500, 0, 0},
@@ -73,7 +73,7 @@ static const struct plan plans[] = {
         .about = "all servers lose power just after the cutover of an adoption, and restart "
                  "with older metadata",
         .machines = 3, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_KEYSPACES,
-        .first_feature = META_FEATURE,
+        .first_feature = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"fill"}, .steps = 1u << STEP_CLEANUP},
         .faults = {ACTIONS(ACTION_POWER_ALL, 4, 6)},
         .marks = {MARK_adoptions},
@@ -134,7 +134,7 @@ static const struct plan plans[] = {
         .about = "cross-shard transactions during reshardings, with coordinators that fail",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
-        .first_feature = META_FEATURE, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own"}},
+        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own"}},
         .faults = {
             OUTAGES(2, 6), {FAULT_KILL_ASKED, 1, 4, 50, 1500, 0, 1},
             {FAULT_PAUSE_ASKED, 0, 2, 500, 2000, 0, 0}, ACTIONS(ACTION_CANCEL, 0, 1),
@@ -148,7 +148,7 @@ static const struct plan plans[] = {
         .about = "backups of all shards, and cross-shard transactions, during reshardings",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_BACKUPS,
-        .first_feature = META_FEATURE, .log_cache_bytes = 1 << 20,
+        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"own", "default"}},
         .faults = {OUTAGES(1, 4), {FAULT_KILL_ASKED, 0, 2, 50, 1500, 0, 1}},
         .marks = {MARK_cutovers, MARK_adoptions, MARK_copies, MARK_serial},

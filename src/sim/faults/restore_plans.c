@@ -6,8 +6,8 @@
 
 #define RESTORES                                                                                   \
     .machines = 3, .shards = 1, .workload = &workload_point_in_time,                               \
-    .first_feature = META_FEATURE, .entry_times = true, .net_us_low = 100, .net_us_high = 6000,    \
-    .sync_us_low = 100, .sync_us_high = 5000
+    .first_feature = META_FEATURE_LEVEL_MAX, .entry_times = true, .net_us_low = 100,               \
+    .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000
 
 /* clang-format off */
 static const struct plan plans[] = {

@@ -61,8 +61,8 @@ static bool votes(const struct machine *m)
     for (uint32_t i = 0;;) {
         const struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) return false;
-        if (shard_is_site(s)) continue;
-        const struct raft_info info = shard_status(s);
+        if (shard_is_leaderless(s)) continue;
+        const struct raft_info info = shard_raft_status(s);
         for (uint32_t k = 0; k < info.config.n_voters; k++)
             if (info.config.voters[k].v == server_self(m->process->server).v) return true;
     }

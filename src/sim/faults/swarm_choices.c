@@ -93,7 +93,7 @@ static void cache_whole_log(struct plan *plan)
 static void prepare_cross_shard(struct plan *plan)
 {
     cache_whole_log(plan);
-    if (plan->first_feature == 0) plan->first_feature = META_FEATURE;
+    if (plan->first_feature == 0) plan->first_feature = META_FEATURE_LEVEL_MAX;
 }
 
 static void forbid_flushes(struct plan *plan)

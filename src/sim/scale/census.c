@@ -40,7 +40,7 @@ static void visit_replicas(struct census *c, visit_fn *visit)
 static void note_leader(struct census *c, const struct machine *m, struct shard *replica)
 {
     struct shard_census *shard = &c->shards[shard_group(replica).v];
-    const struct raft_info info = shard_status(replica);
+    const struct raft_info info = shard_raft_status(replica);
 
     if (info.role != RAFT_LEADER || info.term.v < shard->info.term.v) return;
     if (info.term.v == shard->info.term.v)
@@ -52,7 +52,7 @@ static void note_leader(struct census *c, const struct machine *m, struct shard 
 static void note_voter(struct census *c, const struct machine *m, struct shard *replica)
 {
     struct shard_census *shard = &c->shards[shard_group(replica).v];
-    const struct raft_info info = shard_status(replica);
+    const struct raft_info info = shard_raft_status(replica);
 
     shard->caught_up += shard->leader != NULL && info.term.v == shard->info.term.v &&
                         info.leader.v != 0 && !info.needs_repair &&
@@ -166,12 +166,12 @@ bool census_is_idle(struct world *w)
 {
     const struct machine *leader = census_meta_leader(w);
 
-    if (leader == NULL || !leader->process->server->controller->planner.rests) return false;
+    if (leader == NULL || !leader->process->server->controller->planner.is_idle) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         uint32_t at = 0;
         for (struct shard *s; l != NULL && (s = server_shard(l->server, &at)) != NULL;)
-            if (!shard_status(s).quiet) return false;
+            if (!shard_raft_status(s).is_idle) return false;
     }
     return true;
 }
@@ -181,7 +181,7 @@ static void compare_with_leader(struct census *c, const struct machine *m, struc
     const struct shard_census *shard = &c->shards[shard_group(replica).v];
     uint64_t keys;
 
-    if (replica == shard->leader || shard_applied(replica).v != shard->info.applied.v ||
+    if (replica == shard->leader || shard_applied_index(replica).v != shard->info.applied.v ||
         !raft_members_has_voter(&shard->info.config, server_self(m->process->server)))
         return;
     if (checks_digest_of(c->world, shard_store(replica), &keys) !=

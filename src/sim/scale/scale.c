@@ -233,7 +233,7 @@ static void lose_server(struct world *w, struct figures *f)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         uint32_t at = 0, led = 0;
         for (struct shard *s; (s = server_shard(w->machines[i].process->server, &at));)
-            led += shard_leads(s);
+            led += shard_is_ready_leader(s);
         if (i == leader || led <= most) continue;
         most = led;
         victim = i;

@@ -84,11 +84,12 @@ static bool all_have_checkpoints(struct world *w, uint64_t keys)
         struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
         if (shard == NULL) continue;
         const struct store *store = shard_store(shard);
-        const bool is_current = store_checkpoint_base(store).index.v == shard_applied(shard).v;
+        const bool is_current = store_checkpoint_base(store).index.v ==
+                                shard_applied_index(shard).v;
         all = all && is_current && store_key_count(store) >= keys;
         if (is_current || store_has_frozen_memtable(store)) continue;
         struct server *s = w->machines[i].process->server;
-        shard_want_checkpoint(shard);
+        shard_request_checkpoint(shard);
         group_state_touch(s, server_group_state_find(s, shard_group(shard)));
         world_wake(&w->machines[i]);
     }

@@ -57,7 +57,7 @@ static void ask(struct one *c, const char *text)
 static bool is_backed_up(const struct meta *meta, const struct meta_shard *shard)
 {
     if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) return false;
-    return !meta_has_sites(meta, shard) && meta_group_database(meta, shard->group) == 0;
+    return !meta_shard_is_leaderless(meta, shard) && meta_group_database(meta, shard->group) == 0;
 }
 
 static void hold(struct cluster_backup_client *h)

@@ -499,7 +499,7 @@ bool cross_shard_forgotten(struct world *w)
         const struct shard *s;
         for (uint32_t k = 0; m->process != NULL;) {
             if ((s = server_shard(m->process->server, &k)) == NULL) break;
-            if (shard_n_open(s, &prepared) > 0) return false;
+            if (shard_txn_count(s, &prepared) > 0) return false;
         }
     }
     return true;

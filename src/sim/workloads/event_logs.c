@@ -48,7 +48,7 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
 
 static bool has_ack_all(const struct server *s)
 {
-    const struct meta_keyspace *own = meta_keyspace_named(&s->meta, BYTES_OF("own"));
+    const struct meta_keyspace *own = meta_keyspace_by_name(&s->meta, BYTES_OF("own"));
 
     return own != NULL && own->policy.mode == MODE_PRIMARY && own->policy.ack == ACK_ALL;
 }

@@ -44,7 +44,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     if (*failing_ns == 0 || w->time.now_ns < *failing_ns + failover_ns(w)) return;
     w->report.marks[MARK_disk_failovers]++;
     for (uint32_t at = 0; (shard = server_shard(server, &at)) != NULL;)
-        if (shard_leads(shard) && shard_status(shard).config.n_voters > 1)
+        if (shard_is_ready_leader(shard) && shard_raft_status(shard).config.n_voters > 1)
             world_fail(w, "%s leads shard %u although its disk has failed (DK2)", m->name,
                        shard_group(shard).v);
 }

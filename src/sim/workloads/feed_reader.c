@@ -178,7 +178,7 @@ static bool is_in_keyspace(const struct reader *r, const struct stream *s)
     const struct meta *meta = reshard_newest_meta(r->all->world);
 
     if (meta == NULL) return false;
-    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(r->keyspace));
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(r->keyspace));
     const struct meta_shard *shard = meta_shard(meta, s->group);
     return k != NULL && shard != NULL && shard->keyspace == k->id;
 }
@@ -332,7 +332,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 
 static bool has_feed(const struct meta *meta, const struct meta_keyspace *k)
 {
-    return k != NULL && k->state == KEYSPACE_ACTIVE && meta->cluster.feature >= META_FEATURE_FEED &&
+    return k != NULL && k->state == KEYSPACE_ACTIVE &&
+           meta->cluster.feature_level >= META_FEATURE_FEED &&
            (k->policy.mode == MODE_RAFT || k->policy.mode == MODE_PRIMARY);
 }
 
@@ -386,7 +387,7 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
     if (meta == NULL) return;
     for (struct reader *r = all->readers; r < all->readers + READERS_MAX; r++)
         if (r->keyspace[0] != 0 && r->must_list &&
-            !has_feed(meta, meta_keyspace_named(meta, bytes_of_str(r->keyspace))))
+            !has_feed(meta, meta_keyspace_by_name(meta, bytes_of_str(r->keyspace))))
             reader_stop(r);
     for (uint32_t i = 0; i < meta->n_keyspaces; i++)
         if (has_feed(meta, meta->keyspaces[i])) assign_readers(all, meta->keyspaces[i]);
@@ -405,7 +406,7 @@ void feed_readers_begin(struct world *w)
 /* Returns whether the reader has caught up with every shard of its keyspace. */
 static bool is_current(const struct reader *r, const struct meta *meta)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(r->keyspace));
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(r->keyspace));
     uint32_t n = 0;
 
     if (k == NULL || r->must_list) return false;

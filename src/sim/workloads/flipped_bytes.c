@@ -42,7 +42,7 @@ static bool may_change_item(struct workload_run *run, const struct data_key *at)
 
     switch (key_position_kind((struct key_position){at->position})) {
     case POSITION_SYSTEM: break;
-    case POSITION_PAGE: return changes_pages && shard != NULL && !shard_is_site(shard);
+    case POSITION_PAGE: return changes_pages && shard != NULL && !shard_is_leaderless(shard);
     case POSITION_KEY: return !changes_pages || at->suffix.at[strlen("own:")] != 'h';
     }
     return false;
@@ -202,7 +202,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     if (w->mutant == MUTANT_checksum_unverified) kv_memory_skip_verification(m->kv);
     /* As CONFIG SET would. Before the end, commands should find most of the damage. */
     m->process->server->config.limits.scrub_interval_ns = (run->ends ? 1 : 4) * NS_PER_SEC;
-    if (shard != NULL && w->time.happened % 128 == 0) shard_want_checkpoint(shard);
+    if (shard != NULL && w->time.happened % 128 == 0) shard_request_checkpoint(shard);
 }
 
 const struct workload workload_flipped_bytes = {

@@ -205,14 +205,14 @@ static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *process = w->machines[i].process;
         const struct server *s = process == NULL ? NULL : process->server;
-        if (s != NULL) shard = meta_route(&s->meta, 1, name);
+        if (s != NULL) shard = meta_shard_for_key(&s->meta, 1, name);
         if (s == NULL || shard == NULL) {
             holders++;
             continue;
         }
         struct shard *replica = world_replica(&w->machines[i], shard->group);
-        holders += replica != NULL &&
-                   (!shard_leads(replica) || store_find(shard_store(replica), name, &item));
+        holders += replica != NULL && (!shard_is_ready_leader(replica) ||
+                                       store_find(shard_store(replica), name, &item));
     }
     if (holders <= n)
         world_fail(w, "client %u got %d from WAIT, but only %d servers have key %u (KL3)",

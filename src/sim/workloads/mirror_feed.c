@@ -118,7 +118,7 @@ static void check_target(struct workload_run *run, struct shard *s, uint32_t sha
         world_fail(run->world,
                    "shard %u of the target differs from its source at version %" PRId64 " (MF1)",
                    shard, version);
-    if (before->term.v == s->lead_term.v && version < before->version)
+    if (before->term.v == s->leader_term.v && version < before->version)
         world_fail(run->world,
                    "shard %u of the target went back from version %" PRId64 " to %" PRId64 " (MF2)",
                    shard, before->version, version);
@@ -133,13 +133,13 @@ static void inspect_shard(struct workload_run *run, const struct machine *m, enu
     struct seen *seen = &r->seen[m - run->world->machines][side][shard];
     struct shard *s = world_replica(m, r->groups[side][shard]);
 
-    if (s == NULL || !s->ready) return;
+    if (s == NULL || !s->is_ready) return;
     if (m->has_flipped_byte) {
         /* The store cannot be read, so any script that was sent may have run. */
         if (side == SOURCE) r->newest[shard] = r->n_scripts[shard];
         return;
     }
-    struct seen now = {s->lead_term, raft_last(s->raft), 0};
+    struct seen now = {s->leader_term, raft_last_index(s->raft), 0};
     if (now.term.v == seen->term.v && now.last.v == seen->last.v) return;
     if (side == SOURCE) {
         now.version = version_of(s, shard);
@@ -154,10 +154,10 @@ static void inspect_shard(struct workload_run *run, const struct machine *m, enu
 
 static void find_groups(struct mirror_feed_run *r, const struct meta *meta, enum side side)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(keyspace_names[side]));
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(keyspace_names[side]));
 
     for (uint32_t i = 0; k != NULL && k->state == KEYSPACE_ACTIVE && i < SHARDS; i++)
-        r->groups[side][i] = meta_shard_of(meta, k->id, i)->group;
+        r->groups[side][i] = meta_keyspace_shard_at(meta, k->id, i)->group;
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)
@@ -182,7 +182,7 @@ static bool are_equal(struct workload_run *run)
             const int leader = world_leader(w, r->groups[side][i]);
             if (leader < 0 || w->machines[leader].has_flipped_byte) return false;
             leaders[side] = world_replica(&w->machines[leader], r->groups[side][i]);
-            if (!leaders[side]->ready || store_has_staged(leaders[side]->store)) return false;
+            if (!leaders[side]->is_ready || store_has_staged(leaders[side]->store)) return false;
         }
         if (hash_of(w, leaders[SOURCE]) != hash_of(w, leaders[TARGET])) return false;
     }

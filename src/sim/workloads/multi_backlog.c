@@ -71,23 +71,23 @@ static void check_server(struct world *w, struct backlog *all, const struct mach
     const struct site_budget *b = &m->process->server->site_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
 
-    if (b->spent_peak > b->work_max + step)
+    if (b->replication_units_peak > b->work_max + step)
         world_fail(w,
                    "%s did %" PRIu64 " units of work in one iteration, with a budget of %" PRIu32
                    " (MB1)",
-                   m->name, b->spent_peak, b->work_max);
-    if (b->buffered > b->n_links * (b->window + ENTRY_BYTES_MAX))
+                   m->name, b->replication_units_peak, b->work_max);
+    if (b->buffered_bytes > b->n_links * (b->window_bytes + ENTRY_BYTES_MAX))
         world_fail(
             w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
-            m->name, b->buffered, b->n_links, b->window);
-    if (may_repeat(w)) all->allowed_repeats[m->index] = b->repeated;
-    if (b->dropped > 0 || b->repeated > all->allowed_repeats[m->index])
+            m->name, b->buffered_bytes, b->n_links, b->window_bytes);
+    if (may_repeat(w)) all->allowed_repeats[m->index] = b->n_duplicates;
+    if (b->n_dropped > 0 || b->n_duplicates > all->allowed_repeats[m->index])
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
-                   m->name, b->dropped, b->repeated);
-    w->report.marks[MARK_backlog] += b->buffered > b->window;
-    w->report.marks[MARK_split] += b->split > 0;
+                   m->name, b->n_dropped, b->n_duplicates);
+    w->report.marks[MARK_backlog] += b->buffered_bytes > b->window_bytes;
+    w->report.marks[MARK_split] += b->n_split > 0;
 }
 
 static void add_members(struct workload_client *m, uint32_t set, uint32_t number)

@@ -138,7 +138,7 @@ static void move_cursor(struct reader *r)
 static void send_request(struct reader *r, const struct meta *meta, const struct meta_keyspace *k)
 {
     struct world *w = r->all->world;
-    const struct feed_name name = feed_name_of(meta, bytes_of_str(k->name.at), r->group);
+    const struct feed_name name = feed_name_for_shard(meta, bytes_of_str(k->name.at), r->group);
     char name_text[FEED_NAME_MAX];
     const struct bytes stream = feed_name_format(&name, name_text);
     struct buf line = buf_new(&w->mem);
@@ -257,12 +257,12 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (all->is_catching_up) return;
     timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * NS_PER_MS, discover, all, 0, 0);
-    if (meta == NULL || meta->cluster.feature < 4) return;
+    if (meta == NULL || meta->cluster.feature_level < 4) return;
     for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
         const struct meta_keyspace *k = meta->keyspaces[i];
         if (k->state != KEYSPACE_ACTIVE || k->policy.mode != MODE_MULTI) continue;
         for (uint32_t n = 0; n < k->policy.shards; n++)
-            assign_readers(all, meta_shard_of(meta, k->id, n)->group);
+            assign_readers(all, meta_keyspace_shard_at(meta, k->id, n)->group);
     }
 }
 

@@ -150,8 +150,8 @@ static uint32_t executing_machine(const struct one *c)
 {
     const struct shard *replica = sites_replica(c->all->world, c->caller.target);
 
-    return c->all->all_serve && replica != NULL && shard_leads(replica) ? c->caller.target
-                                                                        : ASK_ANY;
+    return c->all->all_serve && replica != NULL && shard_is_ready_leader(replica) ? c->caller.target
+                                                                                  : ASK_ANY;
 }
 
 static void ask_one(struct one *c, struct buf *out, struct ask *a, const char *context)

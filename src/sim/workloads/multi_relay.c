@@ -78,7 +78,7 @@ static void check_copies(struct world *w, const struct relay_run *r)
                              (r->value_bytes * other_regions);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         world_log(w, "%s received %" PRIu64 " entries twice", w->machines[i].name,
-                  w->machines[i].process->server->site_budget.repeated);
+                  w->machines[i].process->server->site_budget.n_duplicates);
     world_log(w, "the links carried %" PRIu64 " %% of the written bytes", percent);
     if (percent > (w->schedule.n == 0 ? 110u : 200u))
         world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)", percent);
@@ -90,7 +90,7 @@ static const struct causal *core_of(const struct machine *m, struct group_id gro
 {
     const struct shard *s = world_replica(m, group);
 
-    if (s == NULL || s->site == NULL || !s->site->begun || m->paused > 0 ||
+    if (s == NULL || s->site == NULL || !s->site->has_started || m->paused > 0 ||
         m->disk_stalled_until_ns > m->world->time.now_ns)
         return NULL;
     return s->site->causal;
@@ -106,7 +106,7 @@ static uint64_t later(uint64_t a, uint64_t b)
 static bool lacks_write_of_failed(const struct world *w, const struct causal *const *cores,
                                   uint32_t from, uint32_t to)
 {
-    const struct version_vector *has = causal_vector(cores[from]);
+    const struct version_vector *has = causal_logged_vector(cores[from]);
 
     for (uint32_t k = 0; k < has->n; k++) {
         bool works = false;
@@ -114,7 +114,8 @@ static bool lacks_write_of_failed(const struct world *w, const struct causal *co
         for (uint32_t i = 0; i < w->plan->machines; i++)
             works |= cores[i] != NULL &&
                      w->machines[i].process->server->identity.server.v == has->at[k].writer >> 32;
-        if (!works && !version_vector_includes(causal_vector(cores[to]), has->at[k])) return true;
+        if (!works && !version_vector_includes(causal_logged_vector(cores[to]), has->at[k]))
+            return true;
     }
     return false;
 }
@@ -130,7 +131,8 @@ static bool has_arrived(struct world *w, struct relay_run *r, const struct causa
     bool is_everywhere = true;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        if (cores[i] == NULL || version_vector_includes(causal_vector(cores[i]), writer->dot))
+        if (cores[i] == NULL ||
+            version_vector_includes(causal_logged_vector(cores[i]), writer->dot))
             continue;
         if (lacks_write_of_failed(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
         const uint64_t since_ns = later(later(writer->written_ns, writer->blocked_ns[i]),
@@ -158,7 +160,7 @@ static bool check_delays(struct world *w, struct relay_run *r)
         struct writer *writer = &r->writers[i];
         if (cores[i] == NULL) continue;
         if (has_arrived(w, r, cores, i)) {
-            const uint64_t id = causal_last(cores[i]).writer;
+            const uint64_t id = causal_last_own_dot(cores[i]).writer;
             writer->dot = (struct dot){id, version_vector_get(causal_durable_vector(cores[i]), id)};
             writer->written_ns = w->time.now_ns;
         }

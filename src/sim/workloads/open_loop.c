@@ -165,7 +165,7 @@ static void check_no_election(struct workload_run *run, const struct machine *m)
 
     if (run->world->schedule.n > 0) return;
     while ((shard = server_shard(m->process->server, &at)) != NULL)
-        if (shard_status(shard).role == RAFT_PRECANDIDATE)
+        if (shard_raft_status(shard).role == RAFT_PRECANDIDATE)
             world_fail(run->world, "%s starts an election of shard %u without any fault (O3)",
                        m->name, shard_group(shard).v);
 }

@@ -106,7 +106,7 @@ static void look_at_leader(struct outage_probes *p, struct group_id group)
     const struct shard *s = leader < 0 ? NULL : world_replica(&w->machines[leader], group);
 
     p->leader = -1;
-    if (s == NULL || !shard_leads(s) || !is_running(&w->machines[leader])) return;
+    if (s == NULL || !shard_is_ready_leader(s) || !is_running(&w->machines[leader])) return;
     p->leader = leader;
     p->led_ns = w->time.now_ns;
     if (shard_term(s).v == p->term.v) {

@@ -58,7 +58,7 @@ static bool is_drained(const struct world *w, const struct machine *m)
 {
     const struct server *s = m->process->server;
 
-    return is_settled(w) && meta_held(&s->meta, s->identity.server) == 0;
+    return is_settled(w) && meta_count_server_replicas(&s->meta, s->identity.server) == 0;
 }
 
 static void begin_operation(struct workload_client *m, struct operator_state *o)

@@ -397,7 +397,8 @@ static void halt_one_of_two(struct workload_run *run, const struct machine *m, s
     struct repairs *r = run->state;
     struct server_id members[PAXOS_MEMBERS_MAX];
 
-    if (r->has_halted || m->index == r->victim || shard_members_now(shard, members) != 2) return;
+    if (r->has_halted || m->index == r->victim || shard_get_paxos_members(shard, members) != 2)
+        return;
     world_log(run->world, "halting the replica of %s", m->name);
     run->world->report.marks[MARK_halted_members]++;
     r->has_halted = true;
@@ -456,14 +457,14 @@ static void inspect(struct workload_run *run, const struct machine *m)
         if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
     } else if (state == INTEGRITY_DIVERGED) {
-        r->is_condemned |= shard_status(shard).state_durable;
+        r->is_condemned |= shard_raft_status(shard).state_durable;
     } else if (r->is_condemned && is_damaged(w, r)) {
         world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
     }
     /* Records can only be damaged once they are in a checkpoint. */
     if (r->n_damages < DAMAGES_MAX && !run->ends &&
         w->time.happened % (r->kind >= DAMAGE_HIDE ? 64 : 512) == 0)
-        shard_want_checkpoint(shard);
+        shard_request_checkpoint(shard);
 }
 
 static void begin(struct workload_run *run)

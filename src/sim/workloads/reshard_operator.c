@@ -78,7 +78,7 @@ static void start_resharding(struct world *w, const struct meta *meta)
     struct reshard_operator *o = w->reshard_operator;
     const struct plan_reshard *plan = &w->plan->reshard;
     const char *name = reshard_draw_keyspace(w, &o->prng);
-    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(name));
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(name));
     uint32_t shards = (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX);
 
     if (k == NULL) {
@@ -114,7 +114,7 @@ static bool wants_more(struct world *w, const struct meta *meta)
     struct reshard_operator *o = w->reshard_operator;
 
     if (w->faults_began_ns == 0 || w->time.now_ns < o->next_ns) return false;
-    if (!w->calm) return meta->cluster.next_group < GROUPS_MAX;
+    if (!w->calm) return meta->cluster.next_group_id < GROUPS_MAX;
     if (!o->is_last) o->cutovers_before = w->report.marks[MARK_cutovers];
     o->is_last = true;
     o->has_stopped = w->report.marks[MARK_cutovers] > o->cutovers_before;

@@ -786,5 +786,5 @@ void session_clients_check(struct world *w)
     const int leader = world_leader(w, world_first_group(w));
     if (rs == NULL || leader < 0) return;
     struct shard *s = world_replica(&w->machines[leader], world_first_group(w));
-    w->report.marks[MARK_forgotten] += shard_remembered(s) < told;
+    w->report.marks[MARK_forgotten] += shard_count_dedup_items(s) < told;
 }

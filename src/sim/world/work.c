@@ -91,7 +91,7 @@ bool work_charge(struct machine *m)
 {
     struct world *w = m->world;
     struct process *l = m->process;
-    const struct shard_work *work = server_work(l->server);
+    const struct shard_work_budget *work = server_work(l->server);
     const uint64_t units = work->emitted + work->applied - l->charged;
 
     if (w->plan->work_us == 0 || units == 0) return false;

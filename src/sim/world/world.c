@@ -224,7 +224,7 @@ uint32_t world_first_feature(const struct world *w)
     /* Below level 4, a cross-shard transaction is retried by a different protocol. Test
      * each protocol with half of the seeds. */
     const bool old = (w->plan->traits & PLAN_CROSS_SHARD) != 0 && w->seed % 2 == 0;
-    return old ? META_FEATURE_TXN : META_FEATURE;
+    return old ? META_FEATURE_TXN : META_FEATURE_LEVEL_MAX;
 }
 
 static void machine_init(struct world *w, uint32_t index)
@@ -333,7 +333,7 @@ int world_leader(struct world *w, struct group_id group)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *s = world_replica(&w->machines[i], group);
         if (s == NULL) continue;
-        const struct raft_info info = shard_status(s);
+        const struct raft_info info = shard_raft_status(s);
         if (info.role != RAFT_LEADER || info.term.v <= newest.v) continue;
         newest = info.term;
         leader = (int)i;
@@ -345,10 +345,11 @@ struct group_id world_first_group(struct world *w)
 {
     const bool is_routed = plan_reshards(w->plan) || w->plan->is_swarm;
     const struct meta *meta = is_routed ? reshard_newest_meta(w) : NULL;
-    const struct meta_shard *routed = meta == NULL ? NULL : meta_route(meta, 0, BYTES_OF("own:"));
+    const struct meta_shard *routed = meta == NULL ? NULL
+                                                   : meta_shard_for_key(meta, 0, BYTES_OF("own:"));
     struct group_id first = {0};
 
-    if (routed != NULL) return meta_shard_of(meta, routed->keyspace, 0)->group;
+    if (routed != NULL) return meta_keyspace_shard_at(meta, routed->keyspace, 0)->group;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (m->process == NULL) continue;

@@ -142,10 +142,10 @@ struct process {
     struct server_actions actions; /* The actions that ITERATION_ACTIONS performs. */
     /* The next fields belong to work.c. The process was last busy between these times. */
     uint64_t busy_since_ns, busy_until_ns;
-    uint64_t busy_ns;          /* The time that server_was_busy() has yet to report. */
-    uint64_t charged;          /* The units of work that have been charged. */
-    struct hmap notices;       /* Maps connection ids to busy notices. */
-    struct shard_work checked; /* The work that checkers/stalls.c has checked. */
+    uint64_t busy_ns;                 /* The time that server_was_busy() has yet to report. */
+    uint64_t charged;                 /* The units of work that have been charged. */
+    struct hmap notices;              /* Maps connection ids to busy notices. */
+    struct shard_work_budget checked; /* The work that checkers/stalls.c has checked. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */
     struct log_index unfrozen[WORK_GROUPS_MAX];

@@ -66,7 +66,7 @@ static struct rig *rig_new(void)
     r->keyspace.id = 2;
     memcpy(r->keyspace.name.at, "bank", 5);
     r->other.id.v = 2;
-    memcpy(r->other.client.at, "there:6379", 11);
+    memcpy(r->other.client_address.at, "there:6379", 11);
     const struct store_config config = {.group = {5}, .kv = r->s.config.kv, .mem = &r->mem};
     r->store = store_open(&config, &found);
     /* A non-NULL placeholder, which is never dereferenced. */
@@ -196,7 +196,7 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return group.v == 5 ? &rig->gs : NULL;
 }
 
-bool shard_leads(const struct shard *s)
+bool shard_is_ready_leader(const struct shard *s)
 {
     (void)s;
     return rig->leads;
@@ -208,7 +208,7 @@ struct term shard_term(const struct shard *s)
     return rig->term;
 }
 
-struct raft_info shard_status(const struct shard *s)
+struct raft_info shard_raft_status(const struct shard *s)
 {
     (void)s;
     return (struct raft_info){.term = rig->term, .last = rig->last};
@@ -233,13 +233,13 @@ struct store *shard_store(struct shard *s)
     return rig->store;
 }
 
-struct log_index shard_applied(const struct shard *s)
+struct log_index shard_applied_index(const struct shard *s)
 {
     (void)s;
     return rig->applied;
 }
 
-struct store_export *shard_export(struct shard *s)
+struct store_export *shard_open_export(struct shard *s)
 {
     (void)s;
     if (rig->final.v != 0) return NULL;
@@ -257,19 +257,19 @@ void integrity_look(struct server *s, struct group_state *gs)
     (void)s, (void)gs;
 }
 
-struct log_index shard_reshard_final(struct shard *s)
+struct log_index shard_reshard_final_index(struct shard *s)
 {
     (void)s;
     return rig->final;
 }
 
-bool shard_busy(const struct shard *s)
+bool shard_has_storage_job(const struct shard *s)
 {
     (void)s;
     return false;
 }
 
-void shard_want_checkpoint(struct shard *s)
+void shard_request_checkpoint(struct shard *s)
 {
     (void)s;
     rig->n_wanted++;
@@ -306,7 +306,7 @@ bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard
     return false;
 }
 
-uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
+uint32_t meta_reshard_successor_keyspace(const struct meta *m, struct group_id old_group)
 {
     (void)m, (void)old_group;
     return 0;
@@ -346,7 +346,7 @@ struct backup_part backup_fixed(struct backup *b, struct group_id group)
     (void)b;
     if (!rig->fixed || group.v != 5) return (struct backup_part){.copy = NULL};
     rig->fixed = false;
-    return (struct backup_part){.copy = shard_export(NULL)};
+    return (struct backup_part){.copy = shard_open_export(NULL)};
 }
 
 void backup_hold_on_iteration(struct server *s, struct backup *b)

@@ -34,25 +34,26 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return site_has > 0 && group.v == 7 ? s->all_groups[0] : NULL;
 }
 
-bool shard_leads(const struct shard *s)
+bool shard_is_ready_leader(const struct shard *s)
 {
     (void)s;
     return site_has > 0;
 }
 
-bool shard_is_site(const struct shard *s)
+bool shard_is_leaderless(const struct shard *s)
 {
     (void)s;
     return site_has > 0;
 }
 
-enum shard_position_state shard_position(const struct shard *s, const struct shard_position *p)
+enum shard_position_state shard_check_position(const struct shard *s,
+                                               const struct shard_position *p)
 {
     (void)s;
-    return p->index.v <= site_has ? POSITION_HERE : POSITION_AHEAD;
+    return p->index.v <= site_has ? POSITION_REACHED : POSITION_NOT_REACHED;
 }
 
-struct shard_position shard_session(struct shard *s)
+struct shard_position shard_session_position(struct shard *s)
 {
     (void)s;
     return (struct shard_position){{site_has}, {1}, true};
@@ -134,8 +135,8 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     const struct shard_position four = client_ctx_position(&b->client_ctx, (struct group_id){4});
     assert_int_equal(four.index.v, 1000000);
     assert_int_equal(four.term.v, 3);
-    assert_true(four.settled);
-    assert_false(client_ctx_position(&b->client_ctx, (struct group_id){1}).settled);
+    assert_true(four.is_committed);
+    assert_false(client_ctx_position(&b->client_ctx, (struct group_id){1}).is_committed);
     /* Positions from a token do not count as the connection's own writes. */
     assert_int_equal(b->client_ctx.positions[1].wrote.index.v, 0);
 

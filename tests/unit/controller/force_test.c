@@ -45,10 +45,10 @@ struct log_index reconcile_known(const struct server *s)
     return (struct log_index){known};
 }
 
-struct meta_judge reconcile_judge(struct server *s)
+struct meta_observer reconcile_judge(struct server *s)
 {
     (void)s;
-    return (struct meta_judge){0};
+    return (struct meta_observer){0};
 }
 
 const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard)
@@ -85,7 +85,7 @@ bool peer_reachable(const struct server *s, struct server_id id)
     return false;
 }
 
-struct raft_info shard_status(const struct shard *s)
+struct raft_info shard_raft_status(const struct shard *s)
 {
     (void)s;
     return (struct raft_info){0};
@@ -97,15 +97,15 @@ const struct raft *shard_raft(const struct shard *s)
     return NULL;
 }
 
-void shard_fence(struct shard *s, uint32_t epoch, struct instant now)
+void shard_fence_older_epochs(struct shard *s, uint32_t epoch, struct instant now)
 {
     (void)s;
     (void)epoch;
     (void)now;
 }
 
-void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *config,
-                  struct instant now)
+void shard_force_failover(struct shard *s, uint32_t epoch, const struct raft_config *config,
+                          struct instant now)
 {
     (void)s;
     (void)epoch;

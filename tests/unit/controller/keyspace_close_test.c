@@ -17,7 +17,7 @@ bool reconcile_alive(const struct server *s, struct server_id id)
     return !(silent & 1u << id.v);
 }
 
-struct meta_judge reconcile_judge(struct server *s)
+struct meta_observer reconcile_judge(struct server *s)
 {
     (void)s;
     return meta_world_judge(&world);
@@ -89,7 +89,7 @@ static bool reports(struct rig *r, uint32_t server)
 {
     const struct meta_command o = {.kind = META_COMMAND_CLOSED,
                                    .keyspace = 2,
-                                   .group = meta_shard_of(&r->s.meta, 2, 0)->group};
+                                   .group = meta_keyspace_shard_at(&r->s.meta, 2, 0)->group};
     struct meta_change change = {&world.effects};
 
     if (server != 0) closings_report(&r->s, (struct server_id){server}, &o);

@@ -228,11 +228,12 @@ static struct server *rig_new(void)
     s = (struct server){.mem = &mem, .now = {NS_PER_SEC}};
     rooms_give(&rooms, &s, NULL);
     s.config.limits.request_timeout_ns = 5 * NS_PER_SEC;
-    meta_init(&s.meta, &mem, META_FEATURE);
-    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0, &founder,
-               EVICT_NONE);
+    meta_init(&s.meta, &mem, META_FEATURE_LEVEL_MAX);
+    meta_create_cluster(&(struct meta_change){&effects}, (struct cluster_id){7},
+                        META_FEATURE_LEVEL_MAX, 0, &founder, EVICT_NONE);
     apply(&s, &effects);
-    assert_true(meta_arrived(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));
+    assert_true(
+        meta_mark_shard_settled(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));
     apply(&s, &effects);
     return &s;
 }

@@ -58,7 +58,7 @@ static struct group_state *open_world(void)
     world.gs.group.v = 7;
     /* A non-NULL placeholder, which is never dereferenced. */
     world.gs.shard = (struct shard *)(void *)&world;
-    world.info.config.rules.early = true;
+    world.info.config.rules.replies_before_commit = true;
     return &world.gs;
 }
 
@@ -149,7 +149,8 @@ const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
     return NULL;
 }
 
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group)
+const struct meta_cutover *meta_reshard_cutover_of_source(const struct meta *m,
+                                                          struct group_id group)
 {
     (void)m;
     (void)group;
@@ -162,28 +163,28 @@ struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id
     return &s->keyspace_stats.none;
 }
 
-bool meta_server_has(const struct meta_shard *shard, struct server_id id)
+bool meta_shard_has_member(const struct meta_shard *shard, struct server_id id)
 {
     (void)shard;
     (void)id;
     return false;
 }
 
-bool meta_server_may_have(const struct meta_shard *shard, struct server_id id)
+bool meta_shard_may_have_replica(const struct meta_shard *shard, struct server_id id)
 {
     (void)shard;
     (void)id;
     return world.may_have;
 }
 
-bool meta_has_sites(const struct meta *m, const struct meta_shard *shard)
+bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *shard)
 {
     (void)m;
     (void)shard;
     return world.sites;
 }
 
-bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
+bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry)
 {
     (void)s;
     return world.sites && (entry->index.v <= world.told || entry->index.v == world.also);
@@ -209,7 +210,7 @@ uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
     return 0;
 }
 
-bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
+bool shard_encode_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
 {
     (void)s;
     (void)to;
@@ -217,7 +218,7 @@ bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct 
     return false;
 }
 
-bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report)
+bool shard_record_site_holdings(struct shard *s, struct server_id from, struct bytes report)
 {
     (void)s;
     (void)from;
@@ -238,7 +239,7 @@ bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry)
     return false;
 }
 
-void shard_put_term_history(const struct shard *s, struct buf *out)
+void shard_encode_term_history(const struct shard *s, struct buf *out)
 {
     (void)s;
     (void)out;
@@ -254,7 +255,7 @@ bool shard_compare_term_history(const struct shard *s, struct bytes history, uin
     return true;
 }
 
-bool shard_is_site(const struct shard *s)
+bool shard_is_leaderless(const struct shard *s)
 {
     (void)s;
     return world.sites;
@@ -272,7 +273,7 @@ bool shard_is_recovering(const struct shard *s)
     return false;
 }
 
-void shard_want_checkpoint(struct shard *s)
+void shard_request_checkpoint(struct shard *s)
 {
     (void)s;
 }
@@ -283,7 +284,7 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
     (void)out;
 }
 
-struct log_index shard_applied(const struct shard *s)
+struct log_index shard_applied_index(const struct shard *s)
 {
     (void)s;
     return world.info.last;
@@ -309,13 +310,13 @@ bool shard_has_lost_checkpoint(const struct shard *s)
     return false;
 }
 
-bool shard_regained(const struct shard *s)
+bool shard_has_reapplied_log(const struct shard *s)
 {
     (void)s;
     return world.regained;
 }
 
-struct raft_info shard_status(const struct shard *s)
+struct raft_info shard_raft_status(const struct shard *s)
 {
     (void)s;
     return world.info;
@@ -328,20 +329,20 @@ bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_
     return true;
 }
 
-bool raft_members_has(const struct raft_members *members, struct server_id id)
+bool raft_members_contains(const struct raft_members *members, struct server_id id)
 {
     (void)members;
     (void)id;
     return false;
 }
 
-bool raft_answers_early(const struct raft *raft)
+bool raft_replies_before_commit(const struct raft *raft)
 {
     (void)raft;
-    return world.info.config.rules.early;
+    return world.info.config.rules.replies_before_commit;
 }
 
-struct log_index raft_placed_at(const struct raft *raft)
+struct log_index raft_committed_membership_index(const struct raft *raft)
 {
     (void)raft;
     return world.info.config_index;
@@ -366,34 +367,34 @@ struct store *shard_store(struct shard *s)
     return NULL;
 }
 
-bool shard_leads(const struct shard *s)
+bool shard_is_ready_leader(const struct shard *s)
 {
     (void)s;
     return false;
 }
 
-bool shard_busy(const struct shard *s)
+bool shard_has_storage_job(const struct shard *s)
 {
     (void)s;
     return world.busy;
 }
 
-bool shard_entry(const struct wal_record *record, struct raft_entry *out)
+bool shard_decode_wal_entry(const struct wal_record *record, struct raft_entry *out)
 {
     *out = (struct raft_entry){record->index, record->term, RAFT_COMMAND, {NULL, 0}, NULL};
     return true;
 }
 
-void shard_promises(const struct shard *s, struct buf *out)
+void shard_save_hard_state(const struct shard *s, struct buf *out)
 {
     (void)s;
     (void)out;
 }
 
-void shard_return(struct shard *s, struct bytes promises)
+void shard_restore_hard_state(struct shard *s, struct bytes hard_state)
 {
     (void)s;
-    (void)promises;
+    (void)hard_state;
 }
 
 void shard_free(struct shard *s)
@@ -566,8 +567,8 @@ static void what_nobody_can_compare_is_counted(void **state)
     (void)state;
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct group_state *gs = open_world();
-        world.info.apart = cases[i].apart;
-        world.info.apart_is_uncompared = cases[i].unknown != 0;
+        world.info.is_diverged = cases[i].apart;
+        world.info.divergence_point_unknown = cases[i].unknown != 0;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 10;
         world.target.epoch = cases[i].epoch;
@@ -590,7 +591,7 @@ static void a_site_keeps_what_only_it_knows(void **state)
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct group_state *gs = open_world();
         world.sites = true;
-        world.info.config.rules.early = false;
+        world.info.config.rules.replies_before_commit = false;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 12;
         world.told = cases[i].told;
@@ -617,7 +618,7 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
     world.s.all_groups = world.of_all;
     world.s.n_slots = 1;
     world.meta_slot = &meta;
-    world.s.meta.founded = true;
+    world.s.meta.has_cluster = true;
     world.s.meta.version = 1;
     world.sites = world.may_have = world.regained = true;
     world.info.base.v = 1;
@@ -654,9 +655,9 @@ static void a_site_asks_before_it_saves_writes(void **state)
         world.s.all_groups = world.of_all;
         world.s.n_slots = 1;
         world.meta_slot = &meta;
-        world.s.meta.founded = world.sites = world.regained = true;
+        world.s.meta.has_cluster = world.sites = world.regained = true;
         world.s.meta.version = 1;
-        world.s.meta.cluster.feature = META_FEATURE_REPLICATED;
+        world.s.meta.cluster.feature_level = META_FEATURE_REPLICATED;
         world.info.base.v = 1;
         world.info.last.v = 12;
         for (uint32_t i = 0; i < 10; i++) {
@@ -690,7 +691,7 @@ static void a_removed_server_saves_what_the_members_lack(void **state)
         world.s.all_groups = world.of_all;
         world.s.n_slots = 1;
         world.s.removed = world.s.wal_open = true;
-        world.s.meta.cluster.feature = META_FEATURE_HOLDINGS;
+        world.s.meta.cluster.feature_level = META_FEATURE_HOLDINGS;
         world.info.base.v = 4;
         world.info.commit.v = world.info.last.v = 12;
         holdings_on_removed(&world.s, (struct server_id){2},
@@ -729,7 +730,7 @@ static void what_is_read_back_is_kept_in_turn(void **state)
         {.kind = WAL_ENTRY, .index = {6}, .term = {3}},
     };
     (void)state;
-    world.info.apart = true;
+    world.info.is_diverged = true;
     gs->controller->keep_from.v = 5;
     gs->controller->keep_upto.v = 6;
     retire_begin(&world.s, gs);

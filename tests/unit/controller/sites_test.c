@@ -17,7 +17,7 @@ static struct {
     struct group_state gs;
     struct meta_server leaving, *servers[1];
     uint32_t heard, ready, emptied;
-    uint64_t version; /* Version of the last list passed to shard_sites(). */
+    uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
     enum notice_kind noted; /* Kind of the last logged event. */
     uint64_t noted_of;
@@ -63,7 +63,7 @@ void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum ser
     world.noted_of = of;
 }
 
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
+void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
 {
     (void)s;
     world.version = version;
@@ -73,16 +73,16 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
         world.listed |= 1u << ids[i].v;
 }
 
-struct shard_position shard_session(struct shard *s)
+struct shard_position shard_session_position(struct shard *s)
 {
     (void)s;
-    return (struct shard_position){.settled = true};
+    return (struct shard_position){.is_committed = true};
 }
 
 struct shard_position shard_position_at(const struct shard *s, struct log_index index)
 {
     (void)s;
-    return (struct shard_position){.index = index, .settled = true};
+    return (struct shard_position){.index = index, .is_committed = true};
 }
 
 enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
@@ -112,7 +112,7 @@ bool shard_is_acceptor(const struct shard *s)
     return false;
 }
 
-uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
+uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)
 {
     (void)s;
     (void)first;
@@ -120,14 +120,14 @@ uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
     return 0;
 }
 
-bool shard_swept(const struct shard *s, uint64_t sweep)
+bool shard_is_slot_sweep_done(const struct shard *s, uint64_t sweep)
 {
     (void)s;
     (void)sweep;
     return false;
 }
 
-bool shard_sweeps(const struct shard *s)
+bool shard_is_sweeping_slots(const struct shard *s)
 {
     (void)s;
     return false;
@@ -140,7 +140,7 @@ void paxos_change_follow(struct server *s, struct group_state *gs, const struct 
     (void)record;
 }
 
-void shard_policy(struct shard *s, const struct policy *p)
+void shard_set_policy(struct shard *s, const struct policy *p)
 {
     (void)s;
     (void)p;
@@ -159,13 +159,13 @@ void peers_tell(struct server *s, struct shard *shard)
     (void)shard;
 }
 
-bool shard_has_all_of(const struct shard *s, struct server_id leaver)
+bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver)
 {
     (void)s;
     return (world.emptied & 1u << leaver.v) != 0;
 }
 
-bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
+bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
 {
     (void)s;
     for (uint32_t i = 0; i < n; i++)
@@ -275,12 +275,12 @@ static void what_is_not_taken_of_a_server_is_told(void **state)
     (void)state;
     struct group_state *gs = open_world();
 
-    sites_refused(&world.s, gs, &(struct shard_out){.n_letters = 1});
+    sites_refused(&world.s, gs, &(struct shard_out){.n_leaderless_msgs = 1});
     assert_int_equal(world.noted, 0);
-    sites_refused(&world.s, gs, &(struct shard_out){.early = {2}});
+    sites_refused(&world.s, gs, &(struct shard_out){.clock_ahead_peer = {2}});
     assert_int_equal(world.noted, NOTICE_EARLY);
     assert_int_equal(world.noted_of, 2);
-    sites_refused(&world.s, gs, &(struct shard_out){.malformed = {3}});
+    sites_refused(&world.s, gs, &(struct shard_out){.malformed_peer = {3}});
     assert_int_equal(world.noted, NOTICE_SENSELESS);
     assert_int_equal(world.noted_of, 3);
 }

@@ -19,7 +19,7 @@ static void a_new_cluster_has_one_server_and_default(void **state)
     struct meta_world w;
 
     meta_world_found(&w, "z");
-    assert_true(w.meta.founded);
+    assert_true(w.meta.has_cluster);
     assert_true(w.meta.cluster.id.v == 77);
     assert_int_equal(w.meta.n_servers, 1);
     assert_string_equal(w.meta.servers[0]->zone.at, "z");
@@ -46,18 +46,18 @@ static void keyspaces_come_change_and_go(void **state)
     assert_reply(&w, "KEYSPACE ALTER cart READ any MAXLAG 100", ":2\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart MAXMEMORY 1gb", ":2\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any", ":2\r\n");
-    const struct meta_keyspace *k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
+    const struct meta_keyspace *k = meta_keyspace_by_name(&w.meta, BYTES_OF("cart"));
     assert_int_equal(k->policy.read, READ_ANY);
     assert_int_equal(k->policy.replicas, 5);
     assert_int_equal(w.meta.n_shards, 6);
 
-    const uint32_t id = k->id, next_group = w.meta.cluster.next_group;
+    const uint32_t id = k->id, next_group = w.meta.cluster.next_group_id;
     assert_reply(&w, "KEYSPACE DROP cart", ":2\r\n");
     assert_int_equal(w.meta.n_shards, 2);
     assert_reply(&w, "KEYSPACE CREATE cart MODE raft", ":3\r\n");
-    k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
+    k = meta_keyspace_by_name(&w.meta, BYTES_OF("cart"));
     assert_true(k->id > id); /* Keyspace ids are never reused. */
-    assert_int_equal(meta_shard_of(&w.meta, k->id, 0)->group.v, next_group);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, k->id, 0)->group.v, next_group);
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1",
                  "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
     meta_world_arrive(&w); /* The shard reports that it has started. */
@@ -86,7 +86,7 @@ static void an_alter_names_the_replicas_that_there_will_be(void **state)
     meta_world_plan(&w);
     assert_reply(&w, "KEYSPACE ALTER cart REPLICAS 2 LEARNERS 1", ":2\r\n");
     for (uint32_t i = 0; i < 3; i++) {
-        const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
+        const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, i);
         assert_int_equal(s->n_voters, 1);
         assert_int_equal(s->n_learners, 2);
         assert_false(s->settled);

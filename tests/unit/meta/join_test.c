@@ -23,16 +23,16 @@ static bool rejoin(struct meta_world *w, struct call c, uint64_t absent_ms, uint
 {
     struct server_id got = {0};
     struct buf why = buf_new(&w->mem);
-    const struct meta_judge judge = meta_world_judge(w);
-    const struct meta_joiner joiner = {.name = bytes_of_str(c.name),
-                                       .client = bytes_of_str(c.client),
-                                       .peer = bytes_of_str(c.peer),
-                                       .zone = bytes_of_str(c.zone),
-                                       .incarnation = {c.incarnation},
-                                       .replace_lost = absent_ms != 0,
-                                       .absent_ns = absent_ms * NS_PER_MS};
-    const bool ok = meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &got,
-                              &why);
+    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_join_request joiner = {.name = bytes_of_str(c.name),
+                                             .client_address = bytes_of_str(c.client),
+                                             .peer_address = bytes_of_str(c.peer),
+                                             .zone = bytes_of_str(c.zone),
+                                             .incarnation = {c.incarnation},
+                                             .replace_lost = absent_ms != 0,
+                                             .absent_ns = absent_ms * NS_PER_MS};
+    const bool ok = meta_eval_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects},
+                                   &got, &why);
 
     assert_int_equal(ok, why.len == 0);
     if (!ok) assert_int_equal(w->effects.len, 0);
@@ -60,7 +60,7 @@ static void a_server_that_asks_again_gets_the_same_id(void **state)
     assert_true(join(&w, (struct call){"b", "h2:9", "h2:2", "y", 1}, &id));
     assert_int_equal(id, 2);
     assert_int_equal(w.meta.n_servers, 2);
-    assert_string_equal(w.meta.servers[1]->client.at, "h2:9");
+    assert_string_equal(w.meta.servers[1]->client_address.at, "h2:9");
     assert_string_equal(w.meta.servers[1]->zone.at, "y");
     assert_false(join(&w, (struct call){"c", "h2:9", "h3:2", "", 1}, &id));
     assert_false(join(&w, (struct call){"c", "h3:1", "h2:2", "", 1}, &id));
@@ -129,7 +129,7 @@ static void another_life_waits_for_an_operator_and_is_told_his_words(void **stat
     assert_true(join(&w, next_incarnation, &id));
     assert_int_equal(id, 4);
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
-    assert_string_equal(meta_server(&w.meta, (struct server_id){2})->peer.at, "");
+    assert_string_equal(meta_server(&w.meta, (struct server_id){2})->peer_address.at, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 3 4");
     assert_string_equal(meta_world_members(&w, 0), "1 3 4");
@@ -205,7 +205,7 @@ static void who_is_there_is_not_replaced(void **state)
 {
     (void)state;
     struct meta_world w;
-    const struct meta_judge judge = meta_world_judge(&w);
+    const struct meta_observer judge = meta_world_judge(&w);
     uint32_t id;
 
     lose(&w);
@@ -220,9 +220,9 @@ static void who_is_there_is_not_replaced(void **state)
     w.silent = 1u << 2;
     meta_world_command(&w, "SERVER REPLACE n2");
     w.silent = 0;
-    assert_true(meta_returned(&w.meta, &judge, &(struct meta_change){&w.effects}));
+    assert_true(meta_cancel_replacement(&w.meta, &judge, &(struct meta_change){&w.effects}));
     meta_world_commit(&w);
-    assert_false(meta_returned(&w.meta, &judge, &(struct meta_change){&w.effects}));
+    assert_false(meta_cancel_replacement(&w.meta, &judge, &(struct meta_change){&w.effects}));
     w.silent = 1u << 2;
     assert_false(join(&w, next_incarnation, &id));
     meta_world_command(&w, "SERVER REPLACE n2");
@@ -277,13 +277,16 @@ static void a_server_brings_its_own_record_up_to_date(void **state)
     const struct bytes zone = BYTES_OF("z");
 
     meta_world_found(&w, "z");
-    assert_false(meta_update_self(&w.meta, (struct server_id){9}, client, peer, zone, &change));
-    assert_true(meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
+    assert_false(
+        meta_update_server_addresses(&w.meta, (struct server_id){9}, client, peer, zone, &change));
+    assert_true(
+        meta_update_server_addresses(&w.meta, (struct server_id){1}, client, peer, zone, &change));
     meta_world_commit(&w);
     assert_string_equal(w.meta.servers[0]->name.at, "n1");
-    assert_string_equal(w.meta.servers[0]->client.at, "new:1");
-    assert_string_equal(w.meta.servers[0]->peer.at, "new:2");
-    assert_false(meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
+    assert_string_equal(w.meta.servers[0]->client_address.at, "new:1");
+    assert_string_equal(w.meta.servers[0]->peer_address.at, "new:2");
+    assert_false(
+        meta_update_server_addresses(&w.meta, (struct server_id){1}, client, peer, zone, &change));
     assert_int_equal(w.effects.len, 0);
     meta_world_free(&w);
 }

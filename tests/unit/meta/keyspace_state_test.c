@@ -9,7 +9,7 @@
 
 static uint32_t group_of(const struct meta_world *w, const char *key)
 {
-    const struct meta_shard *s = meta_route(&w->meta, 0, bytes_of_str(key));
+    const struct meta_shard *s = meta_shard_for_key(&w->meta, 0, bytes_of_str(key));
 
     check(s != NULL);
     return s->group.v;
@@ -17,7 +17,7 @@ static uint32_t group_of(const struct meta_world *w, const char *key)
 
 static enum meta_keyspace_state state_of(const struct meta_world *w, const char *name)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(&w->meta, bytes_of_str(name));
+    const struct meta_keyspace *k = meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 
     return k == NULL ? 0 : k->state;
 }
@@ -60,7 +60,7 @@ static void shards_of_a_new_keyspace_can_begin_while_a_server_is_silent(void **s
         w.silent = 1u << 3;
         meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 6");
         for (uint32_t i = 0; i < 6; i++) {
-            const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
+            const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, i);
             uint32_t silent = 0;
             /* The shard still gets the requested number of replicas. */
             assert_int_equal(s->n_voters, 3);
@@ -68,7 +68,7 @@ static void shards_of_a_new_keyspace_can_begin_while_a_server_is_silent(void **s
                 silent += s->voters[v].v == 3;
             assert_int_equal(silent, servers == 3);
             assert_int_not_equal(s->founder.v, 3);
-            assert_int_equal(s->lead.v, s->founder.v);
+            assert_int_equal(s->preferred_leader.v, s->founder.v);
         }
         meta_world_free(&w);
     }
@@ -83,11 +83,11 @@ static void voters_of_a_new_shard_are_not_mostly_silent_ones(void **state)
         meta_world_join(&w, "");
     w.silent = 1u << 2 | 1u << 3 | 1u << 4;
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft REPLICAS 5");
-    assert_int_equal(meta_shard_of(&w.meta, 2, 0)->n_voters, 3);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 2, 0)->n_voters, 3);
     w.silent |= 1u << 5;
     meta_world_command(&w, "KEYSPACE CREATE one MODE raft REPLICAS 5");
-    assert_int_equal(meta_shard_of(&w.meta, 3, 0)->n_voters, 1);
-    assert_int_equal(meta_shard_of(&w.meta, 3, 0)->voters[0].v, 1);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 3, 0)->n_voters, 1);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 3, 0)->voters[0].v, 1);
     meta_world_free(&w);
 }
 
@@ -114,7 +114,7 @@ static void one_that_would_hide_keys_is_refused_with_their_number(void **state)
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
     assert_true(record_keyspace_decode(e.value, &k));
     assert_int_equal(k.state, KEYSPACE_REFUSED);
-    assert_int_equal(k.hidden, 7);
+    assert_int_equal(k.n_conflicting_keys, 7);
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
     assert_int_equal(e.kind, EFFECT_DELETE);
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);

@@ -35,11 +35,11 @@ static void assert_same(const struct meta *a, const struct meta *b)
     for (uint32_t i = 0; i < a->n_keyspaces; i++) {
         const struct meta_keyspace *k = a->keyspaces[i];
         const struct bytes name = {(const uint8_t *)k->name.at, k->name.len};
-        assert_ptr_equal(meta_keyspace_named(a, name), k);
-        assert_int_equal(meta_keyspace_named(b, name)->id, k->id);
+        assert_ptr_equal(meta_keyspace_by_name(a, name), k);
+        assert_int_equal(meta_keyspace_by_name(b, name)->id, k->id);
         for (uint32_t s = 0; s <= k->policy.shards; s++) {
-            const struct meta_shard *u = meta_shard_of(a, k->id, s);
-            const struct meta_shard *v = meta_shard_of(b, k->id, s);
+            const struct meta_shard *u = meta_keyspace_shard_at(a, k->id, s);
+            const struct meta_shard *v = meta_keyspace_shard_at(b, k->id, s);
             assert_int_equal(u == NULL, v == NULL);
             if (u != NULL) assert_int_equal(u->group.v, v->group.v);
         }
@@ -91,7 +91,7 @@ static void a_view_of_effects_is_the_view_of_what_is_there(void **state)
     meta_world_plan(&w);
 
     for (int i = 0; i < 5; i++) {
-        meta_init(&again, &w.mem, META_FEATURE);
+        meta_init(&again, &w.mem, META_FEATURE_LEVEL_MAX);
         rebuild(&w.meta, &again, &p);
         assert_same(&w.meta, &again);
         meta_free(&again);
@@ -100,7 +100,7 @@ static void a_view_of_effects_is_the_view_of_what_is_there(void **state)
     /* Replay the whole log, as a lagging follower does. */
     struct cursor c = cursor_of(buf_bytes(&w.log));
     struct effect e;
-    meta_init(&again, &w.mem, META_FEATURE);
+    meta_init(&again, &w.mem, META_FEATURE_LEVEL_MAX);
     while (effect_decode(&c, &e) == EFFECT_OK)
         assert_true(meta_apply(&again, &e));
     assert_same(&w.meta, &again);
@@ -141,7 +141,7 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     /* A feature level above this build's level is refused. */
     b.len = 0;
     struct meta_cluster cluster = w.meta.cluster;
-    cluster.feature = META_FEATURE + 1;
+    cluster.feature_level = META_FEATURE_LEVEL_MAX + 1;
     record_put_cluster(&b, &cluster, false);
     c = cursor_of(buf_bytes(&b));
     assert_int_equal(effect_decode(&c, &e), EFFECT_OK);
@@ -171,13 +171,13 @@ static uint32_t spoken(void *ctx, struct server_id id)
 
 static bool raise(struct meta_world *w, uint32_t *levels)
 {
-    return meta_raise(&w->meta, spoken, levels, &(struct meta_change){&w->effects});
+    return meta_raise_feature_level(&w->meta, spoken, levels, &(struct meta_change){&w->effects});
 }
 
 /* Scenario P32. */
 static void the_level_rises_when_all_members_speak_it_and_never_falls(void **state)
 {
-    enum { NOW = META_FEATURE, NEXT, AFTER };
+    enum { NOW = META_FEATURE_LEVEL_MAX, NEXT, AFTER };
     uint32_t levels[] = {0, NOW, NOW, NOW, AFTER};
     struct meta_world w;
     (void)state;
@@ -185,8 +185,8 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
     meta_world_found(&w, "a");
     meta_world_join(&w, "b");
     meta_world_join(&w, "c"); /* Server 4 is not a member yet. */
-    w.meta.speaks = AFTER;
-    assert_int_equal(w.meta.cluster.feature, NOW);
+    w.meta.supported_level = AFTER;
+    assert_int_equal(w.meta.cluster.feature_level, NOW);
     assert_false(raise(&w, levels)); /* The cluster is already at this level. */
     levels[1] = levels[3] = NEXT;
     assert_false(raise(&w, levels)); /* Server 2 does not support the next level yet. */
@@ -197,10 +197,10 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
     const struct meta_cluster before = w.meta.cluster;
     assert_true(raise(&w, levels));
     meta_world_commit(&w);
-    assert_int_equal(w.meta.cluster.feature, NEXT);
+    assert_int_equal(w.meta.cluster.feature_level, NEXT);
     assert_int_equal(w.meta.cluster.id.v, before.id.v);
-    assert_int_equal(w.meta.cluster.next_server, before.next_server);
-    assert_int_equal(w.meta.cluster.next_group, before.next_group);
+    assert_int_equal(w.meta.cluster.next_server_id, before.next_server_id);
+    assert_int_equal(w.meta.cluster.next_group_id, before.next_group_id);
     assert_false(raise(&w, levels));
     levels[1] = NOW;
     assert_false(raise(&w, levels));
@@ -213,13 +213,13 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
     levels[4] = AFTER;
     assert_true(raise(&w, levels));
     meta_world_commit(&w);
-    assert_int_equal(w.meta.cluster.feature, AFTER);
+    assert_int_equal(w.meta.cluster.feature_level, AFTER);
     meta_world_free(&w);
 }
 
 static uint32_t keyspace_of(const struct meta_world *w, const char *key)
 {
-    return meta_keyspace_of(&w->meta, 0, bytes_of_str(key))->id;
+    return meta_keyspace_for_key(&w->meta, 0, bytes_of_str(key))->id;
 }
 
 static void a_key_is_in_the_keyspace_of_its_prefix(void **state)
@@ -257,7 +257,7 @@ static void a_key_is_in_the_keyspace_of_its_prefix(void **state)
 
     meta_world_command(&w, "KEYSPACE DROP cart");
     assert_int_equal(keyspace_of(&w, "cart:1"), 1);
-    assert_null(meta_keyspace_named(&w.meta, BYTES_OF("cart")));
+    assert_null(meta_keyspace_by_name(&w.meta, BYTES_OF("cart")));
     meta_world_free(&w);
 }
 
@@ -276,7 +276,7 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
 
         uint32_t next = 0; /* The shards must cover all hash slots in order. */
         for (uint32_t i = 0; i < counts[n]; i++) {
-            const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
+            const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, i);
             assert_non_null(s);
             assert_int_equal(s->slot_first, next);
             assert_in_range(s->slot_last - s->slot_first + 1, SLOTS / counts[n],
@@ -284,17 +284,17 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
             next = s->slot_last + 1u;
         }
         assert_int_equal(next, SLOTS);
-        assert_null(meta_shard_of(&w.meta, 2, counts[n]));
+        assert_null(meta_keyspace_shard_at(&w.meta, 2, counts[n]));
 
         for (int i = 0; i < 5000; i++) {
             snprintf(text, sizeof text, "k:%d", i);
             const uint16_t slot = key_slot(bytes_of_str(text));
-            const struct meta_shard *s = meta_route(&w.meta, 0, bytes_of_str(text));
+            const struct meta_shard *s = meta_shard_for_key(&w.meta, 0, bytes_of_str(text));
             assert_int_equal(s->keyspace, 2);
             assert_in_range(slot, s->slot_first, s->slot_last);
             assert_ptr_equal(meta_shard(&w.meta, s->group), s);
         }
-        assert_int_equal(meta_route(&w.meta, 0, BYTES_OF("other"))->group.v, 1);
+        assert_int_equal(meta_shard_for_key(&w.meta, 0, BYTES_OF("other"))->group.v, 1);
         meta_world_free(&w);
     }
 }
@@ -306,13 +306,14 @@ static void an_empty_view_routes_nowhere(void **state)
     struct meta m;
 
     meta_world_found(&w, "");
-    meta_init(&m, &w.mem, META_FEATURE);
-    assert_null(meta_route(&m, 0, BYTES_OF("k")));
-    assert_null(meta_keyspace_of(&m, 0, BYTES_OF("k:1")));
+    meta_init(&m, &w.mem, META_FEATURE_LEVEL_MAX);
+    assert_null(meta_shard_for_key(&m, 0, BYTES_OF("k")));
+    assert_null(meta_keyspace_for_key(&m, 0, BYTES_OF("k:1")));
     assert_null(meta_server(&m, (struct server_id){1}));
     assert_null(meta_shard(&m, (struct group_id){0}));
-    assert_null(meta_shard_of(&m, 1, 0));
-    assert_false(meta_plan(&m, NULL, &(struct meta_planner){0}, &(struct meta_change){&w.effects}));
+    assert_null(meta_keyspace_shard_at(&m, 1, 0));
+    assert_false(meta_plan_placement(&m, NULL, &(struct meta_planner){0},
+                                     &(struct meta_change){&w.effects}));
     meta_free(&m);
     meta_world_free(&w);
 }

@@ -26,15 +26,15 @@ void meta_world_found(struct meta_world *w, const char *zone)
 {
     *w = (struct meta_world){.mem = mem_for_test()};
     w->log = w->effects = w->text = buf_new(&w->mem);
-    meta_init(&w->meta, &w->mem, META_FEATURE);
+    meta_init(&w->meta, &w->mem, META_FEATURE_LEVEL_MAX);
 
     struct meta_server founder = {.id = {1}};
     meta_text_set(&founder.name, BYTES_OF("n1"));
-    meta_text_set(&founder.client, BYTES_OF("h1:6379"));
-    meta_text_set(&founder.peer, BYTES_OF("h1:16379"));
+    meta_text_set(&founder.client_address, BYTES_OF("h1:6379"));
+    meta_text_set(&founder.peer_address, BYTES_OF("h1:16379"));
     meta_text_set(&founder.zone, bytes_of_str(zone));
-    meta_found(&(struct meta_change){&w->effects}, (struct cluster_id){77}, META_FEATURE, 0,
-               &founder, EVICT_NONE);
+    meta_create_cluster(&(struct meta_change){&w->effects}, (struct cluster_id){77},
+                        META_FEATURE_LEVEL_MAX, 0, &founder, EVICT_NONE);
     meta_world_commit(w);
 }
 
@@ -51,7 +51,7 @@ void meta_world_raise(struct meta_world *w, uint32_t level)
 {
     struct meta_cluster cluster = w->meta.cluster;
 
-    cluster.feature = w->meta.speaks = level;
+    cluster.feature_level = w->meta.supported_level = level;
     record_put_cluster(&w->effects, &cluster, false);
     meta_world_commit(w);
 }
@@ -62,16 +62,16 @@ struct server_id meta_world_join(struct meta_world *w, const char *zone)
     struct server_id id;
     struct buf why = buf_new(&w->mem);
 
-    snprintf(name, sizeof name, "n%u", w->meta.cluster.next_server);
-    snprintf(client, sizeof client, "h%u:6379", w->meta.cluster.next_server);
-    snprintf(peer, sizeof peer, "h%u:16379", w->meta.cluster.next_server);
-    const struct meta_joiner joiner = {.name = bytes_of_str(name),
-                                       .client = bytes_of_str(client),
-                                       .peer = bytes_of_str(peer),
-                                       .zone = bytes_of_str(zone),
-                                       .incarnation = {1}};
-    const struct meta_judge judge = meta_world_judge(w);
-    check(meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id, &why));
+    snprintf(name, sizeof name, "n%u", w->meta.cluster.next_server_id);
+    snprintf(client, sizeof client, "h%u:6379", w->meta.cluster.next_server_id);
+    snprintf(peer, sizeof peer, "h%u:16379", w->meta.cluster.next_server_id);
+    const struct meta_join_request joiner = {.name = bytes_of_str(name),
+                                             .client_address = bytes_of_str(client),
+                                             .peer_address = bytes_of_str(peer),
+                                             .zone = bytes_of_str(zone),
+                                             .incarnation = {1}};
+    const struct meta_observer judge = meta_world_judge(w);
+    check(meta_eval_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id, &why));
     meta_world_commit(w);
     return id;
 }
@@ -88,13 +88,13 @@ const char *meta_world_command(struct meta_world *w, const char *line)
         line += len + (line[len] == ' ');
     }
     w->text.len = 0;
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
     struct meta_change change = {&w->effects};
     struct reply reply = {&w->text, 2};
     if (bytes_equal(args[0], BYTES_OF("SERVER")))
-        meta_server_command(&w->meta, &judge, args, n_args, &change, &reply);
+        meta_eval_server_command(&w->meta, &judge, args, n_args, &change, &reply);
     else
-        meta_command(&w->meta, &judge, args, n_args, &change, &reply);
+        meta_eval_keyspace_command(&w->meta, &judge, args, n_args, &change, &reply);
     check(w->text.len > 0);
     if (w->text.at[0] == '-') check(w->effects.len == 0);
     meta_world_commit(w);
@@ -108,17 +108,18 @@ static bool closed(void *ctx, const struct meta_keyspace *k, const struct meta_s
 {
     const struct meta_world *w = ctx;
 
-    check(s->keyspace == meta_closes(k));
+    check(s->keyspace == meta_keyspace_to_close(k));
     *keys = k->state == KEYSPACE_CREATING ? w->hidden : 0;
     return s->group.v != w->open.v;
 }
 
 uint32_t meta_world_settle(struct meta_world *w)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
     uint32_t steps = 0;
 
-    while (meta_settle(&w->meta, &judge, closed, w, &(struct meta_change){&w->effects})) {
+    while (meta_complete_create_or_drop(&w->meta, &judge, closed, w,
+                                        &(struct meta_change){&w->effects})) {
         meta_world_commit(w);
         check(++steps < STEPS_MAX);
     }
@@ -132,7 +133,7 @@ static enum meta_health health(void *ctx, struct server_id id)
 
     if (id.v >= 32) return HEALTH_ALIVE;
     if (w->lost & 1u << id.v) return HEALTH_LOST;
-    return w->silent & 1u << id.v ? HEALTH_SILENT : HEALTH_ALIVE;
+    return w->silent & 1u << id.v ? HEALTH_UNREACHABLE : HEALTH_ALIVE;
 }
 
 static struct server_id leader(void *ctx, struct group_id group)
@@ -150,16 +151,18 @@ static bool unfit(void *ctx, struct server_id id)
     return id.v < 32 && (w->unfit & 1u << id.v) != 0;
 }
 
-struct meta_judge meta_world_judge(struct meta_world *w)
+struct meta_observer meta_world_judge(struct meta_world *w)
 {
-    return (struct meta_judge){.health = health, .leader = leader, .ctx = w, .unfit = unfit};
+    return (struct meta_observer){
+        .health = health, .leader = leader, .ctx = w, .has_bad_clock = unfit};
 }
 
 void meta_world_arrive(struct meta_world *w)
 {
     for (uint32_t i = 0; i < w->meta.n_shards; i++) {
         const struct meta_shard *s = w->meta.shards[i];
-        (void)meta_arrived(&w->meta, s->group, s->version, &(struct meta_change){&w->effects});
+        (void)meta_mark_shard_settled(&w->meta, s->group, s->version,
+                                      &(struct meta_change){&w->effects});
         meta_world_commit(w);
     }
 }
@@ -168,16 +171,16 @@ uint32_t meta_world_plan(struct meta_world *w)
 {
     uint32_t steps = 0;
 
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
     meta_world_arrive(w);
     do {
-        if (!meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+        if (!meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
             continue; /* This part of the planning round found nothing to change. */
         meta_world_commit(w);
         meta_world_arrive(w);
         check(++steps < STEPS_MAX);
-    } while (!w->planner.rests);
+    } while (!w->planner.is_idle);
     check(w->effects.len == 0);
     return steps;
 }
@@ -189,7 +192,7 @@ const char *meta_world_members(struct meta_world *w, uint32_t group)
     struct meta_target t;
 
     check(s != NULL);
-    meta_target_of(&w->meta, s, &t);
+    meta_get_target_members(&w->meta, s, &t);
     w->text.len = 0;
     for (uint32_t i = 0; i < t.n_voters; i++)
         buf_putf(&w->text, "%s%u", i > 0 ? " " : "", t.voters[i].v);

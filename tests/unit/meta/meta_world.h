@@ -42,14 +42,14 @@ struct server_id meta_world_join(struct meta_world *w, const char *zone);
 /* Executes a KEYSPACE or SERVER command, applies the effects, and returns the RESP reply.
  * Also calls meta_world_settle(), unless w->unsettled is set. */
 const char *meta_world_command(struct meta_world *w, const char *line);
-/* Calls meta_settle() until nothing changes, and returns the number of changes. */
+/* Calls meta_complete_create_or_drop() until nothing changes, and returns the number of changes. */
 uint32_t meta_world_settle(struct meta_world *w);
 /* Returns callbacks that report the server health and leader set in `w`. */
-struct meta_judge meta_world_judge(struct meta_world *w);
+struct meta_observer meta_world_judge(struct meta_world *w);
 /* Marks all shards as settled, as if each leader had brought its membership to the
  * target. */
 void meta_world_arrive(struct meta_world *w);
-/* Calls meta_plan() until nothing changes, and returns the number of changes. Each new
+/* Calls meta_plan_placement() until nothing changes, and returns the number of changes. Each new
  * target is reached immediately. */
 uint32_t meta_world_plan(struct meta_world *w);
 /* Returns the voters and learners of a shard's target, in the form "1 2 3 | 4". */

@@ -11,7 +11,7 @@
 static void create_keyspaces(struct meta_world *w)
 {
     meta_world_found(w, "");
-    meta_world_raise(w, META_FEATURE_DBS);
+    meta_world_raise(w, META_FEATURE_DATABASES);
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE m MODE raft SHARDS 4")[0], ':');
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE mm MODE raft SHARDS 2")[0], ':');
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE n MODE raft SHARDS 8 DATABASE 1")[0],
@@ -81,8 +81,8 @@ static void the_shard_of_a_matching_key_is_never_excluded(void **state)
         struct key_pattern pattern;
         if (!glob_match(glob, key)) continue;
         key_pattern_parse(&pattern, glob);
-        assert_true(
-            key_pattern_may_match(&pattern, &w.meta, database, meta_route(&w.meta, database, key)));
+        assert_true(key_pattern_may_match(&pattern, &w.meta, database,
+                                          meta_shard_for_key(&w.meta, database, key)));
         matches++;
     }
     assert_true(matches > 10000);

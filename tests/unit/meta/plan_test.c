@@ -56,7 +56,7 @@ static void one_step_changes_one_shard_and_the_meta_shard_first(void **state)
 
     meta_world_found(&w, "");
     meta_world_join(&w, "");
-    assert_true(meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
+    assert_true(meta_plan_placement(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
     meta_world_commit(&w);
     assert_string_equal(meta_world_members(&w, 0), "1 | 2");
     assert_string_equal(meta_world_members(&w, 1), "1");
@@ -105,7 +105,7 @@ static void replicas_spread_over_zones(void **state)
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 30");
     uint32_t held[6] = {0};
     for (uint32_t i = 0; i < 30; i++) {
-        const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
+        const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, i);
         uint32_t in_a = 0;
         assert_int_equal(s->n_voters, 3);
         for (uint8_t v = 0; v < 3; v++) {
@@ -157,7 +157,7 @@ static void founders_are_spread_and_stay_who_they_were(void **state)
     for (uint32_t id = 1; id <= 3; id++)
         assert_int_equal(founded[id], 3);
 
-    const struct meta_shard *s = meta_shard_of(&w.meta, 2, 0);
+    const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     const uint32_t founder = s->founder.v;
     meta_world_arrive(&w);
     meta_world_command(&w, "KEYSPACE ALTER cart REPLICAS 1");
@@ -174,27 +174,28 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
 {
     (void)state;
     struct meta_world w;
-    const struct meta_judge judge = meta_world_judge(&w);
+    const struct meta_observer judge = meta_world_judge(&w);
 
     meta_world_found(&w, "");
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
     meta_world_command(&w, "KEYSPACE CREATE cart MODE primary");
-    const struct meta_shard *s = meta_shard_of(&w.meta, 2, 0);
-    assert_true(meta_unborn(s));
+    const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
+    assert_true(meta_shard_is_unstarted(s));
     w.lost = 1u << s->founder.v;
     const struct meta_shard before = *s;
-    while (meta_plan(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
+    while (meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
         meta_world_commit(&w);
-    assert_true(meta_unborn(s));
+    assert_true(meta_shard_is_unstarted(s));
     assert_memory_equal(s->voters, before.voters, sizeof s->voters);
     assert_non_null(strstr(meta_world_command(&w, "KEYSPACE ALTER cart ACK 1"),
                            "-ERR keyspace 'cart' has shards that have not started yet"));
-    assert_false(meta_move_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
+    assert_false(
+        meta_move_single_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
 
     meta_world_plan(&w); /* The other two voters have started the group. */
-    assert_false(meta_unborn(s));
+    assert_false(meta_shard_is_unstarted(s));
     for (uint32_t i = 0; i < 3; i++)
         assert_int_not_equal(s->voters[i].v, before.founder.v);
     assert_string_equal(meta_world_command(&w, "KEYSPACE ALTER cart ACK 1"), ":2\r\n");
@@ -297,14 +298,14 @@ static void a_leaving_server_is_replaced_once_there_is_another(void **state)
     leave(&w, 1);
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    assert_int_not_equal(meta_shard(&w.meta, (struct group_id){1})->lead.v, 1);
+    assert_int_not_equal(meta_shard(&w.meta, (struct group_id){1})->preferred_leader.v, 1);
     assert_non_null(meta_server(&w.meta, (struct server_id){1}));
     meta_world_join(&w, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 0), "2 3 4");
     assert_string_equal(meta_world_members(&w, 1), "2 3 4");
-    assert_true(meta_was_removed(&w.meta, (struct server_id){1}));
-    assert_false(meta_was_removed(&w.meta, (struct server_id){5}));
+    assert_true(meta_server_was_removed(&w.meta, (struct server_id){1}));
+    assert_false(meta_server_was_removed(&w.meta, (struct server_id){5}));
     meta_world_free(&w);
 }
 
@@ -380,7 +381,7 @@ static void held_by(const struct meta_world *w, uint32_t held[RAFT_PEERS_MAX + 1
         if (s->keyspace == 0) continue;
         for (uint8_t v = 0; v < s->n_voters; v++)
             held[s->voters[v].v]++;
-        leads[s->lead.v]++;
+        leads[s->preferred_leader.v]++;
     }
 }
 
@@ -421,7 +422,7 @@ static void few_shards_are_moved_at_once_without_need(void **state)
     meta_world_join(&w, "");
     meta_world_plan(&w); /* All shards have now reached their targets. */
     meta_world_join(&w, "");
-    while (meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}))
+    while (meta_plan_placement(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}))
         meta_world_commit(&w); /* No shard reaches its new target. */
     for (uint32_t i = 0; i < w.meta.n_shards; i++)
         moving += !w.meta.shards[i]->settled;
@@ -429,14 +430,14 @@ static void few_shards_are_moved_at_once_without_need(void **state)
     meta_world_free(&w);
 }
 
-/* The meta leader is blocked during a call of meta_plan(). The test measures the work as
+/* The meta leader is blocked during a call of meta_plan_placement(). The test measures the work as
  * the number of servers examined, not as time. */
 static void a_call_is_short_however_many_shards_there_are(void **state)
 {
     (void)state;
     enum { SERVERS = 40, SHARDS_EACH = 1024, KEYSPACES = 8, WORK_MAX = 1 << 18 };
     struct meta_world w;
-    const struct meta_judge judge = meta_world_judge(&w);
+    const struct meta_observer judge = meta_world_judge(&w);
     char line[80];
     uint32_t calls = 0, n_changed = 0;
 
@@ -448,19 +449,20 @@ static void a_call_is_short_however_many_shards_there_are(void **state)
         meta_world_command(&w, line);
     }
     meta_world_plan(&w);
-    assert_false(meta_plan(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}));
-    assert_int_equal(w.planner.looked, 0);
+    assert_false(
+        meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}));
+    assert_int_equal(w.planner.n_examined, 0);
 
     meta_world_join(&w, "");
     do {
         const uint64_t before = w.meta.version;
-        if (meta_plan(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
+        if (meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
             meta_world_commit(&w);
         n_changed += (uint32_t)(w.meta.version - before);
-        assert_true(w.planner.looked <= WORK_MAX / w.meta.n_servers + 1);
+        assert_true(w.planner.n_examined <= WORK_MAX / w.meta.n_servers + 1);
         meta_world_arrive(&w);
         assert_true(++calls < 1000);
-    } while (!w.planner.rests);
+    } while (!w.planner.is_idle);
     const uint32_t fair = (SHARDS_EACH * KEYSPACES + 1) * 3 / (SERVERS + 1);
     uint32_t held[RAFT_PEERS_MAX + 1], leads[RAFT_PEERS_MAX + 1];
     held_by(&w, held, leads);
@@ -484,21 +486,21 @@ static void a_lead_that_an_operator_gave_is_not_balanced(void **state)
     meta_world_join(&w, "");
     meta_world_plan(&w);
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 8");
-    for (uint32_t i = 0; (s = meta_shard_of(&w.meta, 2, i)) != NULL; i++) {
-        (void)meta_prefer(&w.meta, s->group, (struct server_id){2},
-                          &(struct meta_change){&w.effects});
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(&w.meta, 2, i)) != NULL; i++) {
+        (void)meta_pin_leader(&w.meta, s->group, (struct server_id){2},
+                              &(struct meta_change){&w.effects});
         meta_world_commit(&w);
     }
     meta_world_plan(&w);
-    for (uint32_t i = 0; (s = meta_shard_of(&w.meta, 2, i)) != NULL; i++)
-        assert_int_equal(s->lead.v, 2);
-    assert_false(meta_prefer(&w.meta, (struct group_id){2}, (struct server_id){9},
-                             &(struct meta_change){&w.effects}));
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(&w.meta, 2, i)) != NULL; i++)
+        assert_int_equal(s->preferred_leader.v, 2);
+    assert_false(meta_pin_leader(&w.meta, (struct group_id){2}, (struct server_id){9},
+                                 &(struct meta_change){&w.effects}));
     meta_world_join(&w, "");
     meta_world_command(&w, "SERVER DRAIN n2");
     meta_world_plan(&w);
-    for (uint32_t i = 0; (s = meta_shard_of(&w.meta, 2, i)) != NULL; i++)
-        assert_int_not_equal(s->lead.v, 2);
+    for (uint32_t i = 0; (s = meta_keyspace_shard_at(&w.meta, 2, i)) != NULL; i++)
+        assert_int_not_equal(s->preferred_leader.v, 2);
     meta_world_free(&w);
 }
 
@@ -597,7 +599,7 @@ static void a_server_drains_and_is_active_again(void **state)
     assert_string_equal(meta_world_members(&w, 1), "1 3 4");
     /* The drained server remains a learner of the meta shard. */
     assert_string_equal(meta_world_members(&w, 0), "1 3 4 | 2");
-    assert_int_equal(meta_held(&w.meta, (struct server_id){2}), 0);
+    assert_int_equal(meta_count_server_replicas(&w.meta, (struct server_id){2}), 0);
     assert_non_null(meta_server(&w.meta, (struct server_id){2}));
     assert_string_equal(meta_world_command(&w, "SERVER ACTIVATE n2"), "+OK\r\n");
     meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 4");
@@ -619,15 +621,16 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
     meta_world_command(&w, "SERVER REMOVE n1");
     change.effects = &w.effects;
     /* Change the targets, but let no shard reach its target yet. */
-    while (meta_plan(&w.meta, NULL, &w.planner, &change))
+    while (meta_plan_placement(&w.meta, NULL, &w.planner, &change))
         meta_world_commit(&w);
     assert_string_equal(meta_world_members(&w, 1), "2 3 4");
-    assert_int_equal(meta_held(&w.meta, (struct server_id){1}), 1);
+    assert_int_equal(meta_count_server_replicas(&w.meta, (struct server_id){1}), 1);
     assert_non_null(meta_server(&w.meta, (struct server_id){1}));
 
     /* A report for an older target version is ignored. */
-    assert_false(meta_arrived(&w.meta, (struct group_id){1},
-                              meta_shard(&w.meta, (struct group_id){1})->version - 1, &change));
+    assert_false(meta_mark_shard_settled(&w.meta, (struct group_id){1},
+                                         meta_shard(&w.meta, (struct group_id){1})->version - 1,
+                                         &change));
     meta_world_arrive(&w);
     meta_world_plan(&w);
     assert_null(meta_server(&w.meta, (struct server_id){1}));
@@ -719,27 +722,27 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
     /* Group 2 is in the middle of a forced failover, and group 3 has completed one. */
     for (uint32_t group = 2; group <= 3; group++) {
         struct meta_shard s = *meta_shard(&w.meta, (struct group_id){group});
-        s.decree = group == 2 ? DECREE_FENCED : DECREE_NAMED;
+        s.forced_failover = group == 2 ? FORCED_FAILOVER_FENCED : FORCED_FAILOVER_NAMED;
         record_put_shard(&w.effects, &s, false);
     }
     meta_world_commit(&w);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, all_but_shard_3, NULL,
-                 &(struct meta_change){&w.effects});
+    meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, all_but_shard_3,
+                         NULL, &(struct meta_change){&w.effects});
     meta_world_commit(&w);
     assert_int_equal(w.meta.cluster.id.v, 99);
     assert_int_equal(w.meta.n_servers, 1);
-    assert_true(meta_was_removed(&w.meta, (struct server_id){1}));
+    assert_true(meta_server_was_removed(&w.meta, (struct server_id){1}));
     for (uint32_t i = 0; i < w.meta.n_shards; i++)
         assert_string_equal(meta_world_members(&w, w.meta.shards[i]->group.v), "2");
     for (uint32_t i = 0; i < w.meta.n_shards; i++)
-        assert_int_equal(w.meta.shards[i]->decree, DECREE_NONE);
-    assert_true(meta_unborn(meta_shard_of(&w.meta, 2, 1)));
+        assert_int_equal(w.meta.shards[i]->forced_failover, FORCED_FAILOVER_NONE);
+    assert_true(meta_shard_is_unstarted(meta_keyspace_shard_at(&w.meta, 2, 1)));
     assert_null(meta_shard(&w.meta, (struct group_id){3}));
-    const struct meta_shard *lost = meta_shard_of(&w.meta, 2, 1);
+    const struct meta_shard *lost = meta_keyspace_shard_at(&w.meta, 2, 1);
     assert_int_equal(lost->group.v, 5);
     assert_int_equal(lost->founder.v, 2);
     assert_int_equal(lost->epoch, 0);
-    assert_int_equal(meta_shard_of(&w.meta, 2, 0)->epoch, 1);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 2, 0)->epoch, 1);
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -775,22 +778,22 @@ static bool next_config(const struct meta_target *target, const struct raft_conf
                         struct raft_config *next)
 {
     const struct raft_members members = raft_config_members(now);
-    const struct meta_seen seen = {caught_up, nobody, ctx};
-    return meta_next_config(target, NULL, &members, &seen, next);
+    const struct meta_member_progress seen = {caught_up, nobody, ctx};
+    return meta_next_raft_config(target, NULL, &members, &seen, next);
 }
 
 static bool config_is(const struct meta_target *target, const struct raft_config *now)
 {
     const struct raft_members members = raft_config_members(now);
 
-    return meta_config_is(target, NULL, &members);
+    return meta_config_matches_target(target, NULL, &members);
 }
 
 static bool has_member(const struct raft_config *c, struct server_id id)
 {
     const struct raft_members members = raft_config_members(c);
 
-    return raft_members_has(&members, id);
+    return raft_members_contains(&members, id);
 }
 
 static bool has_majority(const struct groups *g, const struct server_id *ids, uint32_t n)
@@ -818,7 +821,7 @@ static void leaders_step(struct groups *g)
         }
         if (!has_majority(g, c->voters, c->n_voters)) continue;
         struct meta_target target;
-        meta_target_of(&w->meta, s, &target);
+        meta_get_target_members(&w->meta, s, &target);
         if (next_config(&target, c, is_up, g, &next)) {
             for (uint32_t v = 0; v < next.n_voters; v++)
                 assert_true(has_member(c, next.voters[v]));
@@ -826,7 +829,8 @@ static void leaders_step(struct groups *g)
             assert_true(has_majority(g, next.voters, next.n_voters));
             *c = next;
         } else if (config_is(&target, c)) {
-            (void)meta_arrived(&w->meta, s->group, s->version, &(struct meta_change){&w->effects});
+            (void)meta_mark_shard_settled(&w->meta, s->group, s->version,
+                                          &(struct meta_change){&w->effects});
             meta_world_commit(w);
         }
     }
@@ -855,7 +859,7 @@ static void something_happens(struct groups *g, struct prng *p)
     const char zone[] = {'z', (char)('0' + prng_below(p, 3)), 0};
     char line[600];
 
-    if (what == 0 && w->meta.n_servers < 9 && w->meta.cluster.next_server < 30)
+    if (what == 0 && w->meta.n_servers < 9 && w->meta.cluster.next_server_id < 30)
         meta_world_join(w, zone);
     if (what == 1) {
         g->down = prng_below(p, 2) ? 0 : 1u << s->id.v;
@@ -873,10 +877,11 @@ static void something_happens(struct groups *g, struct prng *p)
 
 static void one_step(struct groups *g, struct prng *p)
 {
-    const struct meta_judge judge = meta_world_judge(g->w);
+    const struct meta_observer judge = meta_world_judge(g->w);
 
     if (prng_below(p, 2) == 0) leaders_step(g);
-    if (meta_plan(&g->w->meta, &judge, &g->w->planner, &(struct meta_change){&g->w->effects}))
+    if (meta_plan_placement(&g->w->meta, &judge, &g->w->planner,
+                            &(struct meta_change){&g->w->effects}))
         meta_world_commit(g->w);
     any_server_that_was_forgotten_is_needed_by_nobody(g);
 }
@@ -903,23 +908,24 @@ static void any_coming_and_going_ends_well(void **state)
         g.down = w.silent = w.lost = 0;
         for (int i = 0; i < 400; i++)
             one_step(&g, &p);
-        assert_false(meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
+        assert_false(
+            meta_plan_placement(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
         for (uint32_t i = 0; i < w.meta.n_shards; i++) {
             const struct meta_shard *s = w.meta.shards[i];
             assert_true(s->settled && s->n_old == 0);
             struct meta_target target;
-            meta_target_of(&w.meta, s, &target);
+            meta_get_target_members(&w.meta, s, &target);
             assert_true(config_is(&target, &g.config[s->group.v]));
             assert_int_equal(s->n_voters % 2, 1);
         }
         for (uint32_t i = 0; i < w.meta.n_servers; i++)
             if (w.meta.servers[i]->state == SERVER_LEAVING)
-                assert_true(meta_held(&w.meta, w.meta.servers[i]->id) > 0);
+                assert_true(meta_count_server_replicas(&w.meta, w.meta.servers[i]->id) > 0);
         meta_world_free(&w);
     }
 }
 
-/* ---- meta_next_config ---- */
+/* ---- meta_next_raft_config ---- */
 
 static bool yes(void *ctx, struct server_id id)
 {
@@ -959,7 +965,7 @@ static bool is_voter(const struct raft_config *c, uint32_t id)
 static bool is_member(const struct raft_config *c, uint32_t id)
 {
     const struct raft_members members = raft_config_members(c);
-    return raft_members_has(&members, (struct server_id){id});
+    return raft_members_contains(&members, (struct server_id){id});
 }
 
 static bool in_target_voters(const struct meta_target *target, struct server_id id)
@@ -1063,11 +1069,11 @@ static void beside_one_voter_a_copy_goes_when_another_is_there(void **state)
         const struct raft_members now = raft_config_members(&c);
         struct raft_config next;
         uint32_t id = 4;
-        struct meta_seen seen = {yes, only, &id};
+        struct meta_member_progress seen = {yes, only, &id};
 
-        assert_false(meta_next_config(&target, NULL, &now, &seen, &next));
+        assert_false(meta_next_raft_config(&target, NULL, &now, &seen, &next));
         id = 9;
-        assert_true(meta_next_config(&target, NULL, &now, &seen, &next));
+        assert_true(meta_next_raft_config(&target, NULL, &now, &seen, &next));
         assert_int_equal(next.voters[0].v, voter);
         assert_false(is_member(&next, voter == 1 ? 3 : 1));
     }

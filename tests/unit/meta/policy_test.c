@@ -120,11 +120,11 @@ static void who_bounds_the_age_of_reads_bounds_the_leaders_too(void **state)
     (void)state;
     struct policy p = policy_default(MODE_PRIMARY);
 
-    assert_int_equal(policy_read_at_leader(&p), READ_ANY);
+    assert_int_equal(policy_leader_read_level(&p), READ_ANY);
     assert_true(parse(&p, false, "MAXLAG 10"));
-    assert_int_equal(policy_read_at_leader(&p), READ_LEASE);
+    assert_int_equal(policy_leader_read_level(&p), READ_LEASE);
     assert_true(parse(&p, false, "MAXLAG 0 READ leader"));
-    assert_int_equal(policy_read_at_leader(&p), READ_LEADER);
+    assert_int_equal(policy_leader_read_level(&p), READ_LEADER);
 }
 
 static void alter_changes_only_what_it_names(void **state)
@@ -158,7 +158,7 @@ static void a_multi_keyspace_says_how_conflicts_end(void **state)
     assert_true(parse(&p, true, "MODE multi"));
     assert_prints(&p, "MODE multi REPLICAS 3 SHARDS 1 DURABILITY fsync CONFLICT crdt "
                       "STRICT no MAXMEMORY 0");
-    assert_int_equal(policy_read_at_leader(&p), READ_ANY);
+    assert_int_equal(policy_leader_read_level(&p), READ_ANY);
     assert_true(parse(&p, true,
                       "MODE multi CONFLICT merge STRICT yes DURABILITY memory REPLICAS 2 "
                       "SCRIPT return\tvalues[1]"));

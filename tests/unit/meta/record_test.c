@@ -68,11 +68,11 @@ static void a_cluster_comes_back(void **state)
     const struct effect e = written("c", true);
     assert_true(record_cluster_decode(e.value, &got));
     assert_true(got.id.v == 7);
-    assert_int_equal(got.feature, 1);
-    assert_int_equal(got.next_server, 2);
-    assert_int_equal(got.next_keyspace, 3);
-    assert_int_equal(got.next_group, 4);
-    assert_int_equal(got.forming, 0);
+    assert_int_equal(got.feature_level, 1);
+    assert_int_equal(got.next_server_id, 2);
+    assert_int_equal(got.next_keyspace_id, 3);
+    assert_int_equal(got.next_group_id, 4);
+    assert_int_equal(got.forming_size, 0);
     ASSERT_ONLY_WHOLE(e.value, record_cluster_decode, struct meta_cluster);
 }
 
@@ -86,8 +86,8 @@ static void a_server_comes_back(void **state)
     sent.id.v = 12;
     sent.state = SERVER_LEAVING;
     meta_text_set(&sent.name, BYTES_OF("n12"));
-    meta_text_set(&sent.client, BYTES_OF("[::1]:6379"));
-    meta_text_set(&sent.peer, BYTES_OF("[::1]:16379"));
+    meta_text_set(&sent.client_address, BYTES_OF("[::1]:6379"));
+    meta_text_set(&sent.peer_address, BYTES_OF("[::1]:16379"));
     meta_text_set(&sent.zone, BYTES_OF(""));
     record_put_server(&effects, &sent, false);
     const struct effect e = written("s/12", false);
@@ -95,8 +95,8 @@ static void a_server_comes_back(void **state)
     assert_int_equal(got.id.v, 12);
     assert_int_equal(got.state, SERVER_LEAVING);
     assert_string_equal(got.name.at, "n12");
-    assert_string_equal(got.client.at, "[::1]:6379");
-    assert_string_equal(got.peer.at, "[::1]:16379");
+    assert_string_equal(got.client_address.at, "[::1]:6379");
+    assert_string_equal(got.peer_address.at, "[::1]:16379");
     assert_int_equal(got.zone.len, 0);
     ASSERT_ONLY_WHOLE(e.value, record_server_decode, struct meta_server);
 }
@@ -104,7 +104,9 @@ static void a_server_comes_back(void **state)
 static void a_keyspace_comes_back(void **state)
 {
     (void)state;
-    struct meta_keyspace sent = {.id = 3, .state = KEYSPACE_REFUSED, .hidden = UINT64_C(1) << 40},
+    struct meta_keyspace sent = {.id = 3,
+                                 .state = KEYSPACE_REFUSED,
+                                 .n_conflicting_keys = UINT64_C(1) << 40},
                          got;
 
     meta_text_set(&sent.name, BYTES_OF("Cart_v2.x-y"));
@@ -115,7 +117,7 @@ static void a_keyspace_comes_back(void **state)
     assert_int_equal(got.id, 3);
     assert_string_equal(got.name.at, "Cart_v2.x-y");
     assert_int_equal(got.state, KEYSPACE_REFUSED);
-    assert_true(got.hidden == sent.hidden);
+    assert_true(got.n_conflicting_keys == sent.n_conflicting_keys);
     struct buf again = buf_new(&mem);
     record_put_keyspace(&again, &got, true);
     assert_true(bytes_equal(buf_bytes(&again), (struct bytes){effects.at, again.len}));
@@ -192,7 +194,7 @@ static void a_shard_comes_back_if_its_members_make_sense(void **state)
 static void keys_have_one_form(void **state)
 {
     (void)state;
-    struct record_key k = {.id = 1234};
+    struct meta_record_key k = {.id = 1234};
     const char *const wrong[] = {
         "",   "d",    "cc",  "c/1", "s/",    "s/0",   "s/01",   "s/-1", "s/4294967296", "s/x",
         "g/", "g/+1", "x/1", "k/",  "k/a b", "k/a:b", "k/\xff", "s1",   "kname",
@@ -220,14 +222,14 @@ static void names_are_1_to_64_of_the_allowed_characters(void **state)
     char name[65];
 
     memset(name, 'a', sizeof name);
-    assert_true(meta_name_good((struct bytes){(const uint8_t *)name, 64}));
-    assert_false(meta_name_good((struct bytes){(const uint8_t *)name, 65}));
-    assert_false(meta_name_good(BYTES_OF("")));
+    assert_true(meta_name_is_valid((struct bytes){(const uint8_t *)name, 64}));
+    assert_false(meta_name_is_valid((struct bytes){(const uint8_t *)name, 65}));
+    assert_false(meta_name_is_valid(BYTES_OF("")));
     for (int c = 0; c < 256; c++) {
         const bool good = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
                           (c >= '0' && c <= '9') || c == '_' || c == '.' || c == '-';
         name[0] = (char)c;
-        assert_int_equal(meta_name_good((struct bytes){(const uint8_t *)name, 2}), good);
+        assert_int_equal(meta_name_is_valid((struct bytes){(const uint8_t *)name, 2}), good);
     }
 }
 

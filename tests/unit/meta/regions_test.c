@@ -16,8 +16,8 @@ enum { LINE_MAX_BYTES = 400 };
 
 static void set_region(struct meta_world *w, uint32_t id, const char *region)
 {
-    (void)meta_update_region(&w->meta, (struct server_id){id}, bytes_of_str(region),
-                             &(struct meta_change){&w->effects});
+    (void)meta_update_server_region(&w->meta, (struct server_id){id}, bytes_of_str(region),
+                                    &(struct meta_change){&w->effects});
     meta_world_commit(w);
 }
 
@@ -58,12 +58,12 @@ static const struct meta_shard *shard(const struct meta_world *w, uint32_t group
 
 static const struct meta_keyspace *keyspace(const struct meta_world *w, const char *name)
 {
-    return meta_keyspace_named(&w->meta, bytes_of_str(name));
+    return meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 }
 
 static char letter(const struct meta_world *w, struct server_id id)
 {
-    const struct bytes region = meta_region_of(&w->meta, id);
+    const struct bytes region = meta_server_region(&w->meta, id);
 
     return region.len == 0 ? '-' : (char)region.at[0];
 }
@@ -92,11 +92,11 @@ static const char *layout(struct meta_world *w, uint32_t group)
 
 static const char *move_home(struct meta_world *w, const char *name, const char *region, bool force)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
     w->text.len = 0;
-    meta_move_home(&w->meta, &judge, keyspace(w, name)->id, bytes_of_str(region), force,
-                   &(struct meta_change){&w->effects}, &(struct reply){&w->text, 2});
+    meta_move_home_region(&w->meta, &judge, keyspace(w, name)->id, bytes_of_str(region), force,
+                          &(struct meta_change){&w->effects}, &(struct reply){&w->text, 2});
     if (w->text.at[0] == '-') assert_int_equal(w->effects.len, 0);
     meta_world_commit(w);
     buf_put_u8(&w->text, 0);
@@ -224,12 +224,12 @@ static void each_mode_gets_its_roles(void **state)
         snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE %s", i, cases[i][0]);
         run(&w, line);
         assert_string_equal(layout(&w, 2 + i), cases[i][1]);
-        if (!meta_has_sites(&w.meta, shard(&w, 2 + i)))
-            assert_int_equal(letter(&w, shard(&w, 2 + i)->lead),
+        if (!meta_shard_is_leaderless(&w.meta, shard(&w, 2 + i)))
+            assert_int_equal(letter(&w, shard(&w, 2 + i)->preferred_leader),
                              strstr(cases[i][0], "REGIONS ")[strlen("REGIONS ")]);
     }
-    assert_int_equal(meta_region_missing(&w.meta, keyspace(&w, "k2"), 0), 2);
-    assert_int_equal(meta_region_missing(&w.meta, keyspace(&w, "k2"), 1), 0);
+    assert_int_equal(meta_count_missing_in_region(&w.meta, keyspace(&w, "k2"), 0), 2);
+    assert_int_equal(meta_count_missing_in_region(&w.meta, keyspace(&w, "k2"), 1), 0);
     add(&w, "cc");
     assert_string_equal(layout(&w, 4), "ccc|a");
     assert_string_equal(layout(&w, 6), "aabcc");
@@ -252,8 +252,8 @@ static void regions_can_be_changed_and_removed(void **state)
     assert_string_equal(layout(&w, 1), "c");
 
     /* A new numbered database gets the REGIONS of `default`. */
-    meta_database_make(&w.meta, NULL, 3, &(struct meta_change){&w.effects},
-                       &(struct reply){&w.text, 2});
+    meta_create_database(&w.meta, NULL, 3, &(struct meta_change){&w.effects},
+                         &(struct reply){&w.text, 2});
     meta_world_commit(&w);
     assert_string_equal(layout(&w, 2), "c");
 
@@ -273,11 +273,11 @@ static void an_old_voter_stands_in_for_an_unreachable_server(void **state)
     w.silent = 1 << 6;
     run(&w, "KEYSPACE ALTER default REGIONS b:3");
     assert_string_equal(layout(&w, 1), "abb");
-    assert_int_equal(meta_region_misplaced(&w.meta, keyspace(&w, "default")), 1);
+    assert_int_equal(meta_count_misplaced_shards(&w.meta, keyspace(&w, "default")), 1);
     w.silent = 0;
     meta_world_plan(&w);
     assert_string_equal(layout(&w, 1), "bbb");
-    assert_int_equal(meta_region_misplaced(&w.meta, keyspace(&w, "default")), 0);
+    assert_int_equal(meta_count_misplaced_shards(&w.meta, keyspace(&w, "default")), 0);
     meta_world_free(&w);
 }
 
@@ -350,7 +350,7 @@ static void zones_belong_to_their_region(void **state)
     assert_string_equal(meta_world_members(&w, 2), "1 3 4");
     /* If the two zones "z1" were one, a move to n2 would not add a zone. */
     run(&w, "SERVER ACTIVATE n2");
-    assert_true(meta_server_has(shard(&w, 2), (struct server_id){2}));
+    assert_true(meta_shard_has_member(shard(&w, 2), (struct server_id){2}));
     meta_world_free(&w);
 }
 
@@ -383,7 +383,7 @@ static void voters_without_regions_are_spread(void **state)
         found(&w, cases[i][0]);
         assert_string_equal(layout(&w, 0), cases[i][1]);
         assert_string_equal(layout(&w, 1), cases[i][2]);
-        if (i < 4) assert_int_equal(letter(&w, shard(&w, 1)->lead), cases[i][2][1]);
+        if (i < 4) assert_int_equal(letter(&w, shard(&w, 1)->preferred_leader), cases[i][2][1]);
         meta_world_free(&w);
     }
     found(&w, "aaaabb");
@@ -401,18 +401,19 @@ static void voters_without_regions_are_spread(void **state)
 /* Runs the planner, and checks that no step adds a member in an unlisted region. */
 static void plan_within_regions(struct meta_world *w, struct meta_shard before)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
     for (uint32_t steps = 0;; steps++) {
         const struct policy *p = &keyspace(w, "k")->policy;
         for (uint32_t i = 0; i < w->meta.n_servers; i++) {
             const struct server_id id = w->meta.servers[i]->id;
-            if (meta_server_has(shard(w, 2), id) && !meta_server_has(&before, id))
-                assert_true(regions_row(p, meta_region_of(&w->meta, id)) < p->n_regions);
+            if (meta_shard_has_member(shard(w, 2), id) && !meta_shard_has_member(&before, id))
+                assert_true(regions_find_row(p, meta_server_region(&w->meta, id)) < p->n_regions);
         }
         meta_world_arrive(w);
         before = *shard(w, 2);
-        if (!meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects})) return;
+        if (!meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+            return;
         meta_world_commit(w);
         assert_true(steps < 200);
     }
@@ -461,11 +462,11 @@ static void any_history_stays_within_the_regions(void **state)
         }
         add(&w, "aaabbc");
         const struct meta_keyspace *k = keyspace(&w, "k");
-        assert_int_equal(meta_region_misplaced(&w.meta, k), 0);
+        assert_int_equal(meta_count_misplaced_shards(&w.meta, k), 0);
         assert_int_equal(shard(&w, 2)->n_voters + shard(&w, 2)->n_learners,
                          k->policy.replicas + k->policy.learners);
         for (uint32_t row = 0; row < k->policy.n_regions; row++)
-            assert_int_equal(meta_region_missing(&w.meta, k, row), 0);
+            assert_int_equal(meta_count_missing_in_region(&w.meta, k, row), 0);
         meta_world_free(&w);
     }
 }
@@ -488,19 +489,19 @@ static void a_planned_failover_moves_the_votes(void **state)
     w.silent = 0;
     assert_string_equal(move_home(&w, "k", "b", false), "+OK\r\n");
     assert_string_equal(layout(&w, 2), "bbb|aaa");
-    assert_int_equal(letter(&w, shard(&w, 2)->lead), 'b');
+    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'b');
     assert_int_equal(shard(&w, 2)->epoch, 0);
 
     /* A leader that an operator chose stays until the next failover to a region. */
     run(&w, "KEYSPACE ALTER k REGIONS a:1,b:1,c:1 SURVIVE region");
-    assert_true(meta_prefer(&w.meta, (struct group_id){2}, (struct server_id){7},
-                            &(struct meta_change){&w.effects}));
+    assert_true(meta_pin_leader(&w.meta, (struct group_id){2}, (struct server_id){7},
+                                &(struct meta_change){&w.effects}));
     meta_world_commit(&w);
     meta_world_plan(&w);
-    assert_int_equal(letter(&w, shard(&w, 2)->lead), 'c');
+    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'c');
     assert_string_equal(move_home(&w, "k", "a", false), "+OK\r\n");
     meta_world_plan(&w);
-    assert_int_equal(letter(&w, shard(&w, 2)->lead), 'a');
+    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'a');
     meta_world_free(&w);
 }
 
@@ -508,21 +509,21 @@ static void a_forced_failover_keeps_the_longest_log(void **state)
 {
     (void)state;
     for (uint64_t longer = 0; longer < 2; longer++) {
-        const struct meta_fenced reports[] = {{{7}, {1}, {5 + longer}, false},
-                                              {{5}, {1}, {5}, false}};
+        const struct meta_failover_report reports[] = {{{7}, {1}, {5 + longer}, false},
+                                                       {{5}, {1}, {5}, false}};
         struct meta_world w;
         found(&w, "aaabbbc");
         run(&w, "KEYSPACE CREATE k MODE raft REGIONS a:3,b:3,c:1");
         w.silent = 7 << 1;
         assert_string_equal(move_home(&w, "k", "b", true), "+OK\r\n");
         assert_has(meta_world_command(&w, "KEYSPACE INFO k"), "b:3,a:3,c:1");
-        assert_true(meta_decree(&w.meta, (struct group_id){2}, 1, reports, 2,
-                                &(struct meta_change){&w.effects}));
+        assert_true(meta_choose_failover_leader(&w.meta, (struct group_id){2}, 1, reports, 2,
+                                                &(struct meta_change){&w.effects}));
         meta_world_commit(&w);
-        assert_int_equal(shard(&w, 2)->named.v, longer ? 7 : 5);
+        assert_int_equal(shard(&w, 2)->failover_leader.v, longer ? 7 : 5);
         meta_world_plan(&w);
         assert_string_equal(layout(&w, 2), "bbb|aaac");
-        assert_int_equal(letter(&w, shard(&w, 2)->lead), 'b');
+        assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'b');
         meta_world_free(&w);
     }
 }
@@ -559,10 +560,12 @@ static void the_loss_of_a_region_is_assessed(void **state)
         found(&w, cases[i].servers);
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s", cases[i].options);
         run(&w, line);
-        assert_int_equal(meta_regions(&w.meta, regions), 2 + has_three);
-        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[0]), cases[i].of_a);
-        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[1]), cases[i].of_b);
-        assert_int_equal(meta_region_loss(&w.meta, NULL, regions[0]),
+        assert_int_equal(meta_list_regions(&w.meta, regions), 2 + has_three);
+        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[0]),
+                         cases[i].of_a);
+        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[1]),
+                         cases[i].of_b);
+        assert_int_equal(meta_region_loss_impact(&w.meta, NULL, regions[0]),
                          has_three ? REGION_LOSS_FAILOVER : REGION_LOSS_NEEDS_RECOVER);
         meta_world_free(&w);
     }

@@ -53,16 +53,16 @@ static void restart(struct meta_world *w)
 static void cut_over(struct meta_world *w)
 {
     meta_world_arrive(w);
-    step(w, meta_reshard_seal);
+    step(w, meta_reshard_begin_seal_round);
     meta_reshard_cut_over(&w->meta, NULL, CHANGE(w));
     meta_world_commit(w);
 }
 
 static void prune(struct meta_world *w)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
-    if (meta_former_prune(&w->meta, &judge, CHANGE(w))) meta_world_commit(w);
+    if (meta_prune_former_shards(&w->meta, &judge, CHANGE(w))) meta_world_commit(w);
 }
 
 static void reshard(struct meta_world *w, const char *name, uint32_t shards)
@@ -78,12 +78,12 @@ static void reshard(struct meta_world *w, const char *name, uint32_t shards)
 
 static const struct meta_shard *route(const struct meta_world *w, const char *key)
 {
-    return meta_route(&w->meta, 0, bytes_of_str(key));
+    return meta_shard_for_key(&w->meta, 0, bytes_of_str(key));
 }
 
 static const struct meta_keyspace *named(const struct meta_world *w, const char *name)
 {
-    return meta_keyspace_named(&w->meta, bytes_of_str(name));
+    return meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 }
 
 /* Returns the state of a seal in the first shard of `default`. */
@@ -183,13 +183,13 @@ static void cancelling_leaves_the_sources_unchanged(void **state)
     found(&w);
     const struct meta_shard before = *route(&w, "a:1");
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 3 ADOPT");
-    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL a");
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.n_shards, 2);
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.keyspace));
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.staging));
-    assert_int_equal(route(&w, "a:1")->changed, before.changed);
+    assert_int_equal(route(&w, "a:1")->changed_at_version, before.changed_at_version);
     assert_int_equal(round_state(&w, 1, "a"), RESHARD_ROUND_ABANDONED);
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
     meta_world_free(&w);
@@ -206,7 +206,8 @@ static void keys_and_options_switch_at_the_cutover(void **state)
     assert_accepted(&w, "KEYSPACE CREATE a MODE primary SHARDS 2");
     const struct group_id source = route(&w, "a:1")->group;
     assert_accepted(&w, "KEYSPACE ALTER a SHARDS 5 READ any");
-    const struct group_id destination = meta_reshard_destination(&w.meta, BYTES_OF("a:1"))->group;
+    const struct group_id destination =
+        meta_reshard_key_destination(&w.meta, BYTES_OF("a:1"))->group;
     assert_int_equal(route(&w, "a:1")->group.v, source.v);
     assert_int_equal(named(&w, "a")->policy.shards, 2);
     assert_int_equal(w.meta.staging.policy.mode, MODE_RAFT);
@@ -223,9 +224,9 @@ static void keys_and_options_switch_at_the_cutover(void **state)
     assert_int_equal(w.meta.staging.policy.mode, MODE_PRIMARY);
 
     step(&w, meta_reshard_finish);
-    assert_true(meta_is_former(meta_shard(&w.meta, source)));
+    assert_true(meta_is_former_shard(meta_shard(&w.meta, source)));
     assert_int_equal(w.meta.n_shards, 2 + 5);
-    assert_int_equal(meta_reshard_successor(&w.meta, source), named(&w, "a")->id);
+    assert_int_equal(meta_reshard_successor_keyspace(&w.meta, source), named(&w, "a")->id);
     meta_world_free(&w);
 }
 
@@ -235,14 +236,16 @@ static void assert_overlaps_agree(const struct meta *m)
     const struct meta_shard *from, *to;
     struct reshard_origin origin;
 
-    for (uint32_t j = 0; (to = meta_shard_of(m, m->staging.id, j)) != NULL; j++) {
-        assert_true(meta_reshard_origin(m, to->group, &origin));
-        for (uint32_t i = 0; (from = meta_shard_of(m, m->reshard.source, i)) != NULL; i++) {
+    for (uint32_t j = 0; (to = meta_keyspace_shard_at(m, m->staging.id, j)) != NULL; j++) {
+        assert_true(meta_reshard_find_origin(m, to->group, &origin));
+        for (uint32_t i = 0; (from = meta_keyspace_shard_at(m, m->reshard.source, i)) != NULL;
+             i++) {
             const bool overlap = from->slot_first <= to->slot_last &&
                                  to->slot_first <= from->slot_last;
             assert_int_equal(list_has(origin.sources, from->group), overlap);
-            assert_int_equal(group_range_has(meta_reshard_destinations(m, from->group), to->group),
-                             overlap);
+            assert_int_equal(
+                group_range_has(meta_reshard_source_destinations(m, from->group), to->group),
+                overlap);
         }
     }
 }
@@ -261,7 +264,7 @@ static void sources_and_destinations_are_paired_by_their_slots(void **state)
         assert_overlaps_agree(&w.meta);
         for (uint32_t k = 0; k < 2000; k++) {
             snprintf(line, sizeof line, "key%u", k);
-            const struct meta_shard *to = meta_reshard_destination(&w.meta, bytes_of_str(line));
+            const struct meta_shard *to = meta_reshard_key_destination(&w.meta, bytes_of_str(line));
             assert_in_range(key_slot(bytes_of_str(line)), to->slot_first, to->slot_last);
         }
         cut_over(&w);
@@ -278,11 +281,11 @@ static void only_an_abandoned_round_lets_a_source_reopen(void **state)
     found(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
-    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_begin_seal_round);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
-    step(&w, meta_reshard_abandon);
+    step(&w, meta_reshard_abandon_round);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
-    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_begin_seal_round);
     restart(&w);
     assert_int_equal(round_state(&w, 2, ""), RESHARD_ROUND_ABANDONED);
     cut_over(&w);
@@ -301,14 +304,14 @@ static void a_later_adopt_does_not_complete_a_cancelled_round(void **state)
 
     found(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
-    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL default");
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft ADOPT");
-    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL a");
     assert_accepted(&w, "KEYSPACE CREATE b MODE raft ADOPT");
-    step(&w, meta_reshard_seal);
-    step(&w, meta_reshard_abandon);
+    step(&w, meta_reshard_begin_seal_round);
+    step(&w, meta_reshard_abandon_round);
     cut_over(&w);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
     assert_int_equal(round_state(&w, 2, "a"), RESHARD_ROUND_ABANDONED);
@@ -347,8 +350,8 @@ static void an_adopted_prefix_stays_away_until_the_cleanup_ends(void **state)
 
     found(&w);
     assert_accepted(&w, "KEYSPACE CREATE a ADOPT MODE raft SHARDS 2");
-    assert_non_null(meta_reshard_destination(&w.meta, BYTES_OF("{a:1}")));
-    assert_null(meta_reshard_destination(&w.meta, BYTES_OF("ab:1")));
+    assert_non_null(meta_reshard_key_destination(&w.meta, BYTES_OF("{a:1}")));
+    assert_null(meta_reshard_key_destination(&w.meta, BYTES_OF("ab:1")));
     assert_int_equal(route(&w, "a:1")->group.v, GROUP_DEFAULT);
     assert_refused(&w, "KEYSPACE CREATE a MODE raft", "TRYAGAIN");
     assert_refused(&w, "KEYSPACE ALTER default READ any", "TRYAGAIN");
@@ -376,9 +379,9 @@ static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
 
     found(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 4");
-    step(&w, meta_reshard_seal);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
-                 CHANGE(&w));
+    step(&w, meta_reshard_begin_seal_round);
+    meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
+                         CHANGE(&w));
     meta_world_commit(&w);
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_RECOVER);
@@ -400,9 +403,9 @@ static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **st
         reshard(&w, "default", 2 - i % 2);
     assert_in_range(w.meta.n_cutovers, RESHARD_HISTORY_MAX,
                     RESHARD_HISTORY_MAX + FORMER_RESHARDINGS_MAX + 3);
-    assert_true(meta_reshard_origin(&w.meta, route(&w, "a:1")->group, &origin));
+    assert_true(meta_reshard_find_origin(&w.meta, route(&w, "a:1")->group, &origin));
     assert_int_equal(origin.round, 1);
-    assert_int_equal(meta_reshard_successor(&w.meta, (struct group_id){GROUP_DEFAULT}), 0);
+    assert_int_equal(meta_reshard_successor_keyspace(&w.meta, (struct group_id){GROUP_DEFAULT}), 0);
     meta_world_free(&w);
 }
 
@@ -416,11 +419,12 @@ static void a_cutover_records_the_epoch_from_its_feature_level_on(void **state)
         meta_world_arrive(&w);
         const struct group_id source = route(&w, "a:1")->group;
         assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
-        assert_true(meta_force(&w.meta, named(&w, "a")->id, (struct server_id){0}, CHANGE(&w)));
+        assert_true(meta_begin_forced_failover(&w.meta, named(&w, "a")->id, (struct server_id){0},
+                                               CHANGE(&w)));
         meta_world_commit(&w);
-        w.meta.cluster.feature = META_FEATURE_CUTOVER_EPOCH - !is_known;
+        w.meta.cluster.feature_level = META_FEATURE_CUTOVER_EPOCH - !is_known;
         cut_over(&w);
-        assert_int_equal(meta_reshard_cutover_from(&w.meta, source)->epoch, is_known);
+        assert_int_equal(meta_reshard_cutover_of_source(&w.meta, source)->epoch, is_known);
         meta_world_free(&w);
     }
 }
@@ -431,7 +435,7 @@ static uint32_t count_former(const struct meta_world *w)
 {
     uint32_t n = 0;
 
-    while (meta_shard_of(&w->meta, KEYSPACE_FORMER, n) != NULL)
+    while (meta_keyspace_shard_at(&w->meta, KEYSPACE_FORMER, n) != NULL)
         n++;
     return n;
 }
@@ -466,7 +470,7 @@ static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
     reshard(&w, "a", 1);
     reshard(&w, "default", 2);
-    meta_former_drop(&w.meta, route(&w, "a:1")->group, CHANGE(&w));
+    meta_drop_former_shard(&w.meta, route(&w, "a:1")->group, CHANGE(&w));
     assert_int_equal(w.effects.len, 0);
     assert_int_equal(count_former(&w), 3);
     assert_accepted(&w, "KEYSPACE DROP a");
@@ -479,8 +483,8 @@ static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
 
     w.lost = 0;
     reshard(&w, "default", 1);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
-                 CHANGE(&w));
+    meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
+                         CHANGE(&w));
     meta_world_commit(&w);
     assert_int_equal(count_former(&w), 0);
     meta_world_free(&w);
@@ -494,7 +498,7 @@ static void malformed_records_are_refused(void **state)
 {
     (void)state;
     struct meta_world w;
-    struct record_key key;
+    struct meta_record_key key;
     struct effect e;
     struct meta m;
     uint8_t changed[512];
@@ -502,7 +506,7 @@ static void malformed_records_are_refused(void **state)
 
     found(&w);
     reshard(&w, "default", 3);
-    meta_init(&m, &w.mem, META_FEATURE);
+    meta_init(&m, &w.mem, META_FEATURE_LEVEL_MAX);
     struct cursor in = cursor_of(buf_bytes(&w.log));
     while (effect_decode(&in, &e) == EFFECT_OK) {
         const struct bytes value = e.value;

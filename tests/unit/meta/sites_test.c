@@ -26,9 +26,9 @@ static void create(struct meta_world *w, const char *line)
  * shard has no preferred leader. */
 static void assert_sites(struct meta_world *w, const char *expected)
 {
-    const struct meta_shard *s = meta_shard_of(&w->meta, 2, 0);
+    const struct meta_shard *s = meta_keyspace_shard_at(&w->meta, 2, 0);
 
-    assert_int_equal(s->lead.v, 0);
+    assert_int_equal(s->preferred_leader.v, 0);
     assert_string_equal(meta_world_members(w, s->group.v), expected);
 }
 
@@ -38,7 +38,7 @@ static void a_level_comes_first(void **state)
     struct meta_world w;
 
     meta_world_found(&w, "");
-    w.meta.cluster.feature = META_FEATURE_MULTI - 1;
+    w.meta.cluster.feature_level = META_FEATURE_MULTI - 1;
     assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE a MODE multi"),
                         "-BADPOLICY MODE multi is not available until all servers run a "
                         "version that supports it; upgrade them, or use MODE raft\r\n");
@@ -79,16 +79,16 @@ static void an_alter_makes_a_new_list_only_if_the_sites_must_follow(void **state
     found(&w, 1);
     create(&w, "KEYSPACE CREATE a MODE multi CONFLICT siblings");
     meta_world_arrive(&w);
-    const struct meta_shard *s = meta_shard_of(&w.meta, 2, 0);
+    const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     meta_world_command(&w, "KEYSPACE ALTER a CONFLICT merge SCRIPT x=1 STRICT yes");
     assert_int_equal(s->version, 0);
     meta_world_command(&w, "KEYSPACE ALTER a DURABILITY memory");
     assert_int_equal(s->version, 1);
     assert_false(s->settled);
-    const struct raft_rules rules = meta_rules(&meta_keyspace_named(&w.meta, BYTES_OF("a"))->policy,
-                                               1);
-    assert_true(rules.memory);
-    assert_false(rules.early);
+    const struct raft_rules rules = meta_raft_rules(
+        &meta_keyspace_by_name(&w.meta, BYTES_OF("a"))->policy, 1);
+    assert_true(rules.skips_fsync);
+    assert_false(rules.replies_before_commit);
     meta_world_free(&w);
 }
 
@@ -105,8 +105,8 @@ static void every_replica_is_a_site(void **state)
     meta_world_plan(&w);
     assert_sites(&w, "1 2 3 4");
     meta_world_command(&w, "KEYSPACE ALTER a REPLICAS 2");
-    assert_int_equal(meta_shard_of(&w.meta, 2, 0)->n_voters, 2);
-    assert_int_equal(meta_shard_of(&w.meta, 2, 0)->n_old, 2);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 2, 0)->n_voters, 2);
+    assert_int_equal(meta_keyspace_shard_at(&w.meta, 2, 0)->n_old, 2);
     meta_world_free(&w);
 }
 
@@ -123,7 +123,7 @@ static void only_an_operator_gives_up_a_lost_site(void **state)
     w.lost = 1u << 4;
     meta_world_plan(&w);
     assert_sites(&w, "1 2 4");
-    const struct meta_shard *raft = meta_shard_of(&w.meta, 3, 0);
+    const struct meta_shard *raft = meta_keyspace_shard_at(&w.meta, 3, 0);
     for (uint8_t i = 0; i < raft->n_voters; i++)
         assert_int_not_equal(raft->voters[i].v, 4);
     meta_world_command(&w, "SERVER REMOVE n4");
@@ -163,21 +163,22 @@ static void evenness_takes_no_site_from_a_silent_server(void **state)
         w.silent = silent != 0 ? 1u << 2 : 0;
         meta_world_plan(&w);
         for (uint32_t i = 0; i < 12; i++)
-            at_2 += meta_server_has(meta_shard_of(&w.meta, 2, i), (struct server_id){2});
+            at_2 += meta_shard_has_member(meta_keyspace_shard_at(&w.meta, 2, i),
+                                          (struct server_id){2});
         assert_int_equal(at_2 == 12, silent);
         meta_world_free(&w);
     }
 }
 
-/* Calls meta_plan() until nothing changes, without letting any shard reach its target. */
+/* Calls meta_plan_placement() until nothing changes, without letting any shard reach its target. */
 static void plan_only(struct meta_world *w)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
     do {
-        if (meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+        if (meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
             meta_world_commit(w);
-    } while (!w->planner.rests);
+    } while (!w->planner.is_idle);
 }
 
 /* The new site has no data yet, so the old site must keep serving. */
@@ -190,19 +191,19 @@ static void the_last_site_goes_once_another_has_all(void **state)
     found(&w, 4);
     create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 1");
     meta_world_plan(&w);
-    const struct meta_shard *s = meta_shard_of(&w.meta, 2, 0);
+    const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     const struct server_id first = s->voters[0];
     snprintf(line, sizeof line, "SERVER DRAIN n%u", first.v);
     assert_string_equal(meta_world_command(&w, line), "+OK\r\n");
     plan_only(&w);
     assert_int_equal(s->n_voters, 2);
-    assert_true(meta_server_has(s, first));
+    assert_true(meta_shard_has_member(s, first));
     meta_world_arrive(&w);
     plan_only(&w);
     assert_int_equal(s->n_voters, 1);
-    assert_false(meta_server_has(s, first));
+    assert_false(meta_shard_has_member(s, first));
     /* The old site remains until the new site has all its data. */
-    assert_true(meta_server_may_have(s, first));
+    assert_true(meta_shard_may_have_replica(s, first));
     meta_world_free(&w);
 }
 

@@ -17,7 +17,7 @@ static const struct meta_shard *record(const struct meta_world *w)
 static void start(struct meta_world *w, const char *create)
 {
     meta_world_found(w, "");
-    meta_world_raise(w, META_FEATURE);
+    meta_world_raise(w, META_FEATURE_LEVEL_MAX);
     (void)meta_world_join(w, "");
     (void)meta_world_join(w, "");
     (void)meta_world_command(w, create);
@@ -29,14 +29,15 @@ static void start(struct meta_world *w, const char *create)
 /* Executes a command and plans, but completes no membership change. */
 static void begin_change(struct meta_world *w, const char *command)
 {
-    const struct meta_judge judge = meta_world_judge(w);
+    const struct meta_observer judge = meta_world_judge(w);
 
     w->unsettled = true;
     (void)meta_world_command(w, command);
     do {
-        (void)meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects});
+        (void)meta_plan_placement(&w->meta, &judge, &w->planner,
+                                  &(struct meta_change){&w->effects});
         meta_world_commit(w);
-    } while (!w->planner.rests);
+    } while (!w->planner.is_idle);
 }
 
 static bool request(struct meta_world *w, bool withdraws, uint32_t id)
@@ -44,8 +45,10 @@ static bool request(struct meta_world *w, bool withdraws, uint32_t id)
     struct meta_change change = {&w->effects};
     const struct server_id server = {id};
     const uint64_t version = record(w)->version;
-    const bool changed = withdraws ? meta_withdraw(&w->meta, group, server, version, false, &change)
-                                   : meta_readmit(&w->meta, group, server, version, &change);
+    const bool changed = withdraws
+                             ? meta_withdraw_replica(&w->meta, group, server, version, false,
+                                                     &change)
+                             : meta_readmit_replica(&w->meta, group, server, version, &change);
 
     meta_world_commit(w);
     return changed;
@@ -95,7 +98,7 @@ static void test_one_of_two_acceptors_leaves_during_another_rebuild(void **state
     assert_true(request(&w, false, 3));
     assert_false(request(&w, true, 3));
     assert_true(request(&w, true, 1));
-    assert_false(meta_server_may_have(record(&w), (struct server_id){1}));
+    assert_false(meta_shard_may_have_replica(record(&w), (struct server_id){1}));
     assert_int_equal(record(&w)->n_old, 1);
     assert_int_equal(record(&w)->old[0].v, 2);
     assert_false(request(&w, true, 2));
@@ -115,12 +118,13 @@ static void test_the_last_survivor_cancels_the_change(void **state)
     for (size_t i = 0; i < 2; i++) {
         start(&w, creations[i]);
         begin_change(&w, "KEYSPACE ALTER k REPLICAS 1");
-        assert_true(meta_leaves_few(&w.meta, record(&w)) && record(&w)->n_voters == 1);
+        assert_true(meta_is_shrinking_below_three(&w.meta, record(&w)) &&
+                    record(&w)->n_voters == 1);
         const struct server_id survivor = record(&w)->voters[0];
         assert_true(request(&w, true, survivor.v));
         assert_int_equal(record(&w)->n_voters, 2);
-        assert_true(!meta_server_has(record(&w), survivor) &&
-                    meta_server_may_have(record(&w), survivor));
+        assert_true(!meta_shard_has_member(record(&w), survivor) &&
+                    meta_shard_may_have_replica(record(&w), survivor));
         meta_world_free(&w);
     }
 }
@@ -163,15 +167,15 @@ static void test_an_outdated_request_is_ignored(void **state)
 
     (void)state;
     start(&w, "KEYSPACE CREATE k MODE paxos");
-    assert_false(meta_withdraw(&w.meta, group, (struct server_id){1}, record(&w)->version + 1,
-                               false, &change));
+    assert_false(meta_withdraw_replica(&w.meta, group, (struct server_id){1},
+                                       record(&w)->version + 1, false, &change));
     meta_world_free(&w);
 }
 
 static bool postpone(struct meta_world *w, struct server_id id)
 {
-    const bool changed = meta_postpone(&w->meta, group, id, record(w)->version,
-                                       &(struct meta_change){&w->effects});
+    const bool changed = meta_postpone_membership_change(&w->meta, group, id, record(w)->version,
+                                                         &(struct meta_change){&w->effects});
 
     meta_world_commit(w);
     return changed;
@@ -198,8 +202,8 @@ static void test_a_postponed_change_starts_again_only_after_resume(void **state)
         assert_true(record(&w)->is_postponed && record(&w)->settled);
         assert_int_equal(record(&w)->n_voters, 1);
         assert_int_equal(record(&w)->voters[0].v, only.v);
-        assert_false(meta_resume(&w.meta, group, record(&w)->version - 1, &change));
-        assert_true(meta_resume(&w.meta, group, record(&w)->version, &change));
+        assert_false(meta_end_postponement(&w.meta, group, record(&w)->version - 1, &change));
+        assert_true(meta_end_postponement(&w.meta, group, record(&w)->version, &change));
         meta_world_commit(&w);
         (void)meta_world_plan(&w);
         assert_string_equal(meta_world_members(&w, group.v), "1 2 3");

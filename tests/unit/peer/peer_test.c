@@ -260,7 +260,7 @@ static void give_hello_of(struct lone *l, uint64_t conn, const struct frame *hea
 
 static void give_hello(struct lone *l, uint64_t conn, const struct frame *head, bool secret)
 {
-    give_hello_of(l, conn, head, secret, META_FEATURE);
+    give_hello_of(l, conn, head, secret, META_FEATURE_LEVEL_MAX);
 }
 
 /* Finds frame number `nth` (from 0) of this kind among the frames that the server has
@@ -474,7 +474,7 @@ static void a_server_proves_that_it_knows_the_secret(void **state)
     hello_encode(&body, &(struct hello){.name = BYTES_OF("s2"),
                                         .nonce = {1, 2, 3},
                                         .has_secret = true,
-                                        .feature_level = META_FEATURE});
+                                        .feature_level = META_FEATURE_LEVEL_MAX});
     hello.body = buf_bytes(&body);
     digest_hello(l, &hello, message + 33);
     hello.body = BYTES_OF("");
@@ -617,7 +617,7 @@ static void a_stranger_is_not_waited_for_long(void **state)
     open_conn(l, 1);
     give_hello(l, 3, &head, false);
     run(l, 100);
-    assert_true(joins(l, 5, META_FEATURE, text));
+    assert_true(joins(l, 5, META_FEATURE_LEVEL_MAX, text));
     run(l, 4800);
     assert_false(l->closed[1] || l->closed[3]);
     run(l, 200);
@@ -698,14 +698,14 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
  * longer accepts. */
 static void an_older_version_ends_when_a_member_says_that_it_is_too_old(void **state)
 {
-    struct lone *l = lone_of("", META_FEATURE - 1);
+    struct lone *l = lone_of("", META_FEATURE_LEVEL_MAX - 1);
     struct frame head = head_of(l, FRAME_REFUSED);
     static const uint8_t why[] = "\3it speaks feature level 1";
     const struct bytes body = {why, sizeof why - 1};
     char text[300];
     (void)state;
 
-    assert_true(joins(l, 1, META_FEATURE, text));
+    assert_true(joins(l, 1, META_FEATURE_LEVEL_MAX, text));
     connect_as_peer(l, 3);
     give_frame(l, 3, &head, body);
     run(l, 3);
@@ -715,7 +715,7 @@ static void an_older_version_ends_when_a_member_says_that_it_is_too_old(void **s
     assert_true(l->dialed.v != 0);
     server_peer_open(l->server, l->dialed, BYTES_OF("127.0.0.1:8002"), true);
     head.kind = FRAME_HELLO;
-    answer_hello(l, l->dialed.v, &head, false, META_FEATURE);
+    answer_hello(l, l->dialed.v, &head, false, META_FEATURE_LEVEL_MAX);
     run(l, 3);
     l->may_end = true;
     head.kind = FRAME_REFUSED;
@@ -772,7 +772,7 @@ static void R40_a_request_for_another_term_is_refused(void **state)
     give_append(l, 1, &head, 99, (struct term){50});
     run(l, 3000);
     const struct term term = shard_term(data_shard(l));
-    assert_true(shard_leads(data_shard(l)) && term.v > 50);
+    assert_true(shard_is_ready_leader(data_shard(l)) && term.v > 50);
     give_forward(l, 1, 41, (struct term){term.v - 1});
     give_forward(l, 1, 42, (struct term){term.v + 1});
     run(l, 20);
@@ -936,7 +936,7 @@ static struct lone *lone_with_dialer(struct term *term)
     struct lone *l = lone_new("");
     char text[300];
 
-    assert_true(joins(l, 1, META_FEATURE, text));
+    assert_true(joins(l, 1, META_FEATURE_LEVEL_MAX, text));
     assert_true(l->dialed.v != 0);
     server_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
     connect_as_peer(l, 3);
@@ -949,7 +949,7 @@ static void dial_comes_through(struct lone *l)
     const struct frame head = head_of(l, FRAME_HELLO);
 
     server_peer_open(l->server, l->dialed, BYTES_OF("127.0.0.1:8002"), true);
-    answer_hello(l, l->dialed.v, &head, false, META_FEATURE);
+    answer_hello(l, l->dialed.v, &head, false, META_FEATURE_LEVEL_MAX);
 }
 
 /* The leader may read from a new connection before it has read everything from the old
@@ -1078,7 +1078,7 @@ static void only_one_of_two_concurrent_dials_is_kept(void **state)
         const struct conn_id second = l->dialed;
         assert_int_not_equal(second.v, first.v);
         if (second_is_open) server_peer_open(l->server, second, BYTES_OF("127.0.0.1:8002"), true);
-        answer_hello(l, first.v, &head, false, META_FEATURE);
+        answer_hello(l, first.v, &head, false, META_FEATURE_LEVEL_MAX);
         turn(l);
         assert_int_equal(l->closed[first.v], second_is_open);
         assert_int_equal(l->closed[second.v], !second_is_open);
@@ -1327,7 +1327,8 @@ static uint64_t open_tunnel(struct lone *l, uint32_t sender)
     struct buf out = buf_new(&l->outside);
     const size_t at = frame_begin(&out, &head);
 
-    hello_encode(&out, &(struct hello){.name = BYTES_OF("s3"), .feature_level = META_FEATURE});
+    hello_encode(&out,
+                 &(struct hello){.name = BYTES_OF("s3"), .feature_level = META_FEATURE_LEVEL_MAX});
     frame_end(&out, at);
     give_relayed(l, 1, (struct relayed){.kind = RELAY_OPEN, .from = 3, .to = 1});
     assert_int_equal(count_relayed(l, 1, RELAY_ACCEPT), 1);

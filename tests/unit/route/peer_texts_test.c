@@ -133,17 +133,17 @@ static void refusals_of_both_levels_have_the_same_help(void **state)
     } all[] = {
         {SHARD_NOT_READY, "it leads since just now, and is not ready yet",
          "the leader was just elected and is not ready yet"},
-        {SHARD_LONELY, "fewer followers answer than ACK asks for",
+        {SHARD_TOO_FEW_REPLICAS, "fewer followers answer than ACK asks for",
          "fewer followers are reachable than ACK requires"},
-        {SHARD_FULL, "too many writes wait for a majority, or for a slow disk",
+        {SHARD_BACKLOG_FULL, "too many writes wait for a majority, or for a slow disk",
          "too many writes are waiting for a majority or for a slow disk"},
-        {SHARD_NO_ROOM, "its disk has no room; writes are refused",
+        {SHARD_DISK_FULL, "its disk has no room; writes are refused",
          "its disk has no free space; writes are refused"},
         {SHARD_NO_MEMORY, "the memory bound is reached; writes are refused",
          "the memory limit is reached; writes are refused"},
-        {SHARD_CLOCK_OFF, "its clock is off, and the latest write is kept",
+        {SHARD_CLOCK_SKEWED, "its clock is off, and the latest write is kept",
          "its clock is off, and the keyspace uses last-writer-wins"},
-        {SHARD_DAMAGED, "its log is damaged, and no other server can repair it",
+        {SHARD_LOG_CORRUPT, "its log is damaged, and no other server can repair it",
          "its log is damaged, and no other server can repair it"},
     };
 

@@ -139,23 +139,23 @@ static void a_position_is_noted_when_its_answer_may_leave(void **state)
     struct client *c = half_client(h, 1);
     struct shard_reply_condition condition = condition_at(5, true);
 
-    condition.saw.v = 5;
+    condition.reply_index.v = 5;
     reply_behind(c, "one", &condition);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 0);
     h->applied.v = 5;
     pending_replies_check(&h->s, &h->gs);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 5);
-    assert_true(client_ctx_position(&c->client_ctx, h->gs.group).settled);
+    assert_true(client_ctx_position(&c->client_ctx, h->gs.group).is_committed);
     expect_bytes(h, "+one\r\n");
 
-    condition.index.v = condition.saw.v = 9;
+    condition.index.v = condition.reply_index.v = 9;
     reply_behind(c, "two", &condition);
     h->term.v = 2;
     pending_replies_check(&h->s, &h->gs);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 5);
 
     /* A position in a later term is newer, even if its index is lower. */
-    const struct shard_reply_condition read = {.term = {2}, .saw = {4}};
+    const struct shard_reply_condition read = {.term = {2}, .reply_index = {4}};
     reply_behind(c, "three", &read);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 4);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).term.v, 2);

@@ -289,7 +289,7 @@ static void line_up(uint32_t n)
     w.n_tried = 0;
 }
 
-static const struct shard_line *line(void)
+static const struct shard_lock_queue *line(void)
 {
     return hmap_find(&w.gs.route->lines, 5);
 }

@@ -141,15 +141,15 @@ void group_state_watch(struct server *s, struct group_state *gs)
     (void)gs;
 }
 
-enum shard_condition_state shard_reply_condition(const struct shard *s,
-                                                 const struct shard_reply_condition *condition)
+enum shard_condition_state shard_check_reply_condition(
+    const struct shard *s, const struct shard_reply_condition *condition)
 {
     (void)s;
     if (condition->term.v != half->term.v) return CONDITION_LOST;
     return condition->index.v <= half->applied.v ? CONDITION_MET : CONDITION_PENDING;
 }
 
-void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition)
+void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition)
 {
     (void)s;
     (void)condition;

@@ -10,18 +10,18 @@
 #define CART BYTES_OF("cart")
 #define EVERY ((struct bytes){NULL, 0})
 
-static void close_to(struct shards *w, uint32_t id, struct bytes name, enum shard_closing level)
+static void close_to(struct shards *w, uint32_t id, struct bytes name, enum shard_close_level level)
 {
-    assert_int_equal(shard_close(w->at[id].shard, name, 5, level), SHARD_TAKEN);
+    assert_int_equal(shard_close_prefix(w->at[id].shard, name, 5, level), SHARD_ACCEPTED);
 }
 
-static void assert_level(struct shards *w, uint32_t id, enum shard_closing level)
+static void assert_level(struct shards *w, uint32_t id, enum shard_close_level level)
 {
-    struct shard_closed closed = {.level = CLOSING_NOT};
+    struct shard_closed_prefix closed = {.level = CLOSE_NONE};
 
-    assert_true(shard_closed(w->at[id].shard, CART, &closed) == (level != CLOSING_NOT));
+    assert_true(shard_find_closed_prefix(w->at[id].shard, CART, &closed) == (level != CLOSE_NONE));
     assert_int_equal(closed.level, level);
-    if (level != CLOSING_NOT) assert_int_equal(closed.keyspace, 5);
+    if (level != CLOSE_NONE) assert_int_equal(closed.keyspace, 5);
 }
 
 static void writes_are_refused_from_the_staging_on(void **state)
@@ -35,24 +35,24 @@ static void writes_are_refused_from_the_staging_on(void **state)
     shards_expect(w, id, "SET cart:1 old", "+OK\r\n");
     /* Isolate the leader, so that the closing cannot commit. */
     shards_isolate(w, id, true);
-    close_to(w, id, CART, CLOSING_WRITES);
-    assert_level(w, id, CLOSING_WRITES);
-    assert_int_equal(shards_ask(w, id, "SET cart:2 1"), SHARD_CLOSED);
+    close_to(w, id, CART, CLOSE_WRITES);
+    assert_level(w, id, CLOSE_WRITES);
+    assert_int_equal(shards_ask(w, id, "SET cart:2 1"), SHARD_PREFIX_CLOSED);
     assert_string_equal((const char *)w->reply.at, "");
-    assert_int_equal(shards_ask(w, id, "SET {cart:2}x 1"), SHARD_CLOSED);
-    assert_int_equal(shards_ask(w, id, "DEL cart:1"), SHARD_CLOSED);
-    assert_int_equal(shards_ask(w, id, "MSET other 1 cart:1 2"), SHARD_CLOSED);
-    assert_int_equal(shards_exec(w, id, both, 2, NULL, 0), SHARD_CLOSED);
+    assert_int_equal(shards_ask(w, id, "SET {cart:2}x 1"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_ask(w, id, "DEL cart:1"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_ask(w, id, "MSET other 1 cart:1 2"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_exec(w, id, both, 2, NULL, 0), SHARD_PREFIX_CLOSED);
     const uint64_t last = shards_info(w, id).last.v;
-    assert_int_equal(shards_ask(w, id, "EVAL redis.call('DEL','cart:1') 0"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "EVAL redis.call('DEL','cart:1') 0"), SHARD_ACCEPTED);
     assert_non_null(strstr((const char *)w->reply.at, "-TRYAGAIN "));
-    assert_int_equal(shards_ask(w, id, "GET cart:1"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GET cart:1"), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "$3\r\nold\r\n");
     assert_int_equal(shards_info(w, id).last.v, last);
     /* Only keys that start with "cart:" are closed. */
-    assert_int_equal(shards_ask(w, id, "SET cart 1"), SHARD_TAKEN);
-    assert_int_equal(shards_ask(w, id, "SET carts:1 1"), SHARD_TAKEN);
-    assert_int_equal(shards_exec(w, id, reads, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "SET cart 1"), SHARD_ACCEPTED);
+    assert_int_equal(shards_ask(w, id, "SET carts:1 1"), SHARD_ACCEPTED);
+    assert_int_equal(shards_exec(w, id, reads, 2, NULL, 0), SHARD_ACCEPTED);
     shards_free(w);
 }
 
@@ -65,13 +65,13 @@ static void closed_whole_it_refuses_reads_everywhere(void **state)
     (void)state;
 
     shards_expect(w, id, "SET carts 1", "+OK\r\n");
-    close_to(w, id, CART, CLOSING_ALL);
+    close_to(w, id, CART, CLOSE_ALL);
     const struct shard_watch watch = {key, {0}};
     static const char *const line[] = {"SET other 1"};
-    assert_int_equal(shards_ask(w, id, "GET cart:1"), SHARD_CLOSED);
-    assert_int_equal(shards_ask(w, id, "MGET other cart:1"), SHARD_CLOSED);
-    assert_int_equal(shards_watch(w, id, key, &change), SHARD_CLOSED);
-    assert_int_equal(shards_exec(w, id, line, 1, &watch, 1), SHARD_CLOSED);
+    assert_int_equal(shards_ask(w, id, "GET cart:1"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_ask(w, id, "MGET other cart:1"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_watch(w, id, key, &change), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_exec(w, id, line, 1, &watch, 1), SHARD_PREFIX_CLOSED);
     shards_run(w, 500);
     assert_string_equal(shards_committed(w, other, "cart:1"), "closed");
     assert_string_equal(shards_committed(w, other, "carts"), "$1\r\n1\r\n");
@@ -86,10 +86,10 @@ static void the_empty_name_is_every_key(void **state)
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    close_to(w, id, EVERY, CLOSING_ALL);
-    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_CLOSED);
-    assert_int_equal(shards_ask(w, id, "SET :b 1"), SHARD_CLOSED);
-    assert_int_equal(shards_ask(w, id, "DBSIZE"), SHARD_TAKEN);
+    close_to(w, id, EVERY, CLOSE_ALL);
+    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_ask(w, id, "SET :b 1"), SHARD_PREFIX_CLOSED);
+    assert_int_equal(shards_ask(w, id, "DBSIZE"), SHARD_ACCEPTED);
     shards_free(w);
 }
 
@@ -99,24 +99,24 @@ static void it_outlives_wipes_restarts_and_leaders(void **state)
     const uint32_t id = shards_lead(w);
     (void)state;
 
-    close_to(w, id, CART, CLOSING_WRITES);
-    close_to(w, id, BYTES_OF("bank"), CLOSING_ALL);
-    close_to(w, id, BYTES_OF("bank"), CLOSING_NOT);
+    close_to(w, id, CART, CLOSE_WRITES);
+    close_to(w, id, BYTES_OF("bank"), CLOSE_ALL);
+    close_to(w, id, BYTES_OF("bank"), CLOSE_NONE);
     shards_expect(w, id, "FLUSHALL", "+OK\r\n");
-    assert_level(w, id, CLOSING_WRITES);
+    assert_level(w, id, CLOSE_WRITES);
     shards_run(w, 500);
     for (uint32_t r = 1; r <= 3; r++)
-        shard_want_checkpoint(w->at[r].shard);
+        shard_request_checkpoint(w->at[r].shard);
     shards_run(w, 500);
     for (uint32_t r = 1; r <= 3; r++)
         shards_crash(w, r);
     for (uint32_t r = 1; r <= 3; r++)
         shards_start(w, r, false);
     const uint32_t next = shards_lead(w);
-    assert_level(w, next, CLOSING_WRITES);
-    assert_int_equal(shards_ask(w, next, "SET cart:1 1"), SHARD_CLOSED);
+    assert_level(w, next, CLOSE_WRITES);
+    assert_int_equal(shards_ask(w, next, "SET cart:1 1"), SHARD_PREFIX_CLOSED);
     shards_expect(w, next, "SET bank:1 1", "+OK\r\n");
-    close_to(w, next, CART, CLOSING_NOT);
+    close_to(w, next, CART, CLOSE_NONE);
     shards_expect(w, next, "SET cart:1 1", "+OK\r\n");
     shards_run(w, 500);
     shards_assert_equal(w);
@@ -130,10 +130,10 @@ static void what_a_deposed_leader_closed_is_open(void **state)
     (void)state;
 
     shards_isolate(w, old, true);
-    close_to(w, old, CART, CLOSING_WRITES);
+    close_to(w, old, CART, CLOSE_WRITES);
     for (uint32_t i = 0; i < 400 && shards_info(w, old).role == RAFT_LEADER; i++)
         shards_run(w, 5);
-    assert_level(w, old, CLOSING_NOT);
+    assert_level(w, old, CLOSE_NONE);
     const uint32_t next = shards_lead(w);
     shards_expect(w, next, "SET cart:1 1", "+OK\r\n");
     shards_isolate(w, old, false);
@@ -148,9 +148,9 @@ static void it_comes_with_a_snapshot(void **state)
     const uint32_t id = shards_lead(w);
     (void)state;
 
-    close_to(w, id, CART, CLOSING_ALL);
+    close_to(w, id, CART, CLOSE_ALL);
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    shard_want_checkpoint(w->at[id].shard);
+    shard_request_checkpoint(w->at[id].shard);
     shards_run(w, 500);
     shards_config(w, id, 3, 4);
     shards_run(w, 3000);
@@ -167,15 +167,15 @@ static void names_that_come_and_go_are_not_kept_for_ever(void **state)
     char name[16];
     (void)state;
 
-    close_to(w, id, CART, CLOSING_WRITES);
+    close_to(w, id, CART, CLOSE_WRITES);
     for (uint32_t i = 0; i < 10000; i++) {
         snprintf(name, sizeof name, "k%u", i);
-        close_to(w, id, bytes_of_str(name), CLOSING_ALL);
-        close_to(w, id, bytes_of_str(name), CLOSING_NOT);
+        close_to(w, id, bytes_of_str(name), CLOSE_ALL);
+        close_to(w, id, bytes_of_str(name), CLOSE_NONE);
         if (i % 100 == 0) shards_run(w, 20);
     }
     assert_true(w->at[id].shard->maybe_closed.count < 5000);
-    assert_int_equal(shards_ask(w, id, "SET cart:1 1"), SHARD_CLOSED);
+    assert_int_equal(shards_ask(w, id, "SET cart:1 1"), SHARD_PREFIX_CLOSED);
     shards_expect(w, id, "SET k7:1 1", "+OK\r\n");
     shards_free(w);
 }
@@ -184,7 +184,7 @@ static void a_count_is_of_the_prefix_and_goes_on_where_it_was(void **state)
 {
     struct shards *w = shards_new(1, 1);
     const uint32_t id = shards_lead(w);
-    struct shard_count c = {.done = false};
+    struct shard_prefix_count c = {.done = false};
     char line[64];
     uint32_t turns = 0;
     (void)state;
@@ -205,7 +205,7 @@ static void a_count_is_of_the_prefix_and_goes_on_where_it_was(void **state)
         (void)shards_ask(w, id, line);
     }
     assert_int_equal(c.keys, 101);
-    assert_int_equal(c.due, 1);
+    assert_int_equal(c.expired, 1);
     assert_true(turns > 20);
     shards_free(w);
 }

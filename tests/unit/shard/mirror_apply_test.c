@@ -68,7 +68,7 @@ static struct side side_new(bool is_mirror)
     struct shards *w = shards_new(1, 1);
     struct shard *shard = w->at[shards_lead(w)].shard;
 
-    w->imports = shard->limit.mirror = is_mirror;
+    w->imports = shard->evict_options.is_mirror = is_mirror;
     return (struct side){w, shard, 0};
 }
 
@@ -84,17 +84,17 @@ static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
                                     .n_commands = 1,
                                     .now = {s->w->wall.ms + calls++ / 4},
                                     .read = READ_ANY,
-                                    .imports = s->w->imports};
+                                    .is_import = s->w->imports};
 
     s->w->reply.len = 0;
     /* Writes wait while the log is behind. */
-    for (int attempt = 0;
-         shard_run(s->shard, &q, &(struct reply){&s->w->reply, 2}, &s->w->condition) != SHARD_TAKEN;
+    for (int attempt = 0; shard_run_request(s->shard, &q, &(struct reply){&s->w->reply, 2},
+                                            &s->w->condition) != SHARD_ACCEPTED;
          attempt++) {
         assert_true(attempt < 100);
         shards_run(s->w, 1);
     }
-    evaluation_close(s->shard);
+    evaluation_flush_shared_entry(s->shard);
     if (s->w->condition.wrote && prng_chance(&prng, 300)) shards_pump(s->w);
     return buf_bytes(&s->w->reply);
 }
@@ -164,14 +164,14 @@ static bool apply(struct side *s, struct bytes effects)
 static void assert_same_keys(struct side *source, struct side *mirror)
 {
     /* The source must not remove expired keys while they are compared. */
-    source->w->imports = source->shard->limit.mirror = true;
+    source->w->imports = source->shard->evict_options.is_mirror = true;
     for (uint64_t key = 0; key < KEYS; key++) {
         assert_true(
             bytes_equal(run_pattern(source, "DUMP K", key), run_pattern(mirror, "DUMP K", key)));
         assert_true(bytes_equal(run_pattern(source, "PEXPIRETIME K", key),
                                 run_pattern(mirror, "PEXPIRETIME K", key)));
     }
-    source->w->imports = source->shard->limit.mirror = false;
+    source->w->imports = source->shard->evict_options.is_mirror = false;
 }
 
 static struct side source_new(uint64_t seed)

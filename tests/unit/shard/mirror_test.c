@@ -5,7 +5,7 @@
 
 static void set_mirror(struct shards *w, uint32_t id, bool mirror)
 {
-    w->at[id].shard->limit.mirror = mirror;
+    w->at[id].shard->evict_options.is_mirror = mirror;
 }
 
 static void set_version(struct shards *w, uint32_t leader, uint64_t version)
@@ -14,7 +14,7 @@ static void set_version(struct shards *w, uint32_t leader, uint64_t version)
         .version = version,
         .n_voters = 3,
         .voters = {{1}, {2}, {3}},
-        .rules = {.early = true},
+        .rules = {.replies_before_commit = true},
     };
 
     shard_change_config(w->at[leader].shard, &config, w->now);
@@ -40,7 +40,7 @@ static uint32_t begin(struct shards **world)
 /* Submits a request that an isolated leader evaluates but must not reply to. */
 static void expect_no_reply(struct shards *w, uint32_t id, const char *line)
 {
-    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
     shards_run(w, 50);
     assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
 }
@@ -127,11 +127,13 @@ static void a_decision_is_reported_only_once_it_is_committed(void **state)
 
     w->txn = &txn;
     shards_expect(w, id, "INCR n", ":2\r\n");
-    assert_int_equal(shard_settle(s, &txn.id, TXN_COMMITS, &w->condition), SHARD_TAKEN);
-    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition), SHARD_TAKEN);
+    assert_int_equal(shard_txn_resolve(s, &txn.id, TXN_COMMIT, &w->condition), SHARD_ACCEPTED);
+    assert_int_equal(shard_txn_query_state(s, &txn.id, false, &reported, &w->condition),
+                     SHARD_ACCEPTED);
     assert_int_equal(reported, TXN_PREPARED);
     shards_run(w, 100);
-    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition), SHARD_TAKEN);
+    assert_int_equal(shard_txn_query_state(s, &txn.id, false, &reported, &w->condition),
+                     SHARD_ACCEPTED);
     assert_int_equal(reported, TXN_DONE);
     shards_free(w);
 }

@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests client positions (shard/position.c). A position is the index and term of the last
  * log entry that a client has written or read. Another replica or a later leader must
- * report whether it has that entry (POSITION_HERE), does not have it yet
- * (POSITION_AHEAD), or never will (POSITION_LOST). */
+ * report whether it has that entry (POSITION_REACHED), does not have it yet
+ * (POSITION_NOT_REACHED), or never will (POSITION_LOST). */
 #include "shard/shard_world.h"
 
 static enum shard_position_state at(const struct shards *w, uint32_t id, struct shard_position p)
 {
-    return shard_position(w->at[id].shard, &p);
+    return shard_check_position(w->at[id].shard, &p);
 }
 
 static struct shard_position noted(const struct shards *w, uint32_t id)
 {
-    return shard_position_at(w->at[id].shard, w->condition.saw);
+    return shard_position_at(w->at[id].shard, w->condition.reply_index);
 }
 
 static void a_replica_that_is_behind_says_so_until_it_has_it(void **state)
@@ -24,18 +24,18 @@ static void a_replica_that_is_behind_says_so_until_it_has_it(void **state)
 
     shards_expect(w, leader, "SET a 1", "+OK\r\n");
     shards_run(w, 300);
-    assert_int_equal(at(w, behind, noted(w, leader)), POSITION_HERE);
-    assert_int_equal(at(w, behind, nowhere), POSITION_HERE);
+    assert_int_equal(at(w, behind, noted(w, leader)), POSITION_REACHED);
+    assert_int_equal(at(w, behind, nowhere), POSITION_REACHED);
 
     shards_isolate(w, behind, true);
     shards_expect(w, leader, "SET a 2", "+OK\r\n");
     const struct shard_position p = noted(w, leader);
-    assert_true(p.settled);
-    assert_int_equal(at(w, leader, p), POSITION_HERE);
-    assert_int_equal(at(w, behind, p), POSITION_AHEAD);
+    assert_true(p.is_committed);
+    assert_int_equal(at(w, leader, p), POSITION_REACHED);
+    assert_int_equal(at(w, behind, p), POSITION_NOT_REACHED);
     shards_isolate(w, behind, false);
     shards_run(w, 3000);
-    assert_int_equal(at(w, behind, p), POSITION_HERE);
+    assert_int_equal(at(w, behind, p), POSITION_REACHED);
     shards_free(w);
 }
 
@@ -48,13 +48,13 @@ static void a_read_tells_what_it_saw(void **state)
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    const uint64_t a = w->condition.saw.v;
+    const uint64_t a = w->condition.reply_index.v;
     shards_expect(w, id, "SET b 1", "+OK\r\n");
-    assert_int_equal(w->condition.saw.v, a + 1);
+    assert_int_equal(w->condition.reply_index.v, a + 1);
     shards_expect(w, id, "GET a", "$1\r\n1\r\n");
-    assert_int_equal(w->condition.saw.v, a);
+    assert_int_equal(w->condition.reply_index.v, a);
     shards_expect(w, id, "GET absent", "$-1\r\n");
-    assert_int_equal(w->condition.saw.v, a + 1);
+    assert_int_equal(w->condition.reply_index.v, a + 1);
     shards_free(w);
 }
 
@@ -70,20 +70,20 @@ static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **stat
     const struct shard_position before = noted(w, old);
     shards_isolate(w, old, true);
     for (int i = 0; i < 3; i++)
-        assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_ACCEPTED);
     const struct shard_position p = noted(w, old);
-    assert_false(p.settled);
-    assert_int_equal(at(w, old, p), POSITION_HERE);
+    assert_false(p.is_committed);
+    assert_int_equal(at(w, old, p), POSITION_REACHED);
     shards_run(w, 3000);
     const uint32_t next = shards_lead(w), other = shards_follower(w, next, 0) == old
                                                       ? shards_follower(w, next, 1)
                                                       : shards_follower(w, next, 0);
-    assert_int_equal(at(w, next, before), POSITION_HERE);
+    assert_int_equal(at(w, next, before), POSITION_REACHED);
     /* The new leader's log ends before that index. */
     assert_int_equal(at(w, next, p), POSITION_LOST);
-    assert_int_equal(at(w, other, p), POSITION_AHEAD);
+    assert_int_equal(at(w, other, p), POSITION_NOT_REACHED);
     /* The isolated old leader cannot know yet that the entry is lost. */
-    assert_int_equal(at(w, old, p), POSITION_AHEAD);
+    assert_int_equal(at(w, old, p), POSITION_NOT_REACHED);
     for (int i = 0; i < 5; i++)
         shards_expect(w, next, "SET a 3", "+OK\r\n");
     const struct shard_position later = noted(w, next);
@@ -91,13 +91,13 @@ static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **stat
     /* The index now holds a different entry. */
     assert_int_equal(at(w, next, p), POSITION_LOST);
     assert_int_equal(at(w, other, p), POSITION_LOST);
-    assert_int_equal(at(w, old, later), POSITION_AHEAD);
+    assert_int_equal(at(w, old, later), POSITION_NOT_REACHED);
     shards_isolate(w, old, false);
     shards_run(w, 3000);
     for (uint32_t id = 1; id <= 3; id++) {
         assert_int_equal(at(w, id, p), POSITION_LOST);
-        assert_int_equal(at(w, id, later), POSITION_HERE);
-        assert_int_equal(at(w, id, before), POSITION_HERE);
+        assert_int_equal(at(w, id, later), POSITION_REACHED);
+        assert_int_equal(at(w, id, before), POSITION_REACHED);
     }
     shards_free(w);
 }
@@ -115,8 +115,8 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
 
     shards_isolate(w, old, true);
     for (int i = 0; i < 9; i++)
-        assert_int_equal(shards_ask(w, old, "SET a 1"), SHARD_TAKEN);
-    assert_int_equal(shards_watch(w, old, key, &change), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, old, "SET a 1"), SHARD_ACCEPTED);
+    assert_int_equal(shards_watch(w, old, key, &change), SHARD_ACCEPTED);
     const struct shard_position p = noted(w, old);
     assert_int_equal(p.index.v, change.v);
     shards_run(w, 3000);
@@ -124,26 +124,26 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
     do {
         shards_expect(w, next, "SET a 2", "+OK\r\n");
     } while (shards_info(w, next).last.v < change.v);
-    assert_int_equal(shards_watch(w, next, key, &other), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, next, key, &other), SHARD_ACCEPTED);
     assert_int_equal(other.v, change.v);
 
     /* Judged by the index alone, the key would seem unchanged. */
     const struct shard_watch watch = {key, change};
     w->position = p;
-    assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     assert_false(w->condition.wrote);
     /* The failed EXEC must not advance the session's position. */
-    assert_int_equal(w->condition.saw.v, 0);
+    assert_int_equal(w->condition.reply_index.v, 0);
     /* Without WATCH, a request with the lost position gets a LOST error. */
-    assert_int_equal(shards_ask(w, next, "SET a 3"), SHARD_LOST);
+    assert_int_equal(shards_ask(w, next, "SET a 3"), SHARD_POSITION_LOST);
     /* Another WATCH with the lost position must also make EXEC fail. */
-    assert_int_equal(shards_watch(w, next, key, &other), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, next, key, &other), SHARD_ACCEPTED);
     assert_true(other.v == SHARD_CHANGE_NEVER);
-    assert_int_equal(w->condition.saw.v, 0);
+    assert_int_equal(w->condition.reply_index.v, 0);
     w->position = (struct shard_position){0};
     const struct shard_watch never = {key, other};
-    assert_int_equal(shards_exec(w, next, lines, 1, &never, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, next, lines, 1, &never, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_free(w);
 }
@@ -158,7 +158,7 @@ static void watches_hold_at_a_later_leader_that_has_their_log(void **state)
     (void)state;
 
     shards_expect(w, old, "SET a 1", "+OK\r\n");
-    assert_int_equal(shards_watch(w, old, key, &change), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, old, key, &change), SHARD_ACCEPTED);
     w->position = noted(w, old);
     shards_run(w, 300);
     shards_isolate(w, old, true);
@@ -166,7 +166,7 @@ static void watches_hold_at_a_later_leader_that_has_their_log(void **state)
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
     const struct shard_watch watch = {key, change};
-    assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*1\r\n+OK\r\n");
     shards_free(w);
 }
@@ -180,20 +180,20 @@ static void what_the_log_no_longer_reaches_was_committed(void **state)
     shards_expect(w, id, "SET a 1", "+OK\r\n");
     const struct shard_position p = noted(w, id);
     struct shard_position open = p;
-    open.settled = false;
+    open.is_committed = false;
     for (int i = 0; i < 30; i++)
         shards_expect(w, id, "INCR n", NULL);
     shards_crash(w, id);
     shards_start(w, id, false);
     assert_int_equal(shards_lead(w), id);
     shards_expect(w, id, "INCR n", NULL);
-    shard_want_checkpoint(w->at[id].shard);
+    shard_request_checkpoint(w->at[id].shard);
     shards_run(w, 200);
     assert_true(shards_info(w, id).base.v > p.index.v);
-    assert_int_equal(at(w, id, p), POSITION_HERE);
+    assert_int_equal(at(w, id, p), POSITION_REACHED);
     /* The term history confirms a position that was not recorded as committed, but not a
      * position after the end of its term. */
-    assert_int_equal(at(w, id, open), POSITION_HERE);
+    assert_int_equal(at(w, id, open), POSITION_REACHED);
     open.index.v = shards_info(w, id).base.v - 1;
     assert_int_equal(at(w, id, open), POSITION_LOST);
     /* For an entry that has been truncated, the position of a later entry is returned. */
@@ -218,7 +218,7 @@ static void the_end_that_a_watch_tells_is_logged(void **state)
 
     shards_expect(w, id, "SET a 1 PX 1000", "+OK\r\n");
     w->at[id].wall_ms = 5000;
-    assert_int_equal(shards_watch(w, id, key, &change), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, id, key, &change), SHARD_ACCEPTED);
     assert_int_equal(change.v, 0);
     w->at[id].wall_ms = 0;
     shards_expect(w, id, "GET a", "$-1\r\n");
@@ -236,17 +236,17 @@ static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
     (void)state;
 
     w->one_turn = true;
-    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_ACCEPTED);
     const uint64_t first = w->condition.index.v;
-    assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, first);
-    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_ACCEPTED);
     /* The GET waits for the entry that it has read from. */
     assert_int_equal(w->condition.index.v, first);
-    assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_TAKEN);
-    assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_ACCEPTED);
+    assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, first + 1);
-    assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_run(w, 300);
     assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"), "$1\r\n2\r\n");

@@ -18,7 +18,7 @@ static uint32_t begin(struct shards **world, uint8_t ack)
         .n_learners = 1,
         .voters = {{1}, {2}, {3}},
         .learners = {{LEARNER}},
-        .rules = {.early = true, .ack = ack},
+        .rules = {.replies_before_commit = true, .ack = ack},
     };
 
     shard_change_config(w->at[leader].shard, &config, w->now);
@@ -40,8 +40,8 @@ static void cut_off(struct shards *w, uint32_t leader, bool cut)
 
 static const char *get(struct shards *w, uint32_t id, const char *key, enum policy_read read)
 {
-    shard_show(w->at[id].shard, read);
-    shard_verify(w->at[id].shard);
+    shard_set_read_visibility(w->at[id].shard, read);
+    shard_check_invariants(w->at[id].shard);
     return shards_committed(w, id, key);
 }
 
@@ -60,22 +60,23 @@ static void what_has_arrived_is_shown_with_its_position(void **state)
     (void)state;
 
     cut_off(w, leader, true);
-    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_ACCEPTED);
     shards_run(w, 20);
     assert_int_equal(shards_condition(w, leader), CONDITION_MET);
-    const struct shard_position wrote = shard_position_at(w->at[leader].shard, w->condition.saw);
-    assert_int_equal(shard_position(s, &wrote), POSITION_AHEAD);
+    const struct shard_position wrote = shard_position_at(w->at[leader].shard,
+                                                          w->condition.reply_index);
+    assert_int_equal(shard_check_position(s, &wrote), POSITION_NOT_REACHED);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
-    assert_int_equal(shard_position(s, &wrote), POSITION_HERE);
-    const struct shard_position saw = shard_position_at(s, shard_shown(s));
+    assert_int_equal(shard_check_position(s, &wrote), POSITION_REACHED);
+    const struct shard_position saw = shard_position_at(s, shard_visible_index(s));
     assert_int_equal(saw.index.v, wrote.index.v);
     assert_int_equal(saw.term.v, wrote.term.v);
-    assert_false(saw.settled);
-    assert_true(shard_applied(s).v < saw.index.v);
+    assert_false(saw.is_committed);
+    assert_true(shard_applied_index(s).v < saw.index.v);
 
     /* Reads other than READ any see only committed entries. */
     assert_string_equal(get(w, LEARNER, "a", READ_LINEARIZABLE), "$1\r\n1\r\n");
-    assert_int_equal(shard_position(s, &wrote), POSITION_AHEAD);
+    assert_int_equal(shard_check_position(s, &wrote), POSITION_NOT_REACHED);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     cut_off(w, leader, false);
     shards_run(w, 3000);
@@ -91,7 +92,7 @@ static void another_leader_takes_it_back(void **state)
 
     cut_off(w, old, true);
     for (int i = 0; i < 5; i++)
-        assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_ACCEPTED);
     shards_run(w, 20);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     shards_run(w, 3000);
@@ -118,7 +119,7 @@ static void who_shows_it_may_come_to_lead(void **state)
 
     w->at[next].disk_held = true;
     shards_isolate(w, shards_follower(w, old, 1), true);
-    assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_ACCEPTED);
     shards_run(w, 20);
     assert_string_equal(get(w, next, "a", READ_ANY), "$1\r\n2\r\n");
     assert_string_equal(get(w, next, "a", READ_LINEARIZABLE), "$1\r\n1\r\n");
@@ -142,7 +143,7 @@ static void an_answer_that_waits_for_followers_is_shown_when_committed(void **st
     (void)state;
 
     cut_off(w, leader, true);
-    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_ACCEPTED);
     shards_run(w, 20);
     assert_int_equal(shards_condition(w, leader), CONDITION_PENDING);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n1\r\n");
@@ -158,10 +159,10 @@ static void what_the_shard_knows_of_itself_is_waited_for(void **state)
     (void)state;
 
     cut_off(w, leader, true);
-    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
-    assert_int_equal(shard_close(w->at[leader].shard, BYTES_OF("b"), 1, CLOSING_WRITES),
-                     SHARD_TAKEN);
-    assert_int_equal(shards_ask(w, leader, "SET a 3"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_ACCEPTED);
+    assert_int_equal(shard_close_prefix(w->at[leader].shard, BYTES_OF("b"), 1, CLOSE_WRITES),
+                     SHARD_ACCEPTED);
+    assert_int_equal(shards_ask(w, leader, "SET a 3"), SHARD_ACCEPTED);
     shards_run(w, 20);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     cut_off(w, leader, false);
@@ -182,15 +183,16 @@ static void much_of_it_is_shown_in_parts(void **state)
     s->config.raft.uncommitted_bytes_max = 1000;
     cut_off(w, leader, true);
     for (int i = 0; i < 200; i++)
-        assert_int_equal(shards_ask(w, leader, "INCR n"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, leader, "INCR n"), SHARD_ACCEPTED);
     shards_run(w, 50);
     (void)get(w, LEARNER, "n", READ_ANY);
-    assert_in_range(shard_shown(s).v, shard_applied(s).v + 10, shard_applied(s).v + 199);
-    assert_in_range(s->received.bytes, 1000, 1100);
+    assert_in_range(shard_visible_index(s).v, shard_applied_index(s).v + 10,
+                    shard_applied_index(s).v + 199);
+    assert_in_range(s->uncommitted.bytes, 1000, 1100);
     cut_off(w, leader, false);
     shards_run(w, 3000);
     assert_string_equal(get(w, LEARNER, "n", READ_ANY), "$3\r\n200\r\n");
-    assert_int_equal(s->received.bytes, 0);
+    assert_int_equal(s->uncommitted.bytes, 0);
     shards_assert_equal(w);
     shards_free(w);
 }

@@ -16,7 +16,7 @@ static void an_answer_waits_until_its_write_is_durable(void **state)
     (void)state;
 
     w->at[id].disk_held = true;
-    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "+OK\r\n");
     assert_true(w->condition.wrote);
     shards_run(w, 100);
@@ -38,7 +38,7 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
     struct shards *w = shards_new(3, 3);
     const uint32_t leader = shards_lead(w), slow = shards_follower(w, leader, 0);
     struct shard *const s = w->at[slow].shard;
-    struct raft_peer peer;
+    struct raft_peer_status peer;
     (void)state;
 
     shards_expect(w, leader, "SET a 1", "+OK\r\n");
@@ -47,19 +47,21 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
     for (uint32_t i = 0; i < 3; i++)
         shards_expect(w, leader, "SET a 2", "+OK\r\n");
     for (uint32_t i = 0; i < 2000; i++) {
-        assert_int_equal(shards_ask(w, leader, "GET a"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, leader, "GET a"), SHARD_ACCEPTED);
         shards_pump(w);
         assert_int_equal(shards_condition(w, leader), CONDITION_MET);
     }
-    assert_in_range(s->n_held, 1, 3); /* At most one delayed reply per unsynced write. */
-    shard_verify(s);
-    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_in_range(s->n_queued_msgs, 1, 3); /* At most one delayed reply per unsynced write. */
+    shard_check_invariants(s);
+    assert_true(
+        raft_find_peer_status(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_true(peer.match.v < shards_info(w, leader).last.v);
     w->at[slow].disk_held = false;
     /* No time passes, so only the delayed replies can update the leader. */
     shards_pump(w);
-    assert_int_equal(s->n_held, 0);
-    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_int_equal(s->n_queued_msgs, 0);
+    assert_true(
+        raft_find_peer_status(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_int_equal(peer.match.v, shards_info(w, leader).last.v);
     shards_free(w);
 }
@@ -71,7 +73,7 @@ static void what_a_slow_disk_has_is_acknowledged_while_more_comes(void **state)
     struct shards *w = shards_new(3, 3);
     const uint32_t leader = shards_lead(w), slow = shards_follower(w, leader, 0);
     struct replica *r = &w->at[slow];
-    struct raft_peer peer;
+    struct raft_peer_status peer;
     (void)state;
 
     shards_expect(w, leader, "SET a 1", "+OK\r\n");
@@ -82,10 +84,11 @@ static void what_a_slow_disk_has_is_acknowledged_while_more_comes(void **state)
     shards_expect(w, leader, "SET a 3", "+OK\r\n");
     for (const uint64_t before = r->log->durable; r->log->durable == before;)
         assert_true(world_perform(r->log));
-    shard_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable}, true,
-                  w->now);
+    shard_on_wal_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable},
+                         true, w->now);
     shards_expect(w, leader, "SET a 4", "+OK\r\n");
-    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_true(
+        raft_find_peer_status(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_int_equal(peer.match.v, first.v);
     r->disk_held = false;
     shards_pump(w);
@@ -100,9 +103,9 @@ static void a_read_waits_for_the_write_that_it_saw(void **state)
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
     shards_isolate(w, id, true);
-    assert_int_equal(shards_ask(w, id, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "SET a 2"), SHARD_ACCEPTED);
     const uint64_t index = w->condition.index.v;
-    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "$1\r\n2\r\n");
     assert_int_equal(w->condition.index.v, index);
     assert_false(w->condition.wrote);
@@ -110,7 +113,7 @@ static void a_read_waits_for_the_write_that_it_saw(void **state)
     assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
     /* A read of a missing key also waits, because a staged write may have deleted the
      * key. */
-    assert_int_equal(shards_ask(w, id, "GET other"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GET other"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, index);
     shards_isolate(w, id, false);
     shards_run(w, 300);
@@ -128,16 +131,16 @@ static void exec_is_one_entry_or_nothing(void **state)
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    assert_int_equal(shards_watch(w, id, key, &change), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, id, key, &change), SHARD_ACCEPTED);
     assert_true(change.v > 1);
     const struct shard_watch watch = {key, change};
     const uint64_t before = shards_info(w, id).last.v;
-    assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*3\r\n+OK\r\n:6\r\n+OK\r\n");
     assert_int_equal(shards_info(w, id).last.v, before + 1);
     /* The same WATCH now fails, because the first EXEC has changed the key, although that
      * change is not committed yet. */
-    assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     assert_false(w->condition.wrote);
     assert_int_equal(shards_info(w, id).last.v, before + 1);
@@ -162,11 +165,11 @@ static void what_watch_and_a_refused_exec_tell_is_as_of_the_last_entry(void **st
     shards_expect(w, id, "SET a 1", "+OK\r\n");
     shards_expect(w, id, "DEL a", ":1\r\n");
     const struct log_index last = shards_info(w, id).last;
-    assert_int_equal(shards_watch(w, id, key, &change), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, id, key, &change), SHARD_ACCEPTED);
     assert_int_equal(change.v, 0);
     assert_int_equal(w->condition.index.v, last.v);
     const struct shard_watch watch = {key, {last.v - 1}};
-    assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     assert_int_equal(w->condition.index.v, last.v);
     shards_free(w);
@@ -183,19 +186,19 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
 
     shards_expect(w, old, "SET a 1", "+OK\r\n");
     shards_isolate(w, old, true);
-    assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_ACCEPTED);
     const struct shard_reply_condition write = w->condition;
-    assert_int_equal(shards_ask(w, old, "GET a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "GET a"), SHARD_ACCEPTED);
     /* The reply is prepared from the staged write, but must not be sent yet. */
     assert_string_equal((const char *)w->reply.at, "$1\r\n2\r\n");
     const struct shard_reply_condition read = w->condition;
     for (uint32_t i = 0; i < 400 && shards_info(w, old).role == RAFT_LEADER; i++) {
-        assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_PENDING);
-        assert_int_equal(shard_reply_condition(w->at[old].shard, &read), CONDITION_PENDING);
+        assert_int_equal(shard_check_reply_condition(w->at[old].shard, &write), CONDITION_PENDING);
+        assert_int_equal(shard_check_reply_condition(w->at[old].shard, &read), CONDITION_PENDING);
         shards_run(w, 5);
     }
-    assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
-    assert_int_equal(shard_reply_condition(w->at[old].shard, &read), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(w->at[old].shard, &read), CONDITION_LOST);
     assert_true(write.wrote); /* The write's outcome is unknown. */
     assert_false(read.wrote); /* The read has certainly changed nothing. */
     assert_false(store_has_staged(shard_store(w->at[old].shard)));
@@ -216,10 +219,10 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     assert_string_equal(shards_committed(w, other, "b"), "$1\r\n1\r\n");
     /* A reply condition from an earlier term stays lost, even if the server becomes
      * leader again. */
-    shard_transfer(w->at[next].shard, (struct server_id){old}, w->now);
+    shard_transfer_leadership(w->at[next].shard, (struct server_id){old}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), old);
-    assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -244,22 +247,22 @@ static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
     shards_expect(w, next, "PERSIST a", ":1\r\n");
     /* The old leader resumes, and does not know that it was deposed. */
     w->at[old].shard = stuck;
-    assert_true(shard_leads(stuck));
+    assert_true(shard_is_ready_leader(stuck));
     const uint64_t last = shards_info(w, old).last.v;
-    assert_true(shard_expire(stuck, w->wall, w->now));
+    assert_true(shard_remove_expired(stuck, w->wall, w->now));
     assert_int_equal(shards_info(w, old).last.v, last + 1);
-    assert_int_equal(shards_ask(w, old, "GET a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "GET a"), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "$-1\r\n");
     const struct shard_reply_condition condition = w->condition;
-    assert_int_equal(shard_reply_condition(stuck, &condition), CONDITION_PENDING);
+    assert_int_equal(shard_check_reply_condition(stuck, &condition), CONDITION_PENDING);
     shards_isolate(w, old, false);
     shards_run(w, 500);
-    assert_int_equal(shard_reply_condition(stuck, &condition), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(stuck, &condition), CONDITION_LOST);
     for (uint32_t r = 1; r <= 3; r++)
         assert_string_equal(shards_committed(w, r, "a"), "$1\r\n1\r\n");
     /* The new leader expires key b, which still has a TTL, on all replicas. */
     w->at[next].wall_ms = 0;
-    assert_true(shard_expire(w->at[next].shard, w->wall, w->now));
+    assert_true(shard_remove_expired(w->at[next].shard, w->wall, w->now));
     shards_run(w, 300);
     for (uint32_t r = 1; r <= 3; r++) {
         assert_string_equal(shards_committed(w, r, "b"), "$-1\r\n");
@@ -286,17 +289,17 @@ static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
     for (uint32_t round = 0; round < 3; round++) {
         const uint32_t id = shards_lead(w);
         for (uint32_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
-            assert_int_equal(shards_ask(w, id, lines[i]), SHARD_TAKEN);
+            assert_int_equal(shards_ask(w, id, lines[i]), SHARD_ACCEPTED);
             shards_run(w, 20);
         }
         if (round == 1) /* Only this replica writes a checkpoint. */
-            shard_want_checkpoint(w->at[id].shard);
-        while (shard_expire(w->at[id].shard, (struct wall_time){w->wall.ms + w->at[id].wall_ms},
-                            w->now))
+            shard_request_checkpoint(w->at[id].shard);
+        while (shard_remove_expired(w->at[id].shard,
+                                    (struct wall_time){w->wall.ms + w->at[id].wall_ms}, w->now))
             shards_run(w, 20);
         shards_assert_equal(w);
-        shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, round % 2)},
-                       w->now);
+        shard_transfer_leadership(w->at[id].shard,
+                                  (struct server_id){shards_follower(w, id, round % 2)}, w->now);
         shards_run(w, 500);
     }
     shards_free(w);
@@ -319,7 +322,7 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
         shards_expect(w, leader, "INCR n", want);
         if (i == 12) {
             shards_run(w, 200);
-            shard_want_checkpoint(r->shard);
+            shard_request_checkpoint(r->shard);
             shards_run(w, 20);
         }
     }
@@ -333,11 +336,11 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
     /* The log records the commit index, so the follower applies the committed entries
      * without contacting a leader. */
     assert_true(shards_info(w, follower).last.v >= commit);
-    assert_int_equal(shard_applied(r->shard).v, base);
+    assert_int_equal(shard_applied_index(r->shard).v, base);
     shards_isolate(w, follower, true);
     shards_run(w, 300);
-    assert_int_equal(shard_applied(r->shard).v, commit);
-    assert_true(shard_regained(r->shard));
+    assert_int_equal(shard_applied_index(r->shard).v, commit);
+    assert_true(shard_has_reapplied_log(r->shard));
     shards_isolate(w, follower, false);
     shards_run(w, 3000);
     assert_int_equal(r->n_effects, 8);
@@ -370,15 +373,15 @@ static void writes_are_refused_when_too_much_waits_for_the_disk(void **state)
     shards_expect(w, 1, "SET due 1 PX 60", "+OK\r\n");
     w->at[1].disk_held = true;
     uint32_t taken = 0;
-    while (shards_ask(w, 1, "SET a 1") == SHARD_TAKEN) {
+    while (shards_ask(w, 1, "SET a 1") == SHARD_ACCEPTED) {
         shards_run(w, 5);
         assert_in_range(++taken, 1, 200);
     }
     /* The group's own limit would allow several hundred writes. */
     assert_in_range(taken, 10, 100);
     assert_int_equal(shards_ask(w, 1, "SET a 1"), SHARD_THROTTLED);
-    assert_int_equal(shards_ask(w, 1, "GET a"), SHARD_TAKEN);
-    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','a') 0"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, 1, "GET a"), SHARD_ACCEPTED);
+    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','a') 0"), SHARD_ACCEPTED);
     /* A read of an expired key is refused, because the read would have to log the
      * expiry. */
     assert_int_equal(shards_ask(w, 1, "GET due"), SHARD_THROTTLED);
@@ -400,17 +403,17 @@ static void a_checkpoint_that_fails_is_made_later(void **state)
     shards_expect(w, 1, "SET a 1", "+OK\r\n");
     const uint64_t base = store_checkpoint_base(shard_store(s)).index.v;
     w->at[1].job_error = 28; /* ENOSPC */
-    shard_want_checkpoint(s);
+    shard_request_checkpoint(s);
     shards_run(w, 50);
     assert_int_equal(store_checkpoint_base(shard_store(s)).index.v, base);
-    assert_non_null(shard_problem(s));
-    assert_int_equal(shards_ask(w, 1, "SET b 1"), SHARD_NO_ROOM);
+    assert_non_null(shard_describe_problem(s));
+    assert_int_equal(shards_ask(w, 1, "SET b 1"), SHARD_DISK_FULL);
     shards_expect(w, 1, "GET a", "$1\r\n1\r\n");
     shards_expect(w, 1, "DEL a", ":1\r\n");
     w->at[1].job_error = 0;
     shards_run(w, 1500);
     assert_true(store_checkpoint_base(shard_store(s)).index.v > base);
-    assert_null(shard_problem(s));
+    assert_null(shard_describe_problem(s));
     shards_expect(w, 1, "SET b 1", "+OK\r\n");
     shards_free(w);
 }
@@ -435,11 +438,11 @@ static void fill(struct shards *w, uint32_t leader, uint32_t n)
 
     for (uint32_t i = 0; i < n; i++) {
         snprintf(line, sizeof line, "SET key%u %0300u", keys_written++, i);
-        assert_int_equal(shards_ask(w, leader, line), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, leader, line), SHARD_ACCEPTED);
         if (i % 10 == 9) shards_run(w, 20);
     }
     shards_run(w, 200);
-    shard_want_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->at[leader].shard);
     shards_run(w, 50);
 }
 
@@ -455,7 +458,7 @@ static uint32_t bad_weather(struct shards *w, uint32_t from, struct raft_msg *m)
     (void)from;
     if (m->kind != RAFT_SNAPSHOT) return 1;
     w->passed++;
-    const struct shard_install *in = &w->at[m->to.v].shard->install;
+    const struct incoming_snapshot *in = &w->at[m->to.v].shard->install;
     if (!has_spoiled && w->passed > 10 && in->active && m->offset == in->received) {
         assert_in_range(m->data.len, 40, sizeof spoiled);
         memcpy(spoiled, m->data.at, m->data.len);
@@ -556,7 +559,7 @@ static uint32_t mix_in(struct shards *w, uint32_t from, struct raft_msg *m)
         /* Use the current term, so that the term check does not reject the piece. */
         stale.term = m->term;
         w->passed++;
-        shard_receive(s, &stale, w->now);
+        shard_receive_raft(s, &stale, w->now);
         break;
     }
     return 1;
@@ -605,7 +608,7 @@ static void fill_more_than_a_batch(struct shards *w, uint32_t leader)
         line[sizeof line - 1] = 0;
         shards_expect(w, leader, line, "+OK\r\n");
     }
-    shard_want_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->at[leader].shard);
     shards_run(w, 50);
 }
 
@@ -629,9 +632,9 @@ static void a_snapshot_is_not_begun_anew_while_its_receiver_answers(void **state
         /* In this case the receiver's own checkpoint is already waiting before the first
          * piece arrives. */
         if (what == 2) {
-            shard_want_checkpoint(r->shard);
+            shard_request_checkpoint(r->shard);
             shards_run(w, 100);
-            assert_true(shard_busy(r->shard));
+            assert_true(shard_has_storage_job(r->shard));
         }
         shards_isolate(w, away, false);
         shards_run(w, 60000);
@@ -690,7 +693,7 @@ static void R81_a_snapshot_goes_on_after_it_was_given_up(void **state)
     shards_isolate(w, away, false);
     shards_run(w, 1000);
     shards_isolate(w, away, true);
-    assert_true(r->shard->install.active && !r->shard->install.whole);
+    assert_true(r->shard->install.active && !r->shard->install.is_complete);
     r->jobs_held = false;
     shards_run(w, 25000);
     shards_isolate(w, away, false);
@@ -710,7 +713,7 @@ static void install_by_hand(struct shards *w, struct replica *r)
         if (job == NULL)
             shards_run(w, 10);
         else
-            shard_job_done(r->shard, job, kv_memory_run_job(r->kv, job, 0), w->now);
+            shard_on_job_done(r->shard, job, kv_memory_run_job(r->kv, job, 0), w->now);
     }
     assert_true(r->shard->log_base_wanted);
 }
@@ -729,7 +732,7 @@ static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
     r->jobs_held = true;
     shards_isolate(w, first, true);
     for (uint32_t i = 0; i < 100; i++)
-        assert_int_equal(shards_ask(w, first, "SET lost 1"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, first, "SET lost 1"), SHARD_ACCEPTED);
     shards_run(w, 3000);
     const uint32_t other = shards_lead(w);
     assert_true(other != first);
@@ -742,19 +745,19 @@ static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
     const struct log_index base = store_checkpoint_base(r->shard->store).index;
     struct raft_entry next;
     assert_true(raft_entry_at(w->at[other].shard->raft, (struct log_index){base.v + 1}, &next));
-    shard_receive(r->shard,
-                  &(struct raft_msg){.kind = RAFT_APPEND,
-                                     .from = {other},
-                                     .to = {first},
-                                     .term = shards_info(w, other).term,
-                                     .index = base,
-                                     .log_term = store_checkpoint_base(r->shard->store).term,
-                                     .n_entries = 1,
-                                     .entries = &next},
-                  w->now);
+    shard_receive_raft(r->shard,
+                       &(struct raft_msg){.kind = RAFT_APPEND,
+                                          .from = {other},
+                                          .to = {first},
+                                          .term = shards_info(w, other).term,
+                                          .index = base,
+                                          .log_term = store_checkpoint_base(r->shard->store).term,
+                                          .n_entries = 1,
+                                          .entries = &next},
+                       w->now);
     shards_pump(w);
     const struct log_index last = shards_info(w, first).last;
-    assert_true(last.v > base.v && !shard_syncing(r->shard));
+    assert_true(last.v > base.v && !shard_is_syncing(r->shard));
     shards_isolate(w, first, true);
     shards_crash(w, first);
     shards_start(w, first, false);
@@ -869,7 +872,7 @@ static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
     assert_true(raft_config_decode(extra, &then));
     const struct raft_members members = raft_config_members(&then);
     /* The snapshot's membership does not include the new replica. */
-    assert_false(raft_members_has(&members, (struct server_id){4}));
+    assert_false(raft_members_contains(&members, (struct server_id){4}));
     assert_int_equal(shards_info(w, 4).leader.v, leader);
     assert_string_equal(shards_committed(w, 4, "a"), "$1\r\n1\r\n");
     /* Promote the learner. With its vote, three of four voters form a majority. */
@@ -899,16 +902,16 @@ static void a_doubtful_replica_is_repaired_by_the_others(void **state)
     shards_start(w, victim, true);
     shards_run(w, 200);
     assert_true(shards_info(w, victim).needs_repair);
-    assert_non_null(shard_problem(w->at[victim].shard));
+    assert_non_null(shard_describe_problem(w->at[victim].shard));
     /* A replica that needs repair does not count toward a majority. With the third
      * replica partitioned, nothing commits. */
-    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_ACCEPTED);
     shards_run(w, 300);
     assert_int_equal(shards_condition(w, leader), CONDITION_PENDING);
     shards_isolate(w, shards_follower(w, leader, 1), false);
     shards_run(w, 3000);
     assert_false(shards_info(w, victim).needs_repair);
-    assert_null(shard_problem(w->at[victim].shard));
+    assert_null(shard_describe_problem(w->at[victim].shard));
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -920,13 +923,13 @@ static void alone_and_doubtful_it_serves_nothing_as_a_leader(void **state)
 
     shards_lead(w);
     shards_expect(w, 1, "SET a 1", "+OK\r\n");
-    shard_want_checkpoint(w->at[1].shard);
+    shard_request_checkpoint(w->at[1].shard);
     shards_run(w, 100);
     shards_crash(w, 1);
     shards_start(w, 1, true);
     shards_run(w, 5000);
-    assert_false(shard_leads(w->at[1].shard));
-    assert_int_equal(shards_ask(w, 1, "SET a 2"), SHARD_DAMAGED);
+    assert_false(shard_is_ready_leader(w->at[1].shard));
+    assert_int_equal(shards_ask(w, 1, "SET a 2"), SHARD_LOG_CORRUPT);
     /* READ any still works. */
     assert_string_equal(shards_committed(w, 1, "a"), "$1\r\n1\r\n");
     shards_free(w);
@@ -959,10 +962,11 @@ static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
     shards_run(w, 150);
     assert_int_equal(w->at[leader].accused.v, victim);
     assert_true(shards_info(w, victim).needs_repair);
-    assert_int_equal(shards_ask(w, leader, "SET a 4"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, leader, "SET a 4"), SHARD_ACCEPTED);
     const struct shard_reply_condition condition = w->condition;
     shards_run(w, 300);
-    assert_int_equal(shard_reply_condition(w->at[leader].shard, &condition), CONDITION_PENDING);
+    assert_int_equal(shard_check_reply_condition(w->at[leader].shard, &condition),
+                     CONDITION_PENDING);
     /* The follower still knows after a crash that it needs repair. */
     shards_crash(w, victim);
     shards_start(w, victim, false);
@@ -985,14 +989,14 @@ static void an_age_allows_for_a_clock_that_is_slow(void **state)
     (void)state;
 
     shards_run(w, 500);
-    struct instant at = {shards_info(w, follower).fresh_ns};
+    struct instant at = {shards_info(w, follower).current_as_of_ns};
     assert_true(at.ns > 0);
     /* These clocks may drift by 50 ms per second, so only 950 ms of a 1 s lag limit can
      * be used. */
     at.ns += 950 * NS_PER_MS;
-    assert_true(shard_is_fresh(s, at, NS_PER_SEC));
+    assert_true(shard_is_within_lag(s, at, NS_PER_SEC));
     at.ns++;
-    assert_false(shard_is_fresh(s, at, NS_PER_SEC));
+    assert_false(shard_is_within_lag(s, at, NS_PER_SEC));
     shards_free(w);
 }
 

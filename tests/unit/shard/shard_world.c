@@ -49,7 +49,7 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
                 .self = {r->id},
                 .election_ns = NS_PER_SEC,
                 .heartbeat_ns = 100 * NS_PER_MS,
-                .drift_ns = 50 * NS_PER_MS,
+                .clock_drift_ns = 50 * NS_PER_MS,
                 .append_entries_max = 64,
                 .append_bytes_max = 1 << 16,
                 .inflight_max = 8,
@@ -61,22 +61,22 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
             },
         .kv = kv_memory_as_kv(r->kv),
         .mem = &r->mem,
-        .table_bytes_max = 1 << 20,
+        .memtable_bytes_max = 1 << 20,
         .log_keep_bytes = w->log_keep_bytes,
         .checkpoint_part_keys = w->part_keys,
         .causal =
             {
-                .start = prng_next(&w->starts),
-                .beat_ns = 200 * NS_PER_MS,
-                .ask_ns = 50 * NS_PER_MS,
-                .seen_ns = 5 * NS_PER_MS,
-                .resend_ns = 200 * NS_PER_MS,
-                .ahead_us_max = 1000000,
-                .flight_bytes_max = 1 << 20,
+                .incarnation = prng_next(&w->starts),
+                .status_interval_ns = 200 * NS_PER_MS,
+                .missing_timeout_ns = 50 * NS_PER_MS,
+                .ack_interval_ns = 5 * NS_PER_MS,
+                .resend_interval_ns = 200 * NS_PER_MS,
+                .clock_ahead_max_us = 1000000,
+                .in_flight_bytes_max = 1 << 20,
                 .message_bytes_max = 1 << 14,
-                .mark_entries = 16,
+                .span_entries_max = 16,
             },
-        .paxos = {.self = {r->id}, .resend_ns = 100 * NS_PER_MS, .pause_ns = NS_PER_MS},
+        .paxos = {.self = {r->id}, .resend_ns = 100 * NS_PER_MS, .backoff_ns = NS_PER_MS},
         .clock_skew_ms = 100,
         .rate = &w->rate,
         .counts = &r->counts,
@@ -104,16 +104,16 @@ static void meet(struct shards *w, struct replica *r)
     alone.voters[0].v = r->id;
     for (uint32_t i = 0; i < w->n; i++)
         ids[i].v = i + 1;
-    shard_policy(r->shard, w->of_many);
-    if (shard_applied(r->shard).v == 0) shard_found(r->shard, &alone, 1, true);
+    shard_set_policy(r->shard, w->of_many);
+    if (shard_applied_index(r->shard).v == 0) shard_bootstrap(r->shard, &alone, 1, true);
     if (w->of_many->mode == MODE_PAXOS)
-        shard_members(r->shard, 1, ids, w->n, NULL, 0);
+        shard_set_paxos_members(r->shard, 1, ids, w->n, NULL, 0);
     else
-        shard_sites(r->shard, 1, ids, w->n);
+        shard_set_sites(r->shard, 1, ids, w->n);
     for (uint32_t id = 1; id <= w->n; id++) {
         if (id == r->id || w->at[id].shard == NULL) continue;
-        shard_peer_up(r->shard, (struct server_id){id}, w->now);
-        shard_peer_up(w->at[id].shard, (struct server_id){r->id}, w->now);
+        shard_on_peer_up(r->shard, (struct server_id){id}, w->now);
+        shard_on_peer_up(w->at[id].shard, (struct server_id){r->id}, w->now);
     }
 }
 
@@ -126,16 +126,16 @@ void shards_start(struct shards *w, uint32_t id, bool doubt)
     world_start(r->log);
     assert_true(r->log->opened);
     r->budget = (struct site_budget){
-        .work_max = 4096, .log_has_room = true, .announces = true, .worked = on_worked};
-    (void)site_budget_size_window(&r->budget, &r->mem);
+        .work_max = 4096, .log_has_space = true, .announces_windows = true, .on_worked = on_worked};
+    (void)site_budget_resize_window(&r->budget, &r->mem);
     r->shard = shard_new(&config, w->now);
     for (size_t i = 0; i < r->log->recovered.n; i++) {
         const struct wal_record *record = &r->log->recovered.at[i].record;
         if (record->kind != WAL_WATERMARK && record->kind != WAL_REMOVE_GROUP)
-            shard_restore(r->shard, record);
+            shard_restore_wal_record(r->shard, record);
     }
-    if (doubt) shard_doubt(r->shard);
-    shard_begin(r->shard, w->now);
+    if (doubt) shard_mark_needs_repair(r->shard);
+    shard_start(r->shard, w->now);
     r->wake = w->now;
     r->n_effects = 0;
     if (w->of_many != NULL) meet(w, r);
@@ -165,7 +165,8 @@ void shards_crash(struct shards *w, uint32_t id)
     }
     w->n_wire = kept;
     for (uint32_t i = 1; i <= w->n; i++)
-        if (w->at[i].shard != NULL) shard_peer_lost(w->at[i].shard, (struct server_id){id}, w->now);
+        if (w->at[i].shard != NULL)
+            shard_on_peer_lost(w->at[i].shard, (struct server_id){id}, w->now);
 }
 
 static struct wall_time wall_of(const struct shards *w, const struct replica *r)
@@ -187,8 +188,8 @@ static void post_letter(struct shards *w, uint32_t from, const struct causal_msg
     struct packet *p = &w->wire[w->n_wire++];
     *p = (struct packet){from, m->to.v, buf_new(&w->mem), true};
     buf_put(&p->bytes, m->body.at, m->body.len);
-    if (m->far.block != NULL)
-        buf_put(&p->bytes, m->far.block->bytes.at + m->far.block_offset, m->far.len);
+    if (m->external.block != NULL)
+        buf_put(&p->bytes, m->external.block->bytes.at + m->external.block_offset, m->external.len);
 }
 
 static void load(struct shards *w, struct replica *r, struct raft_load wanted)
@@ -202,7 +203,7 @@ static void load(struct shards *w, struct replica *r, struct raft_load wanted)
     const struct wal_read_result done = {
         .records = records, .n_records = n, .failed = r->log->read_failed};
     r->loads++;
-    shard_loaded(r->shard, &done, w->now);
+    shard_on_entries_loaded(r->shard, &done, w->now);
 }
 
 static void turn(struct shards *w, struct replica *r)
@@ -210,24 +211,24 @@ static void turn(struct shards *w, struct replica *r)
     struct shard_out out;
 
     r->log->now = w->now;
-    site_budget_run(&r->budget);
+    site_budget_run_queue(&r->budget);
     shard_end_iteration(r->shard, r->log->wal, w->now, wall_of(w, r), &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, r->id, &out.msgs[i]);
-    for (uint32_t i = 0; i < out.n_letters; i++)
-        post_letter(w, r->id, &out.letters[i]);
+    for (uint32_t i = 0; i < out.n_leaderless_msgs; i++)
+        post_letter(w, r->id, &out.leaderless_msgs[i]);
     if (out.job != NULL) r->job = out.job;
-    if (out.accused.v != 0) r->accused = out.accused;
+    if (out.peer_with_lost_log.v != 0) r->accused = out.peer_with_lost_log;
     r->wake = out.wake;
-    if (out.released.v != 0)
-        wal_release_entries(r->log->wal, (struct group_id){GROUP}, out.released);
+    if (out.released_index.v != 0)
+        wal_release_entries(r->log->wal, (struct group_id){GROUP}, out.released_index);
     if (r->disk_held) {
         world_turn(r->log);
     } else {
         const uint64_t before = r->log->durable;
         world_run(r->log);
-        shard_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable}, true,
-                      w->now);
+        shard_on_wal_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable},
+                             true, w->now);
         if (r->log->durable > before) r->wake = w->now;
     }
     if (out.load_wanted) load(w, r, out.load);
@@ -235,11 +236,11 @@ static void turn(struct shards *w, struct replica *r)
         struct kv_job *job = r->job;
         r->job = NULL;
         const int error = kv_memory_run_job(r->kv, job, r->job_error);
-        shard_job_done(r->shard, job, error, w->now);
+        shard_on_job_done(r->shard, job, error, w->now);
         r->wake = w->now;
     }
     if (site_budget_end_iteration(&r->budget)) r->wake = w->now;
-    shard_verify(r->shard);
+    shard_check_invariants(r->shard);
 }
 
 /* ---- all replicas ---- */
@@ -252,13 +253,14 @@ static void deliver(struct shards *w, struct packet *p)
     uint32_t times = 1;
 
     if (to->shard != NULL && !w->cut[p->from][p->to] && p->letter) {
-        assert_true(shard_hear(to->shard, (struct server_id){p->from}, buf_bytes(&p->bytes), NULL,
-                               true, w->now, wall_of(w, to)));
+        assert_true(shard_receive_leaderless(to->shard, (struct server_id){p->from},
+                                             buf_bytes(&p->bytes), NULL, true, w->now,
+                                             wall_of(w, to)));
     } else if (to->shard != NULL && !w->cut[p->from][p->to]) {
         assert_true(raft_msg_decode(buf_bytes(&p->bytes), &m, entries, 128));
         if (w->passes != NULL) times = w->passes(w, p->from, &m);
         for (uint32_t i = 0; i < times; i++)
-            shard_receive(to->shard, &m, w->now);
+            shard_receive_raft(to->shard, &m, w->now);
     }
     buf_free(&p->bytes);
 }
@@ -314,7 +316,7 @@ uint32_t shards_lead(struct shards *w)
         uint32_t leader = 0;
         uint64_t term = 0;
         for (uint32_t id = 1; id <= w->n; id++) {
-            if (w->at[id].shard == NULL || !shard_leads(w->at[id].shard)) continue;
+            if (w->at[id].shard == NULL || !shard_is_ready_leader(w->at[id].shard)) continue;
             if (shards_info(w, id).term.v <= term) continue;
             term = shards_info(w, id).term.v;
             leader = id;
@@ -376,7 +378,7 @@ static struct shards *world_of(uint32_t n, uint32_t founders, const struct polic
         r->log->config.batch_bytes_max = 1 << 22;
         r->log->config.read_bytes_max = 1 << 20;
         shards_start(w, id, false);
-        if (id <= founders) shard_found(r->shard, &config, 1, true);
+        if (id <= founders) shard_bootstrap(r->shard, &config, 1, true);
     }
     shards_pump(w);
     return w;
@@ -455,28 +457,28 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         .n_commands = n,
         .watches = watches,
         .n_watches = n_watches,
-        .dedup = w->dedup == NULL ? (struct bytes){NULL, 0} : bytes_of_str(w->dedup),
+        .request_id = w->dedup == NULL ? (struct bytes){NULL, 0} : bytes_of_str(w->dedup),
         .position = w->position,
         .now = wall_of(w, &w->at[id]),
-        .exec = w->txn == NULL && (n > 1 || n_watches > 0),
+        .is_exec = w->txn == NULL && (n > 1 || n_watches > 0),
         .log_behind = !wal_has_space(w->at[id].log->wal),
         .read = w->read,
-        .imports = w->imports,
-        .claims = w->txn != NULL,
-        .expects = w->expects,
+        .is_import = w->imports,
+        .is_cross_shard = w->txn != NULL,
+        .expected_replies = w->expects,
         .reservation = w->reservation,
-        .since = w->since,
+        .arrived_at = w->since,
         .ticket = w->ticket,
-        .lines = w->lines,
+        .lock_queues = w->lines,
     };
     w->reply.len = 0;
     struct reply reply = {&w->reply, 2};
     w->condition = (struct shard_reply_condition){0};
-    const enum shard_refusal refusal = w->txn == NULL
-                                           ? shard_run(w->at[id].shard, &q, &reply, &w->condition)
-                                           : shard_prepare(w->at[id].shard, &q, w->txn, &reply,
-                                                           &w->condition, &w->vote);
-    if (!w->one_turn && w->of_many == NULL) evaluation_close(w->at[id].shard);
+    const enum shard_refusal refusal =
+        w->txn == NULL
+            ? shard_run_request(w->at[id].shard, &q, &reply, &w->condition)
+            : shard_txn_prepare(w->at[id].shard, &q, w->txn, &reply, &w->condition, &w->vote);
+    if (!w->one_turn && w->of_many == NULL) evaluation_flush_shared_entry(w->at[id].shard);
     buf_put_u8(&w->reply, 0);
     return refusal;
 }
@@ -498,12 +500,12 @@ enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
 
 enum shard_condition_state shards_condition(const struct shards *w, uint32_t id)
 {
-    return shard_reply_condition(w->at[id].shard, &w->condition);
+    return shard_check_reply_condition(w->at[id].shard, &w->condition);
 }
 
 void shards_expect(struct shards *w, uint32_t id, const char *line, const char *reply)
 {
-    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
     if (reply != NULL) assert_string_equal((const char *)w->reply.at, reply);
     shards_run(w, 50);
     assert_int_equal(shards_condition(w, id), CONDITION_MET);
@@ -525,7 +527,7 @@ const char *shards_committed(struct shards *w, uint32_t id, const char *key)
     };
     w->reply.len = 0;
     struct reply reply = {&w->reply, 2};
-    if (!shard_read_here(w->at[id].shard, &q, &reply)) return "closed";
+    if (!shard_read_locally(w->at[id].shard, &q, &reply)) return "closed";
     buf_put_u8(&w->reply, 0);
     return (const char *)w->reply.at;
 }
@@ -543,11 +545,11 @@ uint64_t shards_digest(struct shards *w, uint32_t id)
     struct shard *s = w->at[id].shard;
     struct store_digest digest;
 
-    shard_want_digest(s);
-    for (uint32_t tries = 0; tries < 100 && !shard_digest(s, &digest); tries++)
+    shard_request_digest(s);
+    for (uint32_t tries = 0; tries < 100 && !shard_get_digest(s, &digest); tries++)
         shards_run(w, STEP_MS);
-    assert_true(shard_digest(s, &digest));
-    assert_int_equal(digest.index.v, shard_applied(s).v);
+    assert_true(shard_get_digest(s, &digest));
+    assert_int_equal(digest.index.v, shard_applied_index(s).v);
     return digest.hash;
 }
 
@@ -561,9 +563,9 @@ void shards_assert_equal(struct shards *w)
         const uint64_t digest = shards_digest(w, id);
         if (applied == 0) {
             first = digest;
-            applied = shard_applied(w->at[id].shard).v;
+            applied = shard_applied_index(w->at[id].shard).v;
         }
-        assert_int_equal(shard_applied(w->at[id].shard).v, applied);
+        assert_int_equal(shard_applied_index(w->at[id].shard).v, applied);
         assert_true(digest == first);
     }
 }

@@ -61,7 +61,7 @@ struct shards {
     uint32_t part_keys; /* Keys per transaction of a checkpoint. 0 means unlimited. */
     /* Options of a MODE multi or MODE paxos shard. NULL for a Raft shard. */
     const struct policy *of_many;
-    struct shard_rate rate; /* Rate limit for sending snapshots. */
+    struct shard_rate_limit rate; /* Rate limit for sending snapshots. */
     struct script_cache *scripts;
     uint32_t dedup_max;
     uint64_t dedup_keep_ns;
@@ -114,7 +114,7 @@ void shards_crash(struct shards *w, uint32_t id);
  * repair. */
 void shards_start(struct shards *w, uint32_t id, bool doubt);
 
-/* Submits the space-separated command `line` to replica `id`, and returns SHARD_TAKEN or
+/* Submits the space-separated command `line` to replica `id`, and returns SHARD_ACCEPTED or
  * the reason for the refusal. The results are in w->reply and w->condition. */
 enum shard_refusal shards_ask(struct shards *w, uint32_t id, const char *line);
 /* Like shards_ask(), but submits `n` commands. Several commands, or any with `watches`,
@@ -122,7 +122,7 @@ enum shard_refusal shards_ask(struct shards *w, uint32_t id, const char *line);
 enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines, uint32_t n,
                                const struct shard_watch *watches, uint32_t n_watches);
 /* Runs WATCH on `key`, and sets `*change` to the index of the key's last change. Returns
- * SHARD_TAKEN or the reason for the refusal. */
+ * SHARD_ACCEPTED or the reason for the refusal. */
 enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
                                 struct log_index *change);
 /* Submits the command `line`, runs for 50 ms, and asserts that the reply may then be

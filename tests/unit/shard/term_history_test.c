@@ -9,7 +9,7 @@ static struct log_comparison compare(struct shards *w, uint32_t id, uint32_t mem
     struct buf history = buf_new(&w->mem);
     struct log_comparison c = {0};
 
-    shard_put_term_history(w->at[member].shard, &history);
+    shard_encode_term_history(w->at[member].shard, &history);
     assert_true(shard_compare_term_history(w->at[id].shard, buf_bytes(&history), epoch, &c));
     buf_free(&history);
     return c;
@@ -23,7 +23,7 @@ static uint64_t isolate_with_writes(struct shards *w, uint32_t leader)
     const uint64_t held = shards_info(w, leader).last.v;
     shards_isolate(w, leader, true);
     for (int i = 0; i < 2; i++) {
-        assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_ACCEPTED);
         shards_pump(w);
     }
     return held;
@@ -37,17 +37,17 @@ static void entries_are_lost_once_a_later_term_has_committed(void **state)
     (void)state;
 
     struct log_comparison c = compare(w, old, member, 0);
-    assert_int_equal(c.held_upto.v, held);
+    assert_int_equal(c.retained_upto.v, held);
     assert_int_equal(c.lost_from.v, 0);
     assert_false(c.is_final);
     shards_run(w, 5000);
     c = compare(w, old, member, 0);
-    assert_int_equal(c.held_upto.v, held);
+    assert_int_equal(c.retained_upto.v, held);
     assert_int_equal(c.lost_from.v, held + 1);
     assert_true(c.is_final);
     /* A history from before a forced failover proves nothing. */
     c = compare(w, old, member, term_epoch(shards_info(w, member).term) + 1);
-    assert_int_equal(c.held_upto.v + c.lost_from.v + c.is_final, 0);
+    assert_int_equal(c.retained_upto.v + c.lost_from.v + c.is_final, 0);
     shards_free(w);
 }
 
@@ -65,7 +65,7 @@ static void entries_before_the_oldest_term_stay_unknown(void **state)
     buf_put_varint(&history, 100);
     assert_true(shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
     buf_free(&history);
-    assert_int_equal(c.held_upto.v + c.lost_from.v, 0);
+    assert_int_equal(c.retained_upto.v + c.lost_from.v, 0);
     assert_true(c.is_final);
     shards_free(w);
 }

@@ -17,7 +17,8 @@
 
 static const struct meta_shard shards[] = {{.group = {1}}, {.group = {2}}, {.group = {3}}};
 
-const struct meta_shard *meta_route(const struct meta *m, uint8_t database, struct bytes key)
+const struct meta_shard *meta_shard_for_key(const struct meta *m, uint8_t database,
+                                            struct bytes key)
 {
     (void)database;
     (void)m;
@@ -30,7 +31,7 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return &shards[group.v - 1];
 }
 
-bool meta_has_sites(const struct meta *m, const struct meta_shard *s)
+bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s)
 {
     (void)m;
     (void)s;
@@ -48,7 +49,8 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
     (void)keyspace;
     *o = ERROR_NONE;
     while (at != 0) {
-        if (meta_route(&s->meta, database, args[at]) != meta_route(&s->meta, database, args[first]))
+        if (meta_shard_for_key(&s->meta, database, args[at]) !=
+            meta_shard_for_key(&s->meta, database, args[first]))
             *o = ERROR_CROSSSLOT;
         at = command_next_key(command, at, args, n_args);
     }
@@ -91,7 +93,7 @@ static struct rig *rig_at_level(uint32_t feature)
 
     r = (struct rig){.mem = mem_for_test(), .client_ctx = {.resp = 2}};
     r.server.mem = &r.mem;
-    r.server.meta.cluster.feature = feature;
+    r.server.meta.cluster.feature_level = feature;
     r.text = buf_new(&r.mem);
     r.plan = plan_new(&r.server, &r.client_ctx, true);
     return &r;
@@ -270,7 +272,7 @@ static void of_a_list_only_the_element_travels(void **state)
 /* The payloads in these tests are placeholders, because the plan only passes them on. */
 static void only_the_smallest_source_of_an_intersection_moves(void **state)
 {
-    struct rig *r = rig_at_level(META_FEATURE_RESERVE);
+    struct rig *r = rig_at_level(META_FEATURE_TXN_RESERVATIONS);
     (void)state;
 
     queue(r, "SINTER a b");
@@ -290,7 +292,7 @@ static void only_the_smallest_source_of_an_intersection_moves(void **state)
 
 static void only_the_result_moves_if_one_shard_has_all_sources(void **state)
 {
-    struct rig *r = rig_at_level(META_FEATURE_RESERVE);
+    struct rig *r = rig_at_level(META_FEATURE_TXN_RESERVATIONS);
     (void)state;
 
     queue(r, "ZRANGESTORE b a 0 9");

@@ -183,7 +183,7 @@ static void log_write(struct node *n, uint32_t i, const struct stamp *stamp)
           n->w->writes[i].dot.n, n->w->writes[i].time / 1000);
     log_add(n, i);
     set_add(&n->seen, i);
-    causal_logged(n->core, (struct log_index){n->disk.last}, stamp);
+    causal_on_logged(n->core, (struct log_index){n->disk.last}, stamp);
 }
 
 static bool take(void *ctx, const struct causal_entry *e)
@@ -198,7 +198,8 @@ static bool take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
+static enum causal_lookup_result entry_at(void *ctx, struct log_index index,
+                                          struct causal_entry *out)
 {
     struct node *n = ctx;
     const uint32_t i = n->disk.log[index.v];
@@ -206,10 +207,10 @@ static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_
     check(index.v >= n->disk.first && index.v <= n->disk.last);
     if (index.v < n->memory &&
         (n->loaded.v == 0 || index.v < n->loaded.v || index.v >= n->loaded.v + 5))
-        return CAUSAL_AWAY;
-    if (i == 0) return CAUSAL_LOCAL;
+        return CAUSAL_ENTRY_ON_DISK;
+    if (i == 0) return CAUSAL_ENTRY_LOCAL;
     out->payload = buf_bytes(&n->w->writes[i].payload);
-    return CAUSAL_THERE;
+    return CAUSAL_ENTRY_FOUND;
 }
 
 static void write_new(struct node *n)
@@ -221,11 +222,11 @@ static void write_new(struct node *n)
     const uint32_t i = ++w->n_writes;
     struct write *x = &w->writes[i];
     struct buf meta = buf_new(&w->mem);
-    causal_stamp(n->core, wall_of(n), &stamp);
-    if (prng_chance(&w->prng, 50)) causal_stamp(n->core, wall_of(n), &stamp);
+    causal_next_stamp(n->core, wall_of(n), &stamp);
+    if (prng_chance(&w->prng, 50)) causal_next_stamp(n->core, wall_of(n), &stamp);
     stamp_encode(&meta, &stamp);
-    stamp.changes = (uint16_t)(1 + prng_below(&w->prng, 4));
-    stamp_count(meta.at, stamp.changes);
+    stamp.n_changes = (uint16_t)(1 + prng_below(&w->prng, 4));
+    stamp_set_n_changes(meta.at, stamp.n_changes);
     *x = (struct write){stamp.dot, stamp.time, n->seen, n->disk.is_odd, buf_new(&w->mem)};
     buf_put_u8(&x->payload, 0);
     buf_put_blob(&x->payload, buf_bytes(&meta));
@@ -253,7 +254,7 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
     if (!is_up(w, from, m->to.v)) WRONG(w, "%u speaks to %u, which is not there", from, m->to.v);
     if (w->deaf[from][m->to.v] || (!w->calm && prng_chance(&w->prng, 20))) return;
     story(w, "%u says %u to %u: %lu bytes", from, m->body.at[0], m->to.v, m->body.len);
-    seen.asks += m->body.at[0] == CAUSAL_ASK;
+    seen.asks += m->body.at[0] == CAUSAL_MSG_RESEND;
     for (uint32_t i = 0; i < copies && w->n_wire < WIRE_MAX; i++) {
         /* Messages on a link are only rarely reordered. */
         uint64_t *last = &w->last_at[from][m->to.v];
@@ -268,7 +269,7 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
 
 static void read_write(struct world *w, uint32_t i, struct version_vector *grew, struct stamp *s)
 {
-    const bool is_whole = causal_read_stamp(buf_bytes(&w->writes[i].payload), grew, s);
+    const bool is_whole = causal_decode_entry_stamp(buf_bytes(&w->writes[i].payload), grew, s);
     check(is_whole);
 }
 
@@ -294,14 +295,14 @@ static void end_turn(struct node *n)
     struct world *w = n->w;
     struct causal_out out;
 
-    causal_deliver(n->core); /* Retries the entries that take() has declined. */
+    causal_deliver_buffered(n->core); /* Retries the entries that take() has declined. */
     causal_end_iteration(n->core, now_of(w), wall_of(n), w->forgets, &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, n->id, &out.msgs[i]);
-    n->wake = out.wake.ns;
-    n->joined = out.joined;
-    if (out.settled) {
-        const struct settled s = causal_settled(n->core);
+    n->wake = out.wake_at.ns;
+    n->joined = out.caught_up;
+    if (out.stable_advanced) {
+        const struct stable_point s = causal_stable_point(n->core);
         if (s.time_ms < n->settled_ms) WRONG(w, "%u: settled has gone back", n->id);
         n->settled_ms = s.time_ms;
         story(w, "%u settles %ld index %lu list %u", n->id, s.time_ms, s.index.v, n->list);
@@ -313,8 +314,8 @@ static void end_turn(struct node *n)
         n->loaded = out.load_from;
         n->load_at = w->now + NS_PER_MS;
     }
-    seen.early += out.early.v != 0;
-    if (out.cut.v != 0) take_state(n, &w->nodes[out.cut.v]);
+    seen.early += out.clock_ahead_peer.v != 0;
+    if (out.transfer_source.v != 0) take_state(n, &w->nodes[out.transfer_source.v]);
 }
 
 static void deliver(struct world *w, uint32_t i)
@@ -341,9 +342,9 @@ static void tell_way(struct world *w, uint32_t from, uint32_t to)
 
     if (n->core == NULL || from == to) return;
     if (is_up(w, from, to))
-        causal_peer_up(n->core, (struct server_id){to}, now_of(w));
+        causal_on_peer_connected(n->core, (struct server_id){to}, now_of(w));
     else
-        causal_peer_lost(n->core, (struct server_id){to}, now_of(w));
+        causal_on_peer_disconnected(n->core, (struct server_id){to}, now_of(w));
     end_turn(n);
 }
 
@@ -387,7 +388,7 @@ static void stop(struct node *n)
         buf_free(&k->bytes);
         *k = w->wire[--w->n_wire];
     }
-    causal_verify(n->core);
+    causal_check_invariants(n->core);
     causal_free(n->core);
     n->core = NULL;
     n->disk.last = n->synced;
@@ -409,10 +410,10 @@ static void follow(struct node *n, uint32_t list)
     }
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         if (w->lists[list][i]) ids[count++].v = i;
-    causal_members(n->core, list + 1, ids, count, n->disk.ready);
-    causal_window(n->core, w->config.flight_bytes_max, w->has_regions);
+    causal_set_members(n->core, list + 1, ids, count, n->disk.ready);
+    causal_set_window(n->core, w->config.in_flight_bytes_max, w->has_regions);
     for (uint32_t i = 0; i < count && w->has_regions; i++)
-        causal_peer_distant(n->core, ids[i], ids[i].v % 2 != n->id % 2);
+        causal_set_peer_distant(n->core, ids[i], ids[i].v % 2 != n->id % 2);
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         tell_way(w, n->id, i);
 }
@@ -429,12 +430,12 @@ static void save(struct node *n)
 static void cut_log(struct node *n)
 {
     struct world *w = n->w;
-    uint64_t first = causal_settled(n->core).index.v + 1;
+    uint64_t first = causal_stable_point(n->core).index.v + 1;
 
     if (first > n->disk.base + 1 || prng_chance(&w->prng, 100)) first = n->disk.base + 1;
     if (first <= n->disk.first) return;
     n->disk.first = first;
-    causal_log_begins(n->core, (struct log_index){first});
+    causal_on_log_compacted(n->core, (struct log_index){first});
     end_turn(n);
 }
 
@@ -459,7 +460,7 @@ static void start(struct node *n)
     struct stamp stamp;
 
     config.self.v = n->id;
-    config.start = prng_next(&w->prng) | 1;
+    config.incarnation = prng_next(&w->prng) | 1;
     config.ctx = n;
     n->core = causal_new(&config, buf_bytes(&n->disk.saved), (struct log_index){n->disk.base});
     check(n->core != NULL);
@@ -471,11 +472,11 @@ static void start(struct node *n)
         set_add(&n->seen, i);
         if (k <= n->disk.base) continue;
         read_write(w, i, &grew, &stamp);
-        causal_logged(n->core, (struct log_index){k}, &stamp);
+        causal_on_logged(n->core, (struct log_index){k}, &stamp);
     }
     version_vector_free(&grew);
-    causal_log_begins(n->core, (struct log_index){n->disk.first});
-    causal_begin(n->core, now_of(w));
+    causal_on_log_compacted(n->core, (struct log_index){n->disk.first});
+    causal_finish_recovery(n->core, now_of(w));
     n->synced = n->disk.last;
     n->sync_at = n->load_at = n->wake = n->loaded.v = 0;
     n->joined = false;
@@ -595,12 +596,12 @@ static void step_node(struct node *n)
     if (n->sync_at != 0 && n->sync_at <= now) {
         n->synced = n->syncing;
         n->sync_at = 0;
-        causal_durable(n->core, (struct log_index){n->synced});
+        causal_on_durable(n->core, (struct log_index){n->synced});
         begin_sync(n);
     } else if (n->load_at != 0 && n->load_at <= now) {
         n->load_at = 0;
         seen.loads++;
-        causal_loaded(n->core, n->w->calm || !prng_chance(&n->w->prng, 20));
+        causal_on_entries_loaded(n->core, n->w->calm || !prng_chance(&n->w->prng, 20));
     } else if (n->wake == 0 || n->wake > now) {
         return;
     }
@@ -635,14 +636,16 @@ static void check_equal(struct world *w, int64_t since_ms)
         const struct node *n = &w->nodes[i];
         if (n->core == NULL) continue;
         if (first == NULL) first = n;
-        const struct version_vector *a = causal_vector(first->core), *b = causal_vector(n->core);
+        const struct version_vector *a = causal_logged_vector(first->core),
+                                    *b = causal_logged_vector(n->core);
         if (!version_vector_covers(a, b) || !version_vector_covers(b, a))
             WRONG(w, "%u and %u never have the same", first->id, n->id);
         if (memcmp(&first->seen, &n->seen, sizeof n->seen) != 0)
             WRONG(w, "%u and %u have equal vectors, and not the same", first->id, n->id);
         if (!n->disk.ready) WRONG(w, "%u never has what it joined with", n->id);
         if (n->settled_ms < since_ms)
-            WRONG(w, "%u never settles, and waits for %u", n->id, causal_waits_for(n->core).v);
+            WRONG(w, "%u never settles, and waits for %u", n->id,
+                  causal_stability_blocker(n->core).v);
     }
 }
 
@@ -720,15 +723,15 @@ static bool run_seed(uint64_t seed, const struct causal_config *config, char tex
 static struct causal_config usual(void)
 {
     return (struct causal_config){
-        .beat_ns = NS_PER_SEC,
-        .ask_ns = 100 * NS_PER_MS,
-        .seen_ns = 5 * NS_PER_MS,
-        .resend_ns = NS_PER_SEC,
-        .ahead_us_max = AHEAD_MS * 1000,
-        .flight_bytes_max = 2048,
+        .status_interval_ns = NS_PER_SEC,
+        .missing_timeout_ns = 100 * NS_PER_MS,
+        .ack_interval_ns = 5 * NS_PER_MS,
+        .resend_interval_ns = NS_PER_SEC,
+        .clock_ahead_max_us = AHEAD_MS * 1000,
+        .in_flight_bytes_max = 2048,
         .message_bytes_max = 512,
-        .mark_entries = 4,
-        .take = take,
+        .span_entries_max = 4,
+        .deliver = take,
         .entry_at = entry_at,
     };
 }
@@ -767,10 +770,12 @@ static const struct {
     const char *name;
     size_t at;
 } bugs[] = {
-    {BUG(bug_new_writer)},     {BUG(bug_no_holes)},       {BUG(bug_causal_order)},
-    {BUG(bug_later_time)},     {BUG(bug_settled_there)},  {BUG(bug_settled_here)},
-    {BUG(bug_settled_clocks)}, {BUG(bug_same_members)},   {BUG(bug_same_start)},
-    {BUG(bug_removed)},        {BUG(bug_before_durable)},
+    {BUG(bug_new_writer)},          {BUG(bug_no_holes)},
+    {BUG(bug_causal_order)},        {BUG(bug_later_time)},
+    {BUG(bug_stable_skips_peers)},  {BUG(bug_stable_skips_arrival)},
+    {BUG(bug_stable_skips_clocks)}, {BUG(bug_same_members)},
+    {BUG(bug_same_incarnation)},    {BUG(bug_removed)},
+    {BUG(bug_before_durable)},
 };
 
 /* Each injected bug must be detected, either by this file's checks or by a check() in the

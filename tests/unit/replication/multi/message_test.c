@@ -9,7 +9,7 @@ static void expect_silence(struct rig *r)
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         const struct causal_out *out = rig_turn(r, i);
         assert_int_equal(out->n_msgs, 0);
-        assert_int_equal(out->wake.ns, 0);
+        assert_int_equal(out->wake_at.ns, 0);
     }
 }
 
@@ -24,7 +24,7 @@ static void sites_that_know_all_of_each_other_say_nothing(void **state)
     /* This is too short for a heartbeat, so none may be needed. */
     rig_pass(r, 10 * NS_PER_MS);
     expect_silence(r);
-    assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 2);
+    assert_int_equal(causal_count_acks(r->sites[1].core, causal_last_own_dot(r->sites[1].core)), 2);
     rig_free(r);
 }
 
@@ -38,9 +38,9 @@ static void an_acknowledgement_that_is_lost_is_asked_for(void **state)
     r->deaf[2][1] = true;
     rig_carry(r);
     r->deaf[2][1] = false;
-    assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 1);
+    assert_int_equal(causal_count_acks(r->sites[1].core, causal_last_own_dot(r->sites[1].core)), 1);
     rig_pass(r, NS_PER_SEC);
-    assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 2);
+    assert_int_equal(causal_count_acks(r->sites[1].core, causal_last_own_dot(r->sites[1].core)), 2);
     expect_silence(r);
     rig_free(r);
 }

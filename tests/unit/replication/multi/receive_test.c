@@ -24,15 +24,15 @@ static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
     (void)state;
     const struct dot second = write_unheard(r, 10);
     assert_false(rig_has(r, 3, second));
-    assert_int_equal(r->sites[3].core->aside.count, 1);
+    assert_int_equal(r->sites[3].core->buffered.count, 1);
     r->deaf[1][3] = false;
     rig_write(r, 1, 10); /* Site 3 still lacks the first write of site 1. */
     rig_carry(r);
     assert_int_equal(r->sites[3].taken, 0);
     rig_pass(r, NS_PER_SEC);
     assert_int_equal(r->sites[3].taken, 3);
-    assert_int_equal(r->sites[3].core->aside.count, 0);
-    assert_int_equal(causal_buffered(r->sites[3].core), 0);
+    assert_int_equal(r->sites[3].core->buffered.count, 0);
+    assert_int_equal(causal_buffered_bytes(r->sites[3].core), 0);
     rig_free(r);
 }
 
@@ -44,7 +44,7 @@ static struct dot write_backlog(struct rig *r, bool announces)
 {
     struct dot last = {0};
 
-    causal_window(r->sites[3].core, WINDOW, announces);
+    causal_set_window(r->sites[3].core, WINDOW, announces);
     rig_carry(r);
     r->sites[3].refuses = true;
     for (uint32_t i = 0; i < ENTRIES; i++)
@@ -56,7 +56,7 @@ static struct dot write_backlog(struct rig *r, bool announces)
 static void resume(struct rig *r, uint32_t site)
 {
     r->sites[site].refuses = false;
-    causal_deliver(r->sites[site].core);
+    causal_deliver_buffered(r->sites[site].core);
 }
 
 static uint64_t bytes_sent(const struct rig *r, uint32_t from, uint32_t to)
@@ -71,11 +71,11 @@ static void a_slow_replica_slows_its_sender_down(void **state)
     (void)state;
     const struct dot last = write_backlog(r, true);
     assert_true(rig_has(r, 2, last));
-    assert_in_range(causal_buffered(r->sites[3].core), WINDOW,
-                    WINDOW + 2 * ENTRY_BYTES + CAUSAL_ENTRY_COST);
+    assert_in_range(causal_buffered_bytes(r->sites[3].core), WINDOW,
+                    WINDOW + 2 * ENTRY_BYTES + CAUSAL_ENTRY_OVERHEAD_BYTES);
     resume(r, 3);
     /* This time is too short for a request for missing entries. */
-    rig_pass(r, r->config.ask_ns - 1);
+    rig_pass(r, r->config.missing_timeout_ns - 1);
     assert_true(rig_has(r, 3, last));
     assert_int_equal(bytes_sent(r, 1, 3), bytes_sent(r, 1, 2));
     assert_int_equal(bytes_sent(r, 2, 3), 0);
@@ -89,7 +89,7 @@ static void entries_beyond_an_unannounced_window_come_again(void **state)
 
     (void)state;
     const struct dot last = write_backlog(r, false);
-    assert_in_range(causal_buffered(r->sites[3].core), 2 * WINDOW, 3 * WINDOW);
+    assert_in_range(causal_buffered_bytes(r->sites[3].core), 2 * WINDOW, 3 * WINDOW);
     resume(r, 3);
     assert_false(rig_has(r, 3, last));
     rig_pass(r, 2 * NS_PER_SEC);
@@ -102,7 +102,7 @@ static void a_buffered_entry_gives_way_to_its_dependency(void **state)
     struct rig *r = rig_new();
 
     (void)state;
-    causal_window(r->sites[3].core, WINDOW, true);
+    causal_set_window(r->sites[3].core, WINDOW, true);
     const struct dot second = write_unheard(r, 3 * WINDOW);
     /* Site 2 relays the first write while the second one fills the buffer. */
     r->sites[3].refuses = true;
@@ -181,8 +181,8 @@ static void writers_take_turns(void **state)
     resume(r, 3);
     assert_int_equal(r->sites[3].taken, 2 * ENTRIES);
     for (uint32_t i = 1; i < 2 * ENTRIES; i++)
-        assert_int_not_equal(causal_dot_of(r->sites[3].log[i].payload).writer,
-                             causal_dot_of(r->sites[3].log[i + 1].payload).writer);
+        assert_int_not_equal(causal_entry_dot(r->sites[3].log[i].payload).writer,
+                             causal_entry_dot(r->sites[3].log[i + 1].payload).writer);
     rig_free(r);
 }
 
@@ -196,7 +196,7 @@ static void an_entry_that_is_refused_is_tried_again(void **state)
     rig_carry(r);
     assert_false(rig_has(r, 2, dot));
     r->sites[2].refuses = false;
-    causal_deliver(r->sites[2].core);
+    causal_deliver_buffered(r->sites[2].core);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }
@@ -214,7 +214,7 @@ static void a_write_from_the_future_is_not_taken_and_told(void **state)
     while (r->n_wire > 0)
         rig_deliver(r);
     assert_false(rig_has(r, 2, dot));
-    assert_int_equal(rig_turn(r, 2)->early.v, 1);
+    assert_int_equal(rig_turn(r, 2)->clock_ahead_peer.v, 1);
     /* Wait until the write's timestamp has passed and the write has been requested
      * again. */
     rig_pass(r, 20 * NS_PER_SEC);

@@ -9,9 +9,9 @@ static struct rig *regions_new(bool supports_relays)
     struct rig *r = rig_new();
 
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
-        causal_window(r->sites[i].core, 1 << 20, supports_relays);
+        causal_set_window(r->sites[i].core, 1 << 20, supports_relays);
         for (uint32_t k = 1; k <= RIG_SITES; k++)
-            causal_peer_distant(r->sites[i].core, (struct server_id){k}, (i == 3) != (k == 3));
+            causal_set_peer_distant(r->sites[i].core, (struct server_id){k}, (i == 3) != (k == 3));
     }
     rig_pass(r, 10 * NS_PER_MS);
     return r;
@@ -20,8 +20,8 @@ static struct rig *regions_new(bool supports_relays)
 static void disconnect(struct rig *r, uint32_t a, uint32_t b)
 {
     r->deaf[a][b] = r->deaf[b][a] = true;
-    causal_peer_lost(r->sites[a].core, (struct server_id){b}, r->now);
-    causal_peer_lost(r->sites[b].core, (struct server_id){a}, r->now);
+    causal_on_peer_disconnected(r->sites[a].core, (struct server_id){b}, r->now);
+    causal_on_peer_disconnected(r->sites[b].core, (struct server_id){a}, r->now);
 }
 
 /* Makes a write on site 3 and returns whether that site sends the write to site 2. */
@@ -30,7 +30,7 @@ static bool is_sent_directly(struct rig *r)
     rig_carry(r);
     const struct dot dot = rig_write(r, 3, 10);
     rig_turn(r, 3);
-    const bool is_direct = rig_says(r, 3, 2, CAUSAL_ENTRIES);
+    const bool is_direct = rig_says(r, 3, 2, CAUSAL_MSG_ENTRIES);
     rig_carry(r);
     assert_true(rig_has(r, 2, dot));
     return is_direct;
@@ -42,10 +42,10 @@ static void a_write_passes_through_the_relay_and_is_acknowledged(void **state)
 
     (void)state;
     assert_false(is_sent_directly(r));
-    assert_int_equal(causal_copies(r->sites[3].core, causal_last(r->sites[3].core)), 2);
+    assert_int_equal(causal_count_acks(r->sites[3].core, causal_last_own_dot(r->sites[3].core)), 2);
     rig_pass(r, NS_PER_SEC);
     for (uint32_t i = 1; i <= RIG_SITES; i++)
-        assert_int_equal(rig_turn(r, i)->wake.ns, 0);
+        assert_int_equal(rig_turn(r, i)->wake_at.ns, 0);
     rig_free(r);
 }
 
@@ -113,8 +113,8 @@ static void a_nearby_site_is_asked_first(void **state)
     rig_carry(r);
     r->now.ns += 20 * NS_PER_SEC;
     rig_turn(r, 2);
-    assert_true(rig_says(r, 2, 1, CAUSAL_ASK));
-    assert_false(rig_says(r, 2, 3, CAUSAL_ASK));
+    assert_true(rig_says(r, 2, 1, CAUSAL_MSG_RESEND));
+    assert_false(rig_says(r, 2, 3, CAUSAL_MSG_RESEND));
     rig_free(r);
 }
 
@@ -124,10 +124,10 @@ static void a_truncated_relay_choice_is_rejected(void **state)
     struct causal *c = r->sites[1].core;
 
     (void)state;
-    causal_peer_find(r->sites[2].core, (struct server_id){1})->answer = true;
+    causal_peer_find(r->sites[2].core, (struct server_id){1})->must_send_status = true;
     const struct causal_out *out = rig_turn(r, 2);
     struct bytes beat = out->msgs[out->n_msgs - 1].body;
-    assert_int_equal(beat.at[0], CAUSAL_BEAT);
+    assert_int_equal(beat.at[0], CAUSAL_MSG_STATUS);
     beat.len--;
     assert_false(causal_receive(c, (struct server_id){2}, beat, NULL, r->now, r->wall));
     assert_int_equal(causal_peer_find(c, (struct server_id){2})->wants.n, 1);

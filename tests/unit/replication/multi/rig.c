@@ -26,20 +26,21 @@ static bool take(void *ctx, const struct causal_entry *e)
         struct block *block = block_from_buf(&copy);
         log_add(s, buf_bytes(&block->bytes), block);
     }
-    causal_logged(s->core, (struct log_index){s->last}, &e->stamp);
+    causal_on_logged(s->core, (struct log_index){s->last}, &e->stamp);
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
+static enum causal_lookup_result entry_at(void *ctx, struct log_index index,
+                                          struct causal_entry *out)
 {
     const struct rig_site *s = ctx;
 
     check(index.v > 0 && index.v <= s->last);
-    if (index.v < s->memory) return CAUSAL_AWAY;
-    if (s->log[index.v].block == NULL) return CAUSAL_LOCAL;
+    if (index.v < s->memory) return CAUSAL_ENTRY_ON_DISK;
+    if (s->log[index.v].block == NULL) return CAUSAL_ENTRY_LOCAL;
     out->block = s->log[index.v].block;
     out->payload = s->log[index.v].payload;
-    return CAUSAL_THERE;
+    return CAUSAL_ENTRY_FOUND;
 }
 
 static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t base)
@@ -50,21 +51,21 @@ static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t bas
     struct stamp stamp;
 
     r->config.self.v = site;
-    r->config.start++;
+    r->config.incarnation++;
     r->config.ctx = s;
     s->core = causal_new(&r->config, saved, (struct log_index){base});
     check(s->core != NULL);
     for (uint64_t i = base + 1; i <= s->last; i++) {
         if (s->log[i].block == NULL) continue;
-        const bool is_whole = causal_read_stamp(s->log[i].payload, &grew, &stamp);
+        const bool is_whole = causal_decode_entry_stamp(s->log[i].payload, &grew, &stamp);
         check(is_whole);
-        causal_logged(s->core, (struct log_index){i}, &stamp);
+        causal_on_logged(s->core, (struct log_index){i}, &stamp);
     }
     version_vector_free(&grew);
-    causal_begin(s->core, r->now);
-    causal_members(s->core, 1, ids, RIG_SITES, true);
+    causal_finish_recovery(s->core, r->now);
+    causal_set_members(s->core, 1, ids, RIG_SITES, true);
     for (uint32_t i = 1; i <= RIG_SITES; i++)
-        causal_peer_up(s->core, (struct server_id){i}, r->now);
+        causal_on_peer_connected(s->core, (struct server_id){i}, r->now);
 }
 
 struct rig *rig_new(void)
@@ -76,16 +77,16 @@ struct rig *rig_new(void)
     r->wall.ms = 1000000;
     r->config = (struct causal_config){
         .mem = &r->mem,
-        .start = 100,
-        .beat_ns = NS_PER_SEC,
-        .ask_ns = 100 * NS_PER_MS,
-        .seen_ns = 5 * NS_PER_MS,
-        .resend_ns = NS_PER_SEC,
-        .ahead_us_max = 1000000,
-        .flight_bytes_max = 1 << 20,
+        .incarnation = 100,
+        .status_interval_ns = NS_PER_SEC,
+        .missing_timeout_ns = 100 * NS_PER_MS,
+        .ack_interval_ns = 5 * NS_PER_MS,
+        .resend_interval_ns = NS_PER_SEC,
+        .clock_ahead_max_us = 1000000,
+        .in_flight_bytes_max = 1 << 20,
         .message_bytes_max = 64 << 10,
-        .mark_entries = 16,
-        .take = take,
+        .span_entries_max = 16,
+        .deliver = take,
         .entry_at = entry_at,
     };
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
@@ -120,8 +121,8 @@ void rig_restart(struct rig *r, uint32_t site, bool saves)
     buf_free(&saved);
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         if (i == site) continue;
-        causal_peer_lost(r->sites[i].core, (struct server_id){site}, r->now);
-        causal_peer_up(r->sites[i].core, (struct server_id){site}, r->now);
+        causal_on_peer_disconnected(r->sites[i].core, (struct server_id){site}, r->now);
+        causal_on_peer_connected(r->sites[i].core, (struct server_id){site}, r->now);
     }
 }
 
@@ -131,7 +132,7 @@ struct dot rig_write(struct rig *r, uint32_t site, size_t bytes)
     struct buf meta = buf_new(&r->mem), payload = buf_new(&r->mem);
     struct stamp stamp;
 
-    causal_stamp(s->core, r->wall, &stamp);
+    causal_next_stamp(s->core, r->wall, &stamp);
     stamp_encode(&meta, &stamp);
     buf_put_u8(&payload, 0);
     buf_put_blob(&payload, buf_bytes(&meta));
@@ -139,21 +140,21 @@ struct dot rig_write(struct rig *r, uint32_t site, size_t bytes)
     buf_free(&meta);
     struct block *block = block_from_buf(&payload);
     log_add(s, buf_bytes(&block->bytes), block);
-    causal_logged(s->core, (struct log_index){s->last}, &stamp);
-    if (!s->is_sync_stalled) causal_durable(s->core, (struct log_index){s->last});
+    causal_on_logged(s->core, (struct log_index){s->last}, &stamp);
+    if (!s->is_sync_stalled) causal_on_durable(s->core, (struct log_index){s->last});
     return stamp.dot;
 }
 
 static void post(struct rig *r, uint32_t from, const struct causal_msg *m)
 {
-    struct rig_packet p = {from, m->to.v, buf_new(&r->mem), m->far.block != NULL};
+    struct rig_packet p = {from, m->to.v, buf_new(&r->mem), m->external.block != NULL};
 
     if (r->deaf[from][m->to.v]) return;
     check(r->n_wire < RIG_WIRE_MAX);
     buf_put(&p.bytes, m->body.at, m->body.len);
     if (p.is_far) {
-        check(m->far.insert_offset == m->body.len);
-        buf_put(&p.bytes, m->far.block->bytes.at + m->far.block_offset, m->far.len);
+        check(m->external.insert_offset == m->body.len);
+        buf_put(&p.bytes, m->external.block->bytes.at + m->external.block_offset, m->external.len);
     }
     r->wire[r->n_wire++] = p;
 }
@@ -162,15 +163,15 @@ const struct causal_out *rig_turn(struct rig *r, uint32_t site)
 {
     struct rig_site *s = &r->sites[site];
 
-    if (!s->is_sync_stalled) causal_durable(s->core, (struct log_index){s->last});
+    if (!s->is_sync_stalled) causal_on_durable(s->core, (struct log_index){s->last});
     causal_end_iteration(s->core, r->now, r->wall, r->forgets, &s->out);
     for (uint32_t i = 0; i < s->out.n_msgs; i++)
         post(r, site, &s->out.msgs[i]);
     if (s->out.load_wanted) {
         s->loads++;
         s->memory = 0;
-        causal_loaded(s->core, true);
-        s->out.wake = r->now;
+        causal_on_entries_loaded(s->core, true);
+        s->out.wake_at = r->now;
     }
     return &s->out;
 }
@@ -206,7 +207,7 @@ void rig_pass(struct rig *r, uint64_t ns)
     for (rig_carry(r); r->now.ns < end; rig_carry(r)) {
         uint64_t next = end;
         for (uint32_t i = 1; i <= RIG_SITES; i++) {
-            const uint64_t wake = r->sites[i].out.wake.ns;
+            const uint64_t wake = r->sites[i].out.wake_at.ns;
             if (wake != 0 && wake < next) next = wake;
         }
         r->wall.ms += (int64_t)((next - r->now.ns) / NS_PER_MS);
@@ -214,7 +215,7 @@ void rig_pass(struct rig *r, uint64_t ns)
     }
 }
 
-bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind kind)
+bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind)
 {
     for (uint32_t i = 0; i < r->n_wire; i++)
         if (r->wire[i].from == from && r->wire[i].to == to && r->wire[i].bytes.at[0] == kind)
@@ -224,5 +225,5 @@ bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind 
 
 bool rig_has(const struct rig *r, uint32_t site, struct dot dot)
 {
-    return version_vector_includes(causal_vector(r->sites[site].core), dot);
+    return version_vector_includes(causal_logged_vector(r->sites[site].core), dot);
 }

@@ -62,7 +62,7 @@ void rig_carry(struct rig *r);   /* Delivers messages until no site sends any mo
 /* Advances time by `ns`, running the sites' timers. */
 void rig_pass(struct rig *r, uint64_t ns);
 /* Returns whether a message of this kind from `from` to `to` is queued. */
-bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind kind);
+bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind);
 /* Restarts a site, from a new checkpoint if `saves` is true and otherwise from its whole
  * log. */
 void rig_restart(struct rig *r, uint32_t site, bool saves);

@@ -31,7 +31,7 @@ static void a_large_entry_is_not_copied(void **state)
     rig_write(r, 1, BLOCK_BYTES_MIN);
     const struct dot last = rig_write(r, 1, 10);
     const struct causal_out *out = rig_turn(r, 1);
-    assert_ptr_equal(out->msgs[0].far.block, r->sites[1].log[2].block);
+    assert_ptr_equal(out->msgs[0].external.block, r->sites[1].log[2].block);
     /* The message body includes the first, small entry. */
     assert_true(out->msgs[0].body.len < 200);
     rig_carry(r);
@@ -48,11 +48,11 @@ static void no_more_is_on_its_way_than_allowed(void **state)
     struct dot last = {0};
 
     (void)state;
-    r->sites[1].core->config.flight_bytes_max = 2000;
+    r->sites[1].core->config.in_flight_bytes_max = 2000;
     r->sites[1].core->config.message_bytes_max = 800;
     for (uint32_t i = 0; i < 100; i++)
         last = rig_write(r, 1, 100);
-    assert_int_equal(rig_turn(r, 1)->wake.ns, r->now.ns);
+    assert_int_equal(rig_turn(r, 1)->wake_at.ns, r->now.ns);
     for (uint32_t i = 0; i < 20; i++)
         rig_turn(r, 1);
     assert_in_range(r->n_wire, 2 * 3, 2 * 4);
@@ -70,7 +70,7 @@ static struct dot write_without(struct rig *r, uint32_t count)
     struct dot last = {0};
 
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
-        causal_peer_lost(r->sites[i].core, (struct server_id){2}, r->now);
+        causal_on_peer_disconnected(r->sites[i].core, (struct server_id){2}, r->now);
     for (uint32_t i = 0; i < count; i++)
         last = rig_write(r, 1, 10);
     rig_pass(r, NS_PER_SEC);
@@ -80,7 +80,7 @@ static struct dot write_without(struct rig *r, uint32_t count)
 static void come_back(struct rig *r)
 {
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
-        causal_peer_up(r->sites[i].core, (struct server_id){2}, r->now);
+        causal_on_peer_connected(r->sites[i].core, (struct server_id){2}, r->now);
     rig_carry(r);
 }
 
@@ -104,10 +104,10 @@ static void a_third_site_helps_where_the_log_is_cut(void **state)
 
     (void)state;
     write_without(r, 100);
-    causal_log_begins(r->sites[1].core, (struct log_index){50});
+    causal_on_log_compacted(r->sites[1].core, (struct log_index){50});
     come_back(r);
     rig_pass(r, 2 * NS_PER_SEC);
-    assert_int_equal(r->sites[2].out.cut.v, 0);
+    assert_int_equal(r->sites[2].out.transfer_source.v, 0);
     const struct dot next = rig_write(r, 1, 10);
     rig_carry(r);
     assert_true(rig_has(r, 2, next));
@@ -121,7 +121,7 @@ static struct rig *rig_with_cut_logs(void)
 
     write_without(r, 100);
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
-        causal_log_begins(r->sites[i].core, (struct log_index){50});
+        causal_on_log_compacted(r->sites[i].core, (struct log_index){50});
     come_back(r);
     return r;
 }
@@ -133,7 +133,7 @@ static struct server_id next_source(struct rig *r)
 
     for (uint32_t i = 0; i < 20000 && cut.v == 0; i++) {
         rig_pass(r, NS_PER_MS);
-        cut = r->sites[2].out.cut;
+        cut = r->sites[2].out.transfer_source;
     }
     assert_int_not_equal(cut.v, 0);
     return cut;
@@ -156,7 +156,7 @@ static void a_failed_state_transfer_changes_the_source(void **state)
     const struct server_id first = next_source(r);
 
     (void)state;
-    causal_transfer_failed(r->sites[2].core, first);
+    causal_on_transfer_failed(r->sites[2].core, first);
     assert_int_not_equal(next_source(r).v, first.v);
     rig_free(r);
 }
@@ -164,11 +164,11 @@ static void a_failed_state_transfer_changes_the_source(void **state)
 /* Returns the number of changes that site 2 still expects from site 1. */
 static uint64_t to_come_from_first(const struct rig *r)
 {
-    struct causal_site site;
+    struct causal_peer_status site;
 
-    assert_true(causal_site(r->sites[2].core, 0, r->now, &site));
+    assert_true(causal_get_peer_status(r->sites[2].core, 0, r->now, &site));
     assert_int_equal(site.id.v, 1);
-    return site.to_come;
+    return site.n_to_receive;
 }
 
 static void an_unsynced_write_of_a_peer_is_still_to_come(void **state)
@@ -180,7 +180,7 @@ static void an_unsynced_write_of_a_peer_is_still_to_come(void **state)
     const struct dot unsynced = rig_write(r, 1, 10);
     /* A new member list makes site 1 send its status. */
     const struct server_id ids[] = {{1}, {2}, {3}};
-    causal_members(r->sites[1].core, r->sites[1].core->members + 1, ids, 3, true);
+    causal_set_members(r->sites[1].core, r->sites[1].core->members_version + 1, ids, 3, true);
     rig_carry(r);
     assert_false(rig_has(r, 2, unsynced));
     assert_int_equal(to_come_from_first(r), 1);

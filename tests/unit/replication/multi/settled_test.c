@@ -14,13 +14,13 @@ static void what_all_have_is_settled_and_no_more(void **state)
     rig_write(r, 1, 10);
     rig_pass(r, NS_PER_SEC);
     /* The stable time does not advance while no site has tombstones to remove. */
-    assert_int_equal(causal_settled(r->sites[1].core).time_ms, 0);
+    assert_int_equal(causal_stable_point(r->sites[1].core).time_ms, 0);
 
     r->forgets = true;
     const int64_t now_ms = r->wall.ms;
     rig_pass(r, 3 * NS_PER_SEC);
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
-        const struct settled s = causal_settled(r->sites[i].core);
+        const struct stable_point s = causal_stable_point(r->sites[i].core);
         assert_true(s.time_ms >= now_ms);
         assert_int_equal(s.index.v, 1);
     }
@@ -28,8 +28,8 @@ static void what_all_have_is_settled_and_no_more(void **state)
     r->deaf[1][3] = r->deaf[2][3] = true;
     rig_write(r, 1, 10);
     rig_pass(r, 10 * NS_PER_SEC);
-    assert_int_equal(causal_settled(r->sites[1].core).index.v, 1);
-    assert_int_equal(causal_waits_for(r->sites[1].core).v, 3);
+    assert_int_equal(causal_stable_point(r->sites[1].core).index.v, 1);
+    assert_int_equal(causal_stability_blocker(r->sites[1].core).v, 3);
     rig_free(r);
 }
 
@@ -43,7 +43,7 @@ static void a_clock_that_was_told_never_goes_back(void **state)
     const int64_t told = r->sites[1].core->clock;
     r->wall.ms -= 500000;
     rig_write(r, 1, 10);
-    assert_true(r->sites[1].core->time > told);
+    assert_true(r->sites[1].core->max_timestamp > told);
     rig_restart(r, 1, true);
     assert_true(r->sites[1].core->clock >= told);
     rig_free(r);

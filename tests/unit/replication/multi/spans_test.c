@@ -10,9 +10,9 @@ static void log_many(struct causal *c, uint64_t from, uint64_t upto, uint64_t wr
 {
     for (uint64_t i = from; i <= upto; i++) {
         const uint64_t writer = (i % writers + 1) << 32;
-        const struct dot dot = {writer, version_vector_get(causal_vector(c), writer) + 1};
-        const struct stamp stamp = {.dot = dot, .changes = 1, .time = 1};
-        causal_logged(c, (struct log_index){i}, &stamp);
+        const struct dot dot = {writer, version_vector_get(causal_logged_vector(c), writer) + 1};
+        const struct stamp stamp = {.dot = dot, .n_changes = 1, .time = 1};
+        causal_on_logged(c, (struct log_index){i}, &stamp);
     }
 }
 
@@ -51,16 +51,16 @@ static void a_long_log_is_saved_in_little_room(void **state)
  * entries, or 0 if that peer needs entries from before the log. */
 static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
 {
-    struct causal_peer p = {.vector = version_vector_new(c->mem), .asked_until = {1}};
+    struct causal_peer p = {.vector = version_vector_new(c->mem), .resend_until = {1}};
 
     for (uint64_t i = 1; i <= n; i++) {
         const uint64_t writer = (i % writers + 1) << 32;
         version_vector_advance(&p.vector,
                                (struct dot){writer, version_vector_get(&p.vector, writer) + 1});
     }
-    const uint64_t first = causal_lacks(c, &p, &c->before)
+    const uint64_t first = causal_peer_is_missing(c, &p, &c->compacted_vector)
                                ? 0
-                               : causal_first_for(c, &p, (struct log_index){0}).v;
+                               : causal_first_index_for_peer(c, &p, (struct log_index){0}).v;
     version_vector_free(&p.vector);
     return first;
 }
@@ -94,7 +94,7 @@ static void a_log_that_is_cut_at_a_checkpoint_is_whole_from_there_on(void **stat
     log_many(c, 1, 1005, 3);
     causal_save(c, &saved);
     log_many(c, 1006, 1010, 3);
-    causal_log_begins(c, (struct log_index){1006});
+    causal_on_log_compacted(c, (struct log_index){1006});
     assert_int_equal(first_after(c, 1004, 3), 0);
     assert_int_equal(first_after(c, 1005, 3), 1006);
     assert_int_equal(first_after(c, 1007, 3), 1006);

@@ -19,11 +19,11 @@ static void a_stamp_that_was_encoded_decodes_to_the_same(void **state)
     stamp_encode(&meta, &s);
     assert_true(stamp_decode(buf_bytes(&meta), &grew, &again));
     assert_int_equal(dot_compare(again.dot, s.dot), 0);
-    assert_int_equal(again.changes, 300);
-    assert_int_equal(stamp_last(&again).n, 301);
+    assert_int_equal(again.n_changes, 300);
+    assert_int_equal(stamp_last_dot(&again).n, 301);
     assert_int_equal(again.time, -3);
-    assert_int_equal(again.n_grew, 3);
-    assert_memory_equal(again.grew, others, sizeof others);
+    assert_int_equal(again.n_deps, 3);
+    assert_memory_equal(again.deps, others, sizeof others);
 
     assert_int_equal(meta.len, 2 + 8 + 1 + 8 + (8 + 2) + (8 + 1) + (8 + 10));
     for (size_t len = 0; len < meta.len; len++) {

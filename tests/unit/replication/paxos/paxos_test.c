@@ -103,10 +103,10 @@ static void stories_end_well_with_their_rule_alone(void **state)
     }
 }
 
-static enum paxos_took note_promise(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result note_promise(void *ctx, const struct paxos_stamp *s)
 {
     *(uint64_t *)ctx = s->ballot.round;
-    return PAXOS_NOT_NOW;
+    return PAXOS_LOG_FULL;
 }
 
 /* Sends a PREPARE to server 1 of three, and returns the round that server 1 logs as
@@ -115,19 +115,19 @@ static enum paxos_took note_promise(void *ctx, const struct paxos_stamp *s)
 static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};
-    static const struct paxos_log log = {.promise = note_promise};
+    static const struct paxos_log log = {.log_promise = note_promise};
     struct mem mem = mem_for_test();
     struct buf letter = buf_new(&mem);
     uint64_t promised = 0;
     struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem,
                                                        .self = ids[0],
                                                        .resend_ns = 100,
-                                                       .pause_ns = 1,
+                                                       .backoff_ns = 1,
                                                        .log = &log,
                                                        .ctx = &promised});
 
-    paxos_members(p, 1, ids, 3, NULL, 0);
-    buf_put_u8(&letter, SAY_PREPARE);
+    paxos_set_members(p, 1, ids, 3, NULL, 0);
+    buf_put_u8(&letter, PAXOS_MSG_PREPARE);
     buf_put_varint(&letter, 1); /* The epoch. */
     buf_put_varint(&letter, 0); /* The hash slot. */
     buf_put_varint(&letter, round);
@@ -173,28 +173,28 @@ struct proposer {
     struct log_index last;
 };
 
-static enum paxos_took log_promise(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result log_promise(void *ctx, const struct paxos_stamp *s)
 {
     struct proposer *self = ctx;
 
     self->last.v++;
-    paxos_logged(self->core, self->last, s, false);
-    return PAXOS_TOOK;
+    paxos_on_logged(self->core, self->last, s, false);
+    return PAXOS_LOG_OK;
 }
 
 /* Acquires a hash slot for a queued request. The first member then asks for the slot. */
 static void prefetch_wanted_slot(struct proposer *self, uint32_t slot, struct instant now)
 {
     struct paxos *p = self->core;
-    struct paxos_heard m = {.kind = SAY_PROMISE, .epoch = 1, .bucket = slot};
+    struct paxos_message m = {.kind = PAXOS_MSG_PROMISE, .epoch = 1, .slot = slot};
 
-    assert_true(paxos_prefetch(p, slot, now));
-    paxos_durable(p, self->last);
-    m.round = paxos_bucket(p, slot)->owner->round;
+    assert_true(paxos_prefetch_slot(p, slot, now));
+    paxos_on_durable(p, self->last);
+    m.round = paxos_slot_ensure(p, slot)->proposer->round;
     assert_true(paxos_dispatch(p, &m));
-    m.kind = SAY_ASK;
+    m.kind = PAXOS_MSG_TURN_REQUEST;
     assert_true(paxos_dispatch(p, &m));
-    assert_true(paxos_has(p, slot));
+    assert_true(paxos_owns_slot(p, slot));
 }
 
 /* A pipeline needs its hash slots at the same time. Slots that left at different times
@@ -202,7 +202,7 @@ static void prefetch_wanted_slot(struct proposer *self, uint32_t slot, struct in
 static void prefetched_slots_are_passed_on_together(void **state)
 {
     static const struct server_id ids[] = {{1}, {2}};
-    static const struct paxos_log log = {.promise = log_promise};
+    static const struct paxos_log log = {.log_promise = log_promise};
     const struct paxos_network network = {.rtt_ns = 200 * NS_PER_MS, .has_turns = true};
     struct mem mem = mem_for_test();
     struct proposer self = {0};
@@ -211,25 +211,25 @@ static void prefetched_slots_are_passed_on_together(void **state)
     struct paxos *p = self.core = paxos_new(&(struct paxos_config){.mem = &mem,
                                                                    .self = ids[1],
                                                                    .resend_ns = NS_PER_MS,
-                                                                   .pause_ns = 1,
+                                                                   .backoff_ns = 1,
                                                                    .log = &log,
                                                                    .ctx = &self});
 
     (void)state;
-    paxos_members(p, 1, ids, 2, NULL, 0);
-    paxos_peer_up(p, ids[0]);
+    paxos_set_members(p, 1, ids, 2, NULL, 0);
+    paxos_on_peer_connected(p, ids[0]);
     paxos_begin_iteration(p, &network, now);
     prefetch_wanted_slot(&self, 1, now);
     now.ns += 2 * network.rtt_ns;
     prefetch_wanted_slot(&self, 2, now);
-    for (; paxos_has(p, 1); now.ns += 10 * NS_PER_MS) {
-        assert_true(paxos_has(p, 2));
+    for (; paxos_owns_slot(p, 1); now.ns += 10 * NS_PER_MS) {
+        assert_true(paxos_owns_slot(p, 2));
         assert_true(now.ns < 10 * NS_PER_SEC);
         paxos_begin_iteration(p, &network, now);
         paxos_end_iteration(p, now, &out);
     }
     assert_true(now.ns > NS_PER_SEC + 4 * network.rtt_ns);
-    assert_false(paxos_has(p, 2));
+    assert_false(paxos_owns_slot(p, 2));
     paxos_free(p);
     assert_int_equal(mem.used, 0);
 }
@@ -243,12 +243,12 @@ static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
     struct buf saved = buf_new(&mem);
 
     (void)state;
-    paxos_bucket(p, 7)->now.accepted = (struct ballot){.round = 9};
-    paxos_save(p, 7, &saved);
+    paxos_slot_ensure(p, 7)->latest.accepted = (struct ballot){.round = 9};
+    paxos_save_slot(p, 7, &saved);
     dirty_the_stack();
-    assert_true(paxos_load(p, 8, buf_bytes(&saved)));
-    assert_int_equal(paxos_bucket(p, 8)->disk.accepted.round, 9);
-    assert_int_equal(paxos_bucket(p, 8)->disk.previous.round, 0);
+    assert_true(paxos_restore_slot(p, 8, buf_bytes(&saved)));
+    assert_int_equal(paxos_slot_ensure(p, 8)->durable.accepted.round, 9);
+    assert_int_equal(paxos_slot_ensure(p, 8)->durable.previous.round, 0);
     paxos_free(p);
     buf_free(&saved);
 }

@@ -89,15 +89,15 @@ static void append(struct node *n, const struct paxos_stamp *s, const struct sta
     check(n->last + 1 < RIG_LOG_MAX);
     n->now = *after;
     n->log[++n->last] = (struct entry){*s, deletes, *after};
-    paxos_logged(n->core, (struct log_index){n->last}, s, deletes);
+    paxos_on_logged(n->core, (struct log_index){n->last}, s, deletes);
 }
 
-static enum paxos_took promise(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result promise(void *ctx, const struct paxos_stamp *s)
 {
     struct node *n = ctx;
 
     append(n, s, &n->now, false);
-    return PAXOS_TOOK;
+    return PAXOS_LOG_OK;
 }
 
 /* Applies a change and returns whether it deleted a key. A change is two bytes: the key
@@ -119,8 +119,8 @@ static bool change(struct state *s, struct bytes change, struct ballot ballot)
     return false;
 }
 
-static enum paxos_took write_entry(void *ctx, const struct paxos_stamp *s, struct bytes payload,
-                                   struct block *block)
+static enum paxos_log_result write_entry(void *ctx, const struct paxos_stamp *s,
+                                         struct bytes payload, struct block *block)
 {
     struct node *n = ctx;
     struct cursor in = entry_effects_cursor(payload, NULL);
@@ -129,18 +129,18 @@ static enum paxos_took write_entry(void *ctx, const struct paxos_stamp *s, struc
     (void)block;
     const bool deletes = change(&after, (struct bytes){in.at, cursor_remaining(&in)}, s->ballot);
     append(n, s, &after, deletes);
-    return PAXOS_TOOK;
+    return PAXOS_LOG_OK;
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
+static enum paxos_log_result take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
     struct node *n = ctx;
     struct state after;
 
-    if (state.len != sizeof after) return PAXOS_SENSELESS;
+    if (state.len != sizeof after) return PAXOS_LOG_MALFORMED;
     memcpy(&after, state.at, sizeof after);
     append(n, s, &after, false);
-    return PAXOS_TOOK;
+    return PAXOS_LOG_OK;
 }
 
 static void known(void *ctx, uint32_t bucket, struct buf *out)
@@ -166,7 +166,7 @@ static void look(const struct node *n, uint32_t key, struct buf *out)
 {
     const struct value *v = &n->now.keys[key];
     buf_put_u8(out, (uint8_t)key);
-    ballot_put(out, v->there ? v->change : paxos_deleted(n->core, 0));
+    ballot_put(out, v->there ? v->change : paxos_last_delete_ballot(n->core, 0));
 }
 
 static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
@@ -198,11 +198,11 @@ static void learn(struct rig *r, struct node *n, uint32_t epoch)
 {
     n->epoch = epoch;
     if (epoch == 1)
-        paxos_members(n->core, 1, r->now, 3, NULL, 0);
+        paxos_set_members(n->core, 1, r->now, 3, NULL, 0);
     else
-        paxos_members(n->core, epoch, r->later, r->n_later, r->now, epoch == 2 ? 3 : 0);
+        paxos_set_members(n->core, epoch, r->later, r->n_later, r->now, epoch == 2 ? 3 : 0);
     for (uint32_t i = 1; i <= RIG_MEMBERS; i++)
-        paxos_peer_up(n->core, (struct server_id){i});
+        paxos_on_peer_connected(n->core, (struct server_id){i});
 }
 
 static bool is_member(const struct rig *r, const struct node *n)
@@ -216,22 +216,22 @@ static bool is_member(const struct rig *r, const struct node *n)
 
 static void begin(struct rig *r, struct node *n)
 {
-    struct paxos_config config = {.without = r->without};
+    struct paxos_config config = {.disabled_rule = r->without};
 
     config.mem = &r->mem;
     config.self = n->id;
     config.seed = prng_next(&r->prng);
     config.resend_ns = 50 * NS_PER_MS;
-    config.asks_nobody = r->tells || prng_below(&r->prng, 4) > 0;
-    config.pause_ns = NS_PER_MS;
+    config.always_preempts = r->tells || prng_below(&r->prng, 4) > 0;
+    config.backoff_ns = NS_PER_MS;
     config.log = &rig_log;
     config.ctx = n;
     n->core = paxos_new(&config);
     n->last = n->durable;
     n->now = n->last > 0 ? n->log[n->last].after : (struct state){0};
     for (uint64_t i = 1; i <= n->last; i++)
-        paxos_logged(n->core, (struct log_index){i}, &n->log[i].stamp, n->log[i].deletes);
-    paxos_durable(n->core, (struct log_index){n->last});
+        paxos_on_logged(n->core, (struct log_index){i}, &n->log[i].stamp, n->log[i].deletes);
+    paxos_on_durable(n->core, (struct log_index){n->last});
     if (n->epoch > 0) learn(r, n, n->epoch);
 }
 
@@ -242,18 +242,18 @@ static void turn(struct rig *r, struct node *n)
     paxos_begin_iteration(n->core, &(struct paxos_network){.has_turns = r->has_turns}, r->time);
     paxos_end_iteration(n->core, r->time, &out);
     for (uint32_t i = 0; i < out.n_msgs && r->n_wire < RIG_WIRE_MAX; i++) {
-        const struct paxos_msg *m = &out.msgs[i];
+        const struct paxos_batch *m = &out.msgs[i];
         struct packet *p = &r->wire[r->n_wire++];
         *p = (struct packet){n->id.v - 1, m->to.v - 1, malloc(m->body.len), m->body.len};
         memcpy(p->at, m->body.at, m->body.len);
     }
-    if (r->without == PAXOS_RULE_NONE) paxos_verify(n->core);
+    if (r->without == PAXOS_RULE_NONE) paxos_check_invariants(n->core);
 }
 
 static void flush(struct rig *r, struct node *n)
 {
     n->durable = n->last;
-    paxos_durable(n->core, (struct log_index){n->last});
+    paxos_on_durable(n->core, (struct log_index){n->last});
     turn(r, n);
 }
 
@@ -291,15 +291,15 @@ static void write_call(struct rig *r, struct call *c, uint32_t number)
     const uint8_t does[2] = {(uint8_t)(c->key + 1), c->deletes ? 255 : (uint8_t)number};
     struct buf payload = buf_new(&r->mem), meta = buf_new(&r->mem);
 
-    if (!paxos_owns(n->core, 0, r->time)) return;
-    const struct paxos_stamp s = paxos_next(n->core, 0);
+    if (!paxos_try_acquire(n->core, 0, r->time)) return;
+    const struct paxos_stamp s = paxos_next_stamp(n->core, 0);
     c->epoch = s.epoch;
-    paxos_stamp_put(&meta, &s);
+    paxos_stamp_encode(&meta, &s);
     entry_encode_meta(&payload, buf_bytes(&meta));
     if (!c->reads) buf_put(&payload, does, sizeof does);
     (void)write_entry(n, &s, buf_bytes(&payload), NULL);
     c->saw = n->now.keys[c->key];
-    c->ticket = paxos_wrote(n->core, &s, buf_bytes(&payload), NULL);
+    c->ticket = paxos_propose_write(n->core, &s, buf_bytes(&payload), NULL);
     c->state = CALL_WAITS;
     buf_free(&payload);
     buf_free(&meta);
@@ -312,7 +312,7 @@ static void read_call(struct rig *r, struct call *c)
 
     look(n, c->key, &looks);
     c->saw = n->now.keys[c->key];
-    c->ticket = paxos_read(n->core, 0, buf_bytes(&looks), r->time);
+    c->ticket = paxos_confirm_read(n->core, 0, buf_bytes(&looks), r->time);
     c->state = CALL_WAITS;
     buf_free(&looks);
 }
@@ -332,9 +332,9 @@ static void go_on(struct rig *r, struct call *c, uint32_t number)
             write_call(r, c, number);
     }
     if (c->state != CALL_WAITS) return;
-    const enum paxos_outcome outcome = paxos_outcome(n->core, c->ticket);
-    if (outcome == PAXOS_WAITS) return;
-    paxos_drop(n->core, c->ticket);
+    const enum paxos_outcome outcome = paxos_ticket_outcome(n->core, c->ticket);
+    if (outcome == PAXOS_PENDING) return;
+    paxos_ticket_release(n->core, c->ticket);
     c->ended = r->step;
     r->n_discarded += outcome == PAXOS_DISCARDED;
     c->state = outcome == PAXOS_AGREED                  ? CALL_DONE
@@ -632,7 +632,7 @@ static void tell_one(struct rig *r, uint32_t who, char what, uint32_t whom)
         break;
     case 'q': call(r, who, 0, true); break;
     case 's': sweep(r, who); break;
-    case 't': check(!paxos_owns(n->core, 0, r->time)); break;
+    case 't': check(!paxos_try_acquire(n->core, 0, r->time)); break;
     case 'w': r->time.ns += 20 * NS_PER_MS; break;
     case 'T': r->has_turns = true; break;
     case 'k': r->must_be_kept = true; break;

@@ -32,7 +32,8 @@ static void R1_no_request_leaves_before_the_own_vote_is_durable(void **state)
         assert_int_equal(rig.out.state.vote.v, 1);
         assert_int_equal(rig.out.state.term.v, 1);
         assert_int_equal(rig_count(&rig, RAFT_VOTE), 2);
-        assert_int_equal(rig_sent(&rig, RAFT_VOTE, 2)->after, mutant == 1 ? 0 : rig.out.mark);
+        assert_int_equal(rig_sent(&rig, RAFT_VOTE, 2)->after_write_seq,
+                         mutant == 1 ? 0 : rig.out.write_seq);
         rig_close(&rig);
     }
 }
@@ -46,8 +47,8 @@ static void R3_a_vote_is_granted_only_when_it_is_durable(void **state)
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.term.v, 4);
     assert_int_equal(rig.out.state.vote.v, 2);
-    assert_true(rig.out.mark > 0);
-    assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after, rig.out.mark);
+    assert_true(rig.out.write_seq > 0);
+    assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after_write_seq, rig.out.write_seq);
     rig_close(&rig);
 
     /* The vote survives a restart. Advance the clock, because a restarted server ignores
@@ -68,7 +69,7 @@ static void R4_term_and_vote_are_one_record(void **state)
 {
     struct rig rig;
     struct buf bytes;
-    struct raft_state got = {.term = {77}}, want;
+    struct raft_hard_state got = {.term = {77}}, want;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {4}});
@@ -83,13 +84,13 @@ static void R4_term_and_vote_are_one_record(void **state)
     want = rig.out.state; /* The term and the vote change together. */
     assert_int_equal(want.term.v, 300);
     assert_int_equal(want.vote.v, 2);
-    assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after, rig.out.mark);
+    assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after_write_seq, rig.out.write_seq);
     bytes = buf_new(&rig.mem);
-    raft_state_encode(&bytes, &want);
+    raft_hard_state_encode(&bytes, &want);
     for (size_t len = 0; len < bytes.len; len++)
-        assert_false(raft_state_decode((struct bytes){bytes.at, len}, &got));
+        assert_false(raft_hard_state_decode((struct bytes){bytes.at, len}, &got));
     assert_int_equal(got.term.v, 77);
-    assert_true(raft_state_decode(buf_bytes(&bytes), &got));
+    assert_true(raft_hard_state_decode(buf_bytes(&bytes), &got));
     assert_int_equal(got.term.v, 300);
     assert_int_equal(got.vote.v, 2);
     buf_free(&bytes);
@@ -184,7 +185,7 @@ static void R20_a_follower_that_is_busy_does_not_stand(void **state)
                                          .index = {50},
                                          .log_term = {1},
                                          .offset = piece * 100});
-        assert_true(rig.out.wake.ns >= rig.now.ns + NS_PER_SEC);
+        assert_true(rig.out.wake_at.ns >= rig.now.ns + NS_PER_SEC);
         rig_tick_after(&rig, 900 * NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         assert_int_equal(rig_info(&rig).leader.v, 2);
@@ -194,7 +195,7 @@ static void R20_a_follower_that_is_busy_does_not_stand(void **state)
         rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 0);
         assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
         /* The reply does not wait for the disk. */
-        assert_int_equal(rig.out.msgs[0].after, 0);
+        assert_int_equal(rig.out.msgs[0].after_write_seq, 0);
         rig_tick_after(&rig, 900 * NS_PER_MS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     }
@@ -262,8 +263,8 @@ static void R17_a_leader_that_hears_no_quorum_steps_down(void **state)
     rig.now.ns += NS_PER_SEC / 2;
     rig_ack(&rig, 2, 1);
     const uint64_t until = rig.now.ns + NS_PER_SEC / 2;
-    while (rig.out.wake.ns < until)
-        rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
+    while (rig.out.wake_at.ns < until)
+        rig_tick_after(&rig, rig.out.wake_at.ns - rig.now.ns);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_tick_after(&rig, until - rig.now.ns);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -319,9 +320,9 @@ static void R21_one_whose_removal_is_not_committed_may_stand(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append_config(&rig, 2, 1, 0, 0, &without, 0);
-    assert_true(raft_elect_may_campaign(rig.raft));
+    assert_true(raft_may_campaign(rig.raft));
     rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
-    assert_false(raft_elect_may_campaign(rig.raft));
+    assert_false(raft_may_campaign(rig.raft));
     rig_close(&rig);
 }
 
@@ -333,7 +334,7 @@ static void a_lost_connection_to_the_leader_starts_a_pre_vote_soon(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 0, 100 * NS_PER_MS);
+    assert_in_range(rig.out.wake_at.ns - rig.now.ns, 0, 100 * NS_PER_MS);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {3}, .term = {2}});
     assert_false(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_tick_after(&rig, 100 * NS_PER_MS);
@@ -353,7 +354,7 @@ static void a_promise_outlives_the_connection(void **state)
     const uint64_t until = rig.now.ns + NS_PER_SEC;
     assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_LEASE);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    assert_in_range(rig.out.wake.ns, until, until + 100 * NS_PER_MS);
+    assert_in_range(rig.out.wake_at.ns, until, until + 100 * NS_PER_MS);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {3}, .term = {2}});
     assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
@@ -399,10 +400,10 @@ static void a_restart_stands_when_its_promise_ends(void **state)
         struct rig rig;
         settings.seed = seed;
         rig_open(&rig, 1, settings, (struct raft_start){.config = rig_voters(3)});
-        raft_restore_state(rig.raft, &(struct raft_state){.term = {3}});
+        raft_restore_hard_state(rig.raft, &(struct raft_hard_state){.term = {3}});
         rig_turn(&rig);
         const uint64_t ends_ns = rig.now.ns + NS_PER_SEC;
-        assert_in_range(rig.out.wake.ns, ends_ns, ends_ns + 250 * NS_PER_MS);
+        assert_in_range(rig.out.wake_at.ns, ends_ns, ends_ns + 250 * NS_PER_MS);
         rig_close(&rig);
     }
 }
@@ -452,21 +453,21 @@ static void alone_it_leads_at_once_and_commits_when_durable(void **state)
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 1);
-    assert_int_equal(rig.out.wake.ns, rig.now.ns);
-    const uint64_t early = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    assert_int_equal(rig.out.wake_at.ns, rig.now.ns);
+    const uint64_t early = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(early > 0);
     rig_tick_after(&rig, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     assert_int_equal(rig.out.commit.v, 0);
     /* The early read fails (index 0), because there was no leader when it arrived. */
     assert_int_equal(rig.out.reads[0].index.v, 0);
-    const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(round > 0);
     rig_turn(&rig);
     rig_durable(&rig);
     assert_int_equal(rig.out.commit.v, 1);
     assert_true(rig.out.confirmed_round >= round);
-    assert_int_equal(raft_read(rig.raft, RAFT_READ_ROUND, rig.now), 0);
+    assert_int_equal(raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now), 0);
     rig_close(&rig);
 }
 
@@ -476,7 +477,7 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
-    const uint64_t before = rig_info(&rig).refused;
+    const uint64_t before = rig_info(&rig).n_ignored;
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0); /* A second leader in the same term. */
     rig_ack(&rig, 2, 99);                        /* An acknowledgement past the end of the log. */
     rig_recv(&rig, (struct raft_msg){
@@ -484,7 +485,7 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY, .from = {1}, .term = {1}});
     rig_recv(&rig,
              (struct raft_msg){.kind = RAFT_APPEND_REPLY, .from = {2}, .term = {1}, .round = 1000});
-    assert_int_equal(rig_info(&rig).refused, before + 5);
+    assert_int_equal(rig_info(&rig).n_ignored, before + 5);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     assert_int_equal(rig_info(&rig).commit.v, 1);
     rig_close(&rig);
@@ -492,7 +493,7 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     rig_append(&rig, 2, 2, 0, 0, TERMS(2, 1), 0); /* The entries' terms decrease. */
     /* The entry's term is above the sender's. */
     rig_append(&rig, 2, 2, 0, 0, TERMS(3), 0);
-    assert_int_equal(rig_info(&rig).refused, 2);
+    assert_int_equal(rig_info(&rig).n_ignored, 2);
     assert_int_equal(rig_info(&rig).last.v, 0);
     rig_close(&rig);
 }

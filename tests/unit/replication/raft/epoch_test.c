@@ -5,7 +5,7 @@
  * bug that a bug_ setting enables. */
 #include "rig.h"
 
-static const struct raft_rules async = {.early = true};
+static const struct raft_rules async = {.replies_before_commit = true};
 
 static struct term in_epoch(uint32_t epoch, uint64_t term)
 {
@@ -14,13 +14,14 @@ static struct term in_epoch(uint32_t epoch, uint64_t term)
 
 static void fence(struct rig *rig, uint32_t epoch)
 {
-    rig_step(rig, (struct raft_event){.kind = RAFT_EPOCH, .term = term_of_epoch(epoch)});
+    rig_step(rig, (struct raft_event){.kind = RAFT_NEW_EPOCH, .term = term_of_epoch(epoch)});
 }
 
 static void decree(struct rig *rig, uint32_t epoch, const struct raft_config *config)
 {
-    rig_step(rig, (struct raft_event){
-                      .kind = RAFT_DECREE, .term = term_of_epoch(epoch), .config = config});
+    rig_step(rig, (struct raft_event){.kind = RAFT_FORCED_FAILOVER,
+                                      .term = term_of_epoch(epoch),
+                                      .config = config});
 }
 
 /* P5, P13: a new epoch from the meta shard ends the old epoch, however high the old
@@ -120,7 +121,7 @@ static void P13_a_copy_that_was_placed_here_since_begins_no_epoch(void **state)
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    raft_doubt(rig.raft);
+    raft_mark_needs_repair(rig.raft);
     decree(&rig, 1, &config); /* The replica is still empty. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_append(&rig, 2, in_epoch(1, 2).v, 0, 0, TERMS(1, 1), 0);
@@ -141,13 +142,13 @@ static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
              (struct raft_start){
                  .state = {.term = {1}}, .base = {6}, .base_term = {1}, .config = rig_voters(3)});
     rig_restore(&rig, TERMS(1, 1, 1, 1, 1, 1, 1, 1));
-    raft_restored(rig.raft);
+    raft_finish_restore(rig.raft);
     fence(&rig, 1);
     rig_durable(&rig);
     rig_append(&rig, 2, in_epoch(1, 1).v, 3, 1, (uint64_t[]){in_epoch(1, 1).v}, 1, 4);
-    assert_true(rig.out.apart);
-    assert_int_equal(rig.out.apart_from.v, 4);
-    assert_int_equal(rig.out.apart_upto.v, 6);
+    assert_true(rig.out.is_diverged);
+    assert_int_equal(rig.out.diverged_from.v, 4);
+    assert_int_equal(rig.out.diverged_upto.v, 6);
     assert_int_equal(rig.out.n_discarded, 2);
     rig_close(&rig);
 }
@@ -213,12 +214,12 @@ static void a_follower_vouches_for_nothing_it_has_not_compared(void **state)
     append_in(&rig, in_epoch(1, 1), 3, (struct term){1});
     rig_durable(&rig);
     assert_int_equal(rig.raft->verified.v, 4);
-    assert_false(rig_info(&rig).apart);
+    assert_false(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }
 
 /* The replica has committed entries that the new epoch's leader never had, so the replica
- * has diverged (`apart`). */
+ * has diverged (`is_diverged`). */
 static void who_committed_what_the_epoch_lacks_is_apart(void **state)
 {
     (void)state;
@@ -230,11 +231,11 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
         rig_apply(&rig);
         if (below_base) rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {3}});
         append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
-        assert_true(rig.out.apart);
-        assert_true(rig_info(&rig).apart);
+        assert_true(rig.out.is_diverged);
+        assert_true(rig_info(&rig).is_diverged);
         /* The discarded entries are reported, unless they were compacted. */
         assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u));
-        assert_int_equal(rig_info(&rig).apart_is_uncompared, below_base);
+        assert_int_equal(rig_info(&rig).divergence_point_unknown, below_base);
         assert_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
         rig_tick_after(&rig, 5 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -254,17 +255,17 @@ static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
     rig_durable(&rig);
     rig_apply(&rig);
     append_in(&rig, in_epoch(1, 1), 5, in_epoch(1, 1));
-    assert_false(rig.out.apart);
+    assert_false(rig.out.is_diverged);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_non_null(m);
     assert_true(m->flags & RAFT_REJECT);
     assert_int_equal(m->commit.v, 4);
     append_in(&rig, in_epoch(1, 1), 2, (struct term){1});
-    assert_true(rig.out.apart);
+    assert_true(rig.out.is_diverged);
     assert_int_equal(rig.out.n_discarded, 3);
     assert_true(rig.out.discarded_are_lost);
     assert_int_equal(rig.out.discarded[0].index.v, 3);
-    assert_int_equal(rig.out.apart_from.v, 0);
+    assert_int_equal(rig.out.diverged_from.v, 0);
     rig_close(&rig);
 }
 
@@ -279,12 +280,12 @@ static void what_is_given_up_and_not_in_memory_is_named(void **state)
     rig_durable(&rig);
     rig_apply(&rig);
     rig_tick_after(&rig, 1);
-    assert_int_equal(rig.raft->log.mem_first.v, 5);
+    assert_int_equal(rig.raft->log.first_in_memory.v, 5);
     append_in(&rig, in_epoch(1, 1), 2, (struct term){1});
-    assert_true(rig.out.apart);
+    assert_true(rig.out.is_diverged);
     assert_int_equal(rig.out.n_discarded, 1);
-    assert_int_equal(rig.out.apart_from.v, 3);
-    assert_int_equal(rig.out.apart_upto.v, 4);
+    assert_int_equal(rig.out.diverged_from.v, 3);
+    assert_int_equal(rig.out.diverged_upto.v, 4);
     rig_close(&rig);
 }
 
@@ -305,11 +306,11 @@ static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
                                    .index = {follows ? 3 : 9},
                                    .log_term = {1}};
         rig_recv(&rig, m);
-        assert_int_equal(rig.out.apart, !follows);
+        assert_int_equal(rig.out.is_diverged, !follows);
         /* The snapshot may contain any of the entries, so the caller must compare them. */
-        assert_int_equal(rig_info(&rig).apart_is_uncompared, !follows);
+        assert_int_equal(rig_info(&rig).divergence_point_unknown, !follows);
         assert_int_equal(rig.out.n_discarded, 0);
-        assert_int_equal(raft_snapshot_welcome(rig.raft, &m), follows);
+        assert_int_equal(raft_should_accept_snapshot(rig.raft, &m), follows);
         rig_close(&rig);
     }
 }
@@ -329,8 +330,9 @@ static void install_snapshot(struct rig *rig)
 {
     const struct raft_config config = rig_voters(3);
 
-    rig_step(rig, (struct raft_event){
-                      .kind = RAFT_INSTALLED, .index = {9}, .term = {1}, .config = &config});
+    rig_step(rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {9}, .term = {1}, .config = &config});
 }
 
 /* Delivers the heartbeat that a leader sends while the follower needs a snapshot. */
@@ -345,7 +347,7 @@ static void assert_acknowledges(const struct rig *rig, uint64_t index)
 {
     const struct raft_msg *reply = rig_sent(rig, RAFT_APPEND_REPLY, 2);
 
-    assert_false(rig_info(rig).apart);
+    assert_false(rig_info(rig).is_diverged);
     assert_non_null(reply);
     assert_false(reply->flags & RAFT_REJECT);
     assert_int_equal(reply->index.v, index);
@@ -364,7 +366,7 @@ static void a_late_heartbeat_keeps_the_new_leaders_snapshot(void **state)
 
     /* The leader of a further epoch may lack the snapshot's entries. */
     heartbeat_at_start(&rig, in_epoch(2, 1));
-    assert_true(rig_info(&rig).apart);
+    assert_true(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }
 
@@ -393,7 +395,7 @@ static void an_old_leaders_snapshot_is_not_acknowledged_in_a_new_epoch(void **st
     install_snapshot(&rig);
     assert_acknowledges(&rig, 0);
     heartbeat_at_start(&rig, in_epoch(1, 1));
-    assert_true(rig_info(&rig).apart);
+    assert_true(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }
 
@@ -405,7 +407,7 @@ static void what_an_epoch_truncates_is_discarded(void **state)
     rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 1);
     rig_durable(&rig);
     append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
-    assert_false(rig.out.apart);
+    assert_false(rig.out.is_diverged);
     raft_take_discarded(rig.raft, &rig.out);
     assert_int_equal(rig.out.n_discarded, 2);
     rig_close(&rig);
@@ -418,10 +420,10 @@ static void within_an_epoch_such_a_leader_is_not_believed(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
     rig_durable(&rig);
-    const uint64_t before = rig_info(&rig).refused;
+    const uint64_t before = rig_info(&rig).n_ignored;
     append_in(&rig, (struct term){2}, 1, (struct term){1});
-    assert_false(rig.out.apart);
-    assert_int_equal(rig_info(&rig).refused, before + 1);
+    assert_false(rig.out.is_diverged);
+    assert_int_equal(rig_info(&rig).n_ignored, before + 1);
     rig_close(&rig);
 }
 

@@ -25,7 +25,7 @@ static void heartbeat(struct rig *rig, uint64_t leader_last, uint8_t flags)
                                     .log_term = {1},
                                     .commit = {1},
                                     .last = {leader_last},
-                                    .stamp_ns = rig->now.ns});
+                                    .echo_ns = rig->now.ns});
     rig_durable(rig);
 }
 
@@ -68,11 +68,11 @@ static void idle_time_does_not_count_as_lag(void **state)
 
     follow(&rig);
     heartbeat(&rig, 1, RAFT_IDLE);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     rig_tick_after(&rig, HOUR_NS);
     assert_int_equal(health_of(&rig).lag_ns, 0);
 
-    rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {1}});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UNREACHABLE, .peer = {1}});
     rig_tick_after(&rig, 3 * NS_PER_SEC);
     const struct raft_health health = health_of(&rig);
     assert_int_equal(health.leader.v, 0);

@@ -28,11 +28,11 @@ static void open(struct rig *rig, uint32_t self, uint32_t voters)
  * followers whose bits are set in `mask` reply to each heartbeat. */
 static void idle(struct rig *rig, uint32_t mask, uint64_t ms)
 {
-    for (uint64_t t = 0; t < ms && !rig->out.quiet; t += 100) {
+    for (uint64_t t = 0; t < ms && !rig->out.is_idle; t += 100) {
         rig_tick_after(rig, 100 * NS_PER_MS);
         /* Complete the write of the commit index. */
-        if (!rig->out.quiet) rig_durable(rig);
-        for (uint32_t id = 1; id <= 5 && !rig->out.quiet; id++)
+        if (!rig->out.is_idle) rig_durable(rig);
+        for (uint32_t id = 1; id <= 5 && !rig->out.is_idle; id++)
             if (mask & 1u << id) rig_ack(rig, id, rig->raft->log.last.v);
     }
 }
@@ -42,7 +42,7 @@ static void lead_silently(struct rig *rig)
     open(rig, 1, 3);
     rig_lead(rig);
     idle(rig, 1u << 2 | 1u << 3, 5000);
-    assert_true(rig->out.quiet);
+    assert_true(rig->out.is_idle);
 }
 
 static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
@@ -53,10 +53,10 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
     open(&rig, 1, 3);
     rig_lead(&rig);
     idle(&rig, 1u << 2 | 1u << 3, QUIET_MS - 200);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     idle(&rig, 1u << 2 | 1u << 3, 1000);
-    assert_true(rig.out.quiet);
-    assert_int_equal(rig.out.wake.ns, 0);
+    assert_true(rig.out.is_idle);
+    assert_int_equal(rig.out.wake_at.ns, 0);
     for (uint32_t id = 2; id <= 3; id++) {
         const struct raft_msg *last = rig_sent(&rig, RAFT_APPEND, id);
         assert_non_null(last);
@@ -65,7 +65,7 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
         assert_int_equal(last->index.v, rig.raft->log.last.v);
         assert_int_equal(last->commit.v, rig.raft->log.last.v);
     }
-    assert_true(raft_rest(rig.raft));
+    assert_true(raft_shrink_idle(rig.raft));
     /* An idle leader sends no heartbeats and does not check its quorum. */
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_msgs, 0);
@@ -104,19 +104,19 @@ static void it_does_not_while_a_member_lacks_something(void **state)
         rig_durable(&rig);
         rig_ack(&rig, 2, rig.raft->log.last.v);
         rig_ack(&rig, 3, rig.raft->log.last.v - 1);
-        assert_false(rig.out.quiet);
+        assert_false(rig.out.is_idle);
     }
     /* The group also stays active while server 3 does not reply but is not known to be
      * unreachable. */
     idle(&rig, 1u << 2, 10000);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
     idle(&rig, 1u << 2, 10000);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     assert_null(rig_sent(&rig, RAFT_APPEND, 3));
     /* The group wakes when server 3 reconnects. */
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {3}});
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     assert_non_null(rig_sent(&rig, RAFT_APPEND, 3));
     rig_close(&rig);
 }
@@ -138,17 +138,17 @@ static void a_late_answer_of_who_was_away_wakes_it(void **state)
     rig_apply(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
     idle(&rig, 1u << 2, 10000);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     rig_ack(&rig, 3, before);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     assert_non_null(rig_sent(&rig, RAFT_APPEND, 3));
     rig_close(&rig);
 }
 
 static void expect_awake(struct rig *rig)
 {
-    assert_false(rig->out.quiet);
-    assert_true(rig->out.wake.ns > 0);
+    assert_false(rig->out.is_idle);
+    assert_true(rig->out.wake_at.ns > 0);
     for (uint32_t id = 2; id <= 3; id++) {
         const struct raft_msg *msg = rig_sent(rig, RAFT_APPEND, id);
         assert_non_null(msg);
@@ -167,11 +167,15 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
         rig.now.ns += 60 * NS_PER_SEC;
         switch (what) {
         case 0: assert_int_equal(rig_propose(&rig, "x").v, 2); break;
-        case 1: assert_true(raft_read(rig.raft, RAFT_READ_ROUND, rig.now) > 0); break;
-        case 2: assert_true(raft_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0); break;
-        case 3: rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &four}); break;
+        case 1: assert_true(raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now) > 0); break;
+        case 2: assert_true(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0); break;
+        case 3:
+            rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &four});
+            break;
         case 4: rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {2}}); break;
-        case 5: rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {3}}); break;
+        case 5:
+            rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UNREACHABLE, .peer = {3}});
+            break;
         }
         if (what < 3) rig_turn(&rig);
         expect_awake(&rig);
@@ -192,7 +196,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
 
     lead_silently(&rig);
     rig_ack(&rig, 2, rig.raft->log.last.v);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE,
                                      .from = {3},
                                      .term = {rig.raft->state.term.v + 1},
@@ -217,7 +221,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
                                      .term = {rig.raft->state.term.v + 1},
                                      .index = rig.raft->log.last,
                                      .log_term = rig.raft->state.term});
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
@@ -244,7 +248,7 @@ static void follow_silently(struct rig *rig)
     rig_durable(rig);
     rig_apply(rig);
     tell_quiet(rig, 1, 1);
-    assert_true(rig->out.quiet);
+    assert_true(rig->out.is_idle);
     assert_int_equal(rig->out.n_msgs, 0);
 }
 
@@ -255,28 +259,28 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
 
     open(&rig, 1, 3); /* The follower lacks the entry. */
     tell_quiet(&rig, 1, 1);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
     rig_close(&rig);
 
     open(&rig, 1, 3); /* The entry is not durable yet. */
     rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
     tell_quiet(&rig, 1, 1);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     rig_close(&rig);
 
     open(&rig, 1, 3); /* The follower has more entries than the leader. */
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
     rig_durable(&rig);
     tell_quiet(&rig, 1, 1);
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     rig_close(&rig);
 
     follow_silently(&rig);
     rig_tick_after(&rig, 3600 * NS_PER_SEC);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     tell_quiet(&rig, 1, 1); /* Repeating the request changes nothing. */
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     /* This request also says that the follower needs repair. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .flags = RAFT_IDLE | RAFT_NEEDS_REPAIR,
@@ -285,7 +289,7 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
                                      .index = {1},
                                      .log_term = {1},
                                      .commit = {1}});
-    assert_false(rig.out.quiet);
+    assert_false(rig.out.is_idle);
     rig_close(&rig);
 }
 
@@ -299,18 +303,18 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
 
         follow_silently(&rig);
         rig.now.ns += 3600 * NS_PER_SEC;
-        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
+        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_PEER_UNREACHABLE
                                                    : what == 1 ? RAFT_PEER_LOST
                                                                : RAFT_WAKE,
                                            /* Server 3 is not the leader, so this has no effect. */
                                            .peer = {3}});
-        assert_true(rig.out.quiet);
-        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
+        assert_true(rig.out.is_idle);
+        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_PEER_UNREACHABLE
                                                    : what == 1 ? RAFT_PEER_LOST
                                                                : RAFT_WAKE,
                                            .peer = {2}});
-        assert_false(rig.out.quiet);
-        assert_true(rig.out.wake.ns > 0);
+        assert_false(rig.out.is_idle);
+        assert_true(rig.out.wake_at.ns > 0);
         rig_tick_after(&rig, what < 2 ? 300 * NS_PER_MS : 2 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
         rig_close(&rig);
@@ -342,11 +346,11 @@ static void who_stands_first_is_agreed_and_differs_by_group(void **state)
         for (uint32_t spread = 0; spread < 2; spread++) {
             struct rig rig;
             struct raft_settings s = settings_of(self);
-            s.spread = spread;
+            s.campaign_order_seed = spread;
             rig_open(&rig, self, s, (struct raft_start){.config = rig_voters(3)});
             rig_append(&rig, 1, 1, 0, 0, NO_ENTRIES, 0);
             rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {1}});
-            at[self][spread] = rig.out.wake.ns - rig.now.ns;
+            at[self][spread] = rig.out.wake_at.ns - rig.now.ns;
             rig_close(&rig);
         }
     assert_true(at[2][0] <= 50 * NS_PER_MS && at[3][0] >= 100 * NS_PER_MS);
@@ -361,7 +365,7 @@ static void a_write_after_the_silence_finds_its_followers(void **state)
     struct rig rig;
     struct raft_config config = rig_voters(3);
 
-    config.rules.early = true;
+    config.rules.replies_before_commit = true;
     config.rules.ack = RAFT_ACK_ALL;
     rig_open(&rig, 1, settings_of(1), (struct raft_start){.config = config});
     rig_turn(&rig);
@@ -369,7 +373,7 @@ static void a_write_after_the_silence_finds_its_followers(void **state)
         rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {id}});
     rig_lead(&rig);
     idle(&rig, 1u << 2 | 1u << 3, 5000);
-    assert_true(rig.out.quiet);
+    assert_true(rig.out.is_idle);
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);

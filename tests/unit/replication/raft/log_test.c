@@ -30,7 +30,7 @@ static struct bytes payload_of(const struct model *m, uint64_t i)
 
 /* Appends entry `i` of the model to the log. A quarter of the payloads, including small
  * ones, are passed in blocks, which the log must reference without copying. */
-static void append(struct log *log, const struct model *m, uint64_t i)
+static void append(struct raft_log *log, const struct model *m, uint64_t i)
 {
     struct bytes payload = payload_of(m, i);
     struct block *block = NULL;
@@ -41,14 +41,14 @@ static void append(struct log *log, const struct model *m, uint64_t i)
         block = block_from_buf(&copy);
         payload = buf_bytes(&block->bytes);
     }
-    log_append(log, (struct term){m->terms[i]}, RAFT_COMMAND, payload, block);
-    assert_true(block == NULL || log_at(log, log->last)->payload.at == payload.at);
+    raft_log_append(log, (struct term){m->terms[i]}, RAFT_COMMAND, payload, block);
+    assert_true(block == NULL || raft_log_entry(log, log->last)->payload.at == payload.at);
     block_unref(block);
 }
 
-static void compare_entry(const struct log *log, const struct model *m, uint64_t i)
+static void compare_entry(const struct raft_log *log, const struct model *m, uint64_t i)
 {
-    const struct raft_entry *e = log_at(log, (struct log_index){i});
+    const struct raft_entry *e = raft_log_entry(log, (struct log_index){i});
 
     if (i < m->mem_first || i > m->last) {
         assert_null(e);
@@ -60,24 +60,26 @@ static void compare_entry(const struct log *log, const struct model *m, uint64_t
     assert_true(bytes_equal(e->payload, payload_of(m, i)));
 }
 
-static void compare(const struct log *log, const struct model *m, struct prng *p)
+static void compare(const struct raft_log *log, const struct model *m, struct prng *p)
 {
-    log_verify(log);
+    raft_log_check_invariants(log);
     assert_int_equal(log->base.v, m->base);
     assert_int_equal(log->last.v, m->last);
-    assert_int_equal(log->mem_first.v, m->mem_first);
+    assert_int_equal(log->first_in_memory.v, m->mem_first);
     for (uint32_t n = 0; n < 20; n++) {
         const uint64_t i = prng_range(p, m->base, m->last);
         const uint64_t term = prng_below(p, m->terms[m->last] + 2);
         uint64_t meet = i;
-        assert_int_equal(log_term_at(log, (struct log_index){i}).v, m->terms[i]);
+        assert_int_equal(raft_log_term(log, (struct log_index){i}).v, m->terms[i]);
         compare_entry(log, m, i);
         while (meet > m->base && m->terms[meet] > term)
             meet--;
-        assert_int_equal(log_find_term(log, (struct log_index){i}, (struct term){term}).v, meet);
+        assert_int_equal(
+            raft_log_find_conflict_by_term(log, (struct log_index){i}, (struct term){term}).v,
+            meet);
     }
-    assert_int_equal(log_term_at(log, (struct log_index){m->last + 1}).v, 0);
-    if (m->base > 0) assert_int_equal(log_term_at(log, (struct log_index){m->base - 1}).v, 0);
+    assert_int_equal(raft_log_term(log, (struct log_index){m->last + 1}).v, 0);
+    if (m->base > 0) assert_int_equal(raft_log_term(log, (struct log_index){m->base - 1}).v, 0);
 }
 
 static void model_cut_front(struct model *m, uint64_t mem_first)
@@ -85,7 +87,7 @@ static void model_cut_front(struct model *m, uint64_t mem_first)
     m->mem_first = mem_first > m->mem_first ? mem_first : m->mem_first;
 }
 
-static void append_one(struct log *log, struct model *m, struct prng *p)
+static void append_one(struct raft_log *log, struct model *m, struct prng *p)
 {
     const uint64_t i = ++m->last;
 
@@ -95,40 +97,40 @@ static void append_one(struct log *log, struct model *m, struct prng *p)
     append(log, m, i);
 }
 
-static void do_one(struct log *log, struct model *m, struct prng *p)
+static void do_one(struct raft_log *log, struct model *m, struct prng *p)
 {
     const uint64_t what = prng_below(p, 100);
     /* Limit on the number of entries that this operation affects. */
-    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE : 30;
+    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE_ENTRIES : 30;
 
-    if (what < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE) {
+    if (what < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE_ENTRIES) {
         for (uint64_t n = most == 30 ? 1 : prng_below(p, most); n > 0; n--)
             append_one(log, m, p);
     } else if (what < 88) {
         const uint64_t far = m->last - m->base < most ? m->last - m->base : most;
         m->last -= prng_below(p, far + 1);
-        log_truncate(log, (struct log_index){m->last});
+        raft_log_truncate(log, (struct log_index){m->last});
         if (m->mem_first > m->last + 1) m->mem_first = m->last + 1;
     } else if (what < 94) {
         const uint64_t upto = prng_range(p, m->base, m->last);
         const uint64_t bytes_max = prng_below(p, 40000);
-        log_evict(log, (struct log_index){upto}, bytes_max);
-        while (m->mem_first <= upto && m->mem_first < log->mem_first.v)
+        raft_log_evict(log, (struct log_index){upto}, bytes_max);
+        while (m->mem_first <= upto && m->mem_first < log->first_in_memory.v)
             m->mem_first++;
-        assert_true(log->bytes <= bytes_max || log->mem_first.v > upto);
+        assert_true(log->bytes <= bytes_max || log->first_in_memory.v > upto);
     } else if (what < 95) {
-        assert_true(log_rest(log) || log->bytes > LOG_REST_BYTES);
-        model_cut_front(m, log->mem_first.v);
+        assert_true(raft_log_shrink_idle(log) || log->bytes > LOG_IDLE_BYTES);
+        model_cut_front(m, log->first_in_memory.v);
     } else if (what < 99) {
         const uint64_t to = m->base + prng_below(p, (m->last - m->base) / 2 + 1);
-        log_compact(log, (struct log_index){to});
+        raft_log_compact(log, (struct log_index){to});
         m->base = to;
         model_cut_front(m, to + 1);
     } else if (m->last < MODEL_MAX - 10) {
         m->terms[m->last + 5] = m->terms[m->last] + 1;
         m->base = m->last = m->last + 5;
         m->mem_first = m->base + 1;
-        log_reset(log, (struct log_index){m->base}, (struct term){m->terms[m->base]});
+        raft_log_reset(log, (struct log_index){m->base}, (struct term){m->terms[m->base]});
     }
 }
 
@@ -139,24 +141,24 @@ static void a_log_does_what_arrays_do(void **state)
         struct mem mem = mem_for_test();
         struct prng p = prng_seed(seed);
         struct model *m = calloc(1, sizeof *m);
-        struct log log;
+        struct raft_log log;
 
         m->mem_first = 1;
-        log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+        raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
         for (uint32_t n = 0; n < 1500; n++) {
             do_one(&log, m, &p);
             compare(&log, m, &p);
         }
-        log_free(&log);
+        raft_log_free(&log);
         assert_int_equal(mem.used, 0);
         free(m);
     }
 }
 
-static void append_small(struct log *log, uint64_t n)
+static void append_small(struct raft_log *log, uint64_t n)
 {
     while (n-- > 0)
-        log_append(log, (struct term){3}, RAFT_COMMAND, BYTES_OF("x"), NULL);
+        raft_log_append(log, (struct term){3}, RAFT_COMMAND, BYTES_OF("x"), NULL);
 }
 
 /* Messages point directly at slices of the in-memory log, so consecutive slices must
@@ -164,28 +166,28 @@ static void append_small(struct log *log, uint64_t n)
 static void entries_lie_side_by_side_in_slices(void **state)
 {
     struct mem mem = mem_for_test();
-    struct log log;
+    struct raft_log log;
     uint32_t slices = 0;
 
     (void)state;
-    log_init(&log, &mem, (struct log_index){10}, (struct term){2});
-    for (uint64_t i = 11; i <= 10 + 4 * LOG_PIECE; i++) {
+    raft_log_init(&log, &mem, (struct log_index){10}, (struct term){2});
+    for (uint64_t i = 11; i <= 10 + 4 * LOG_PIECE_ENTRIES; i++) {
         append_small(&log, 1);
-        if (i % 7 == 0) log_evict(&log, (struct log_index){i / 2}, 0);
+        if (i % 7 == 0) raft_log_evict(&log, (struct log_index){i / 2}, 0);
     }
-    uint64_t i = log.mem_first.v, n;
+    uint64_t i = log.first_in_memory.v, n;
     while (i <= log.last.v) {
-        const struct raft_entry *e = log_slice(&log, (struct log_index){i}, &n);
-        assert_in_range(n, 1, LOG_PIECE);
+        const struct raft_entry *e = raft_log_slice(&log, (struct log_index){i}, &n);
+        assert_in_range(n, 1, LOG_PIECE_ENTRIES);
         for (; n > 0; n--)
             assert_int_equal(e++->index.v, i++);
         slices++;
     }
     assert_int_equal(i, log.last.v + 1);
     assert_in_range(slices, 2, 3);
-    assert_null(log_slice(&log, (struct log_index){i}, &n));
+    assert_null(raft_log_slice(&log, (struct log_index){i}, &n));
     assert_int_equal(n, 0);
-    log_free(&log);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 
@@ -205,66 +207,66 @@ static void a_long_log_grows_without_moving(void **state)
 {
     size_t largest = 0;
     struct mem mem = {.resize = resize_noted, .ctx = &largest};
-    struct log log;
+    struct raft_log log;
 
     (void)state;
-    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
-    append_small(&log, LOG_PIECE);
-    const struct raft_entry *first = log_at(&log, (struct log_index){1});
-    append_small(&log, 99 * LOG_PIECE);
-    log_verify(&log);
-    assert_ptr_equal(log_at(&log, (struct log_index){1}), first);
+    raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, LOG_PIECE_ENTRIES);
+    const struct raft_entry *first = raft_log_entry(&log, (struct log_index){1});
+    append_small(&log, 99 * LOG_PIECE_ENTRIES);
+    raft_log_check_invariants(&log);
+    assert_ptr_equal(raft_log_entry(&log, (struct log_index){1}), first);
     assert_int_equal(largest, MEM_SLAB_BYTES);
-    for (uint64_t i = 1; i <= 100 * LOG_PIECE; i++)
-        assert_int_equal(log_at(&log, (struct log_index){i})->index.v, i);
-    log_free(&log);
+    for (uint64_t i = 1; i <= 100 * LOG_PIECE_ENTRIES; i++)
+        assert_int_equal(raft_log_entry(&log, (struct log_index){i})->index.v, i);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 
 static void pieces_go_from_either_end(void **state)
 {
-    const size_t piece_bytes = LOG_PIECE * sizeof(struct raft_entry);
+    const size_t piece_bytes = LOG_PIECE_ENTRIES * sizeof(struct raft_entry);
     struct mem mem = mem_for_test();
-    struct log log;
+    struct raft_log log;
 
     (void)state;
-    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
-    append_small(&log, 10 * LOG_PIECE);
+    raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, 10 * LOG_PIECE_ENTRIES);
     const size_t full = mem.used;
     /* Truncate across a boundary between pieces of the log. */
-    log_truncate(&log, (struct log_index){6 * LOG_PIECE - 1});
+    raft_log_truncate(&log, (struct log_index){6 * LOG_PIECE_ENTRIES - 1});
     assert_true(mem.used <= full - 3 * piece_bytes);
     append_small(&log, 2);
-    assert_int_equal(log_at(&log, log.last)->index.v, 6 * LOG_PIECE + 1);
-    log_verify(&log);
+    assert_int_equal(raft_log_entry(&log, log.last)->index.v, 6 * LOG_PIECE_ENTRIES + 1);
+    raft_log_check_invariants(&log);
 
     const size_t cut = mem.used;
-    log_compact(&log, (struct log_index){4 * LOG_PIECE + 5});
+    raft_log_compact(&log, (struct log_index){4 * LOG_PIECE_ENTRIES + 5});
     assert_true(mem.used <= cut - 3 * piece_bytes);
-    assert_null(log_at(&log, (struct log_index){4 * LOG_PIECE + 5}));
-    for (uint64_t i = log.mem_first.v; i <= log.last.v; i++)
-        assert_int_equal(log_at(&log, (struct log_index){i})->index.v, i);
-    log_verify(&log);
-    log_free(&log);
+    assert_null(raft_log_entry(&log, (struct log_index){4 * LOG_PIECE_ENTRIES + 5}));
+    for (uint64_t i = log.first_in_memory.v; i <= log.last.v; i++)
+        assert_int_equal(raft_log_entry(&log, (struct log_index){i})->index.v, i);
+    raft_log_check_invariants(&log);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 
 static void a_log_that_moves_along_allocates_nothing(void **state)
 {
     struct mem mem = mem_for_test();
-    struct log log;
+    struct raft_log log;
     uint8_t payload[100] = {0};
     size_t used = 0;
 
     (void)state;
-    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
     for (uint64_t i = 1; i <= 100000; i++) {
-        log_append(&log, (struct term){1}, RAFT_COMMAND, (struct bytes){payload, 100}, NULL);
-        if (i % 100 == 0) log_evict(&log, (struct log_index){i}, 100000);
+        raft_log_append(&log, (struct term){1}, RAFT_COMMAND, (struct bytes){payload, 100}, NULL);
+        if (i % 100 == 0) raft_log_evict(&log, (struct log_index){i}, 100000);
         if (i == 10000) used = mem.used;
         if (i > 10000) assert_true(mem.used <= used + (LOG_SPARE_MAX + 1) * LOG_CHUNK_BYTES);
     }
-    log_free(&log);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 
@@ -275,31 +277,31 @@ static void an_empty_log_keeps_no_block(void **state)
     (void)state;
     for (int way = 0; way < 4; way++) {
         struct mem mem = mem_for_test();
-        struct log log;
+        struct raft_log log;
         struct buf bytes = buf_new(&mem);
 
-        log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+        raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
         memset(buf_extend(&bytes, BLOCK_BYTES_MIN), 1, BLOCK_BYTES_MIN);
         struct block *block = block_from_buf(&bytes);
-        log_append(&log, (struct term){1}, RAFT_COMMAND, buf_bytes(&block->bytes), block);
+        raft_log_append(&log, (struct term){1}, RAFT_COMMAND, buf_bytes(&block->bytes), block);
         block_unref(block);
         assert_true(mem.used > BLOCK_BYTES_MIN);
         switch (way) {
-        case 0: log_compact(&log, (struct log_index){1}); break;
-        case 1: log_evict(&log, (struct log_index){1}, 0); break;
-        case 2: log_truncate(&log, (struct log_index){0}); break;
-        case 3: log_reset(&log, (struct log_index){9}, (struct term){2}); break;
+        case 0: raft_log_compact(&log, (struct log_index){1}); break;
+        case 1: raft_log_evict(&log, (struct log_index){1}, 0); break;
+        case 2: raft_log_truncate(&log, (struct log_index){0}); break;
+        case 3: raft_log_reset(&log, (struct log_index){9}, (struct term){2}); break;
         }
         assert_int_equal(log.bytes, 0);
         assert_true(mem.used < 4096);
-        log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("small"), NULL);
-        log_verify(&log);
-        log_free(&log);
+        raft_log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("small"), NULL);
+        raft_log_check_invariants(&log);
+        raft_log_free(&log);
         assert_int_equal(mem.used, 0);
     }
 }
 
-/* A log that is split at any index and rejoined by log_reach_back() has the same terms as
+/* A log that is split at any index and rejoined by raft_log_prepend_terms() has the same terms as
  * the original. */
 static void a_log_reaches_back_to_what_led_up_to_it(void **state)
 {
@@ -308,35 +310,36 @@ static void a_log_reaches_back_to_what_led_up_to_it(void **state)
         struct mem mem = mem_for_test();
         struct prng p = prng_seed(seed);
         const uint64_t cut = prng_range(&p, 10, 60);
-        struct log whole, before, log;
+        struct raft_log whole, before, log;
 
-        log_init(&whole, &mem, (struct log_index){10}, (struct term){1});
-        log_init(&before, &mem, (struct log_index){10}, (struct term){1});
+        raft_log_init(&whole, &mem, (struct log_index){10}, (struct term){1});
+        raft_log_init(&before, &mem, (struct log_index){10}, (struct term){1});
         for (uint64_t i = 11; i <= 60; i++) {
             const struct term term = {1 + i / prng_range(&p, 9, 12)};
-            const struct term last = log_term_at(&whole, whole.last);
-            log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"), NULL);
+            const struct term last = raft_log_term(&whole, whole.last);
+            raft_log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"),
+                            NULL);
         }
         for (uint64_t i = 11; i <= cut; i++)
-            log_pass(&before, log_term_at(&whole, (struct log_index){i}));
-        log_init(&log, &mem, before.last, log_term_at(&whole, before.last));
+            raft_log_append_term_only(&before, raft_log_term(&whole, (struct log_index){i}));
+        raft_log_init(&log, &mem, before.last, raft_log_term(&whole, before.last));
         for (uint64_t i = cut + 1; i <= 60; i++)
-            log_append(&log, log_term_at(&whole, (struct log_index){i}), RAFT_COMMAND,
-                       BYTES_OF("x"), NULL);
-        log_reach_back(&log, &before);
-        log_verify(&log);
+            raft_log_append(&log, raft_log_term(&whole, (struct log_index){i}), RAFT_COMMAND,
+                            BYTES_OF("x"), NULL);
+        raft_log_prepend_terms(&log, &before);
+        raft_log_check_invariants(&log);
         assert_int_equal(log.base.v, 10);
-        assert_int_equal(log.mem_first.v, cut + 1);
+        assert_int_equal(log.first_in_memory.v, cut + 1);
         assert_int_equal(log.n_runs, whole.n_runs);
         for (uint64_t i = 10; i <= 60; i++)
-            assert_int_equal(log_term_at(&log, (struct log_index){i}).v,
-                             log_term_at(&whole, (struct log_index){i}).v);
-        log_truncate(&log, (struct log_index){prng_range(&p, 10, 60)});
-        log_verify(&log);
-        log_compact(&log, (struct log_index){prng_range(&p, 10, log.last.v)});
-        log_verify(&log);
-        log_free(&log);
-        log_free(&whole);
+            assert_int_equal(raft_log_term(&log, (struct log_index){i}).v,
+                             raft_log_term(&whole, (struct log_index){i}).v);
+        raft_log_truncate(&log, (struct log_index){prng_range(&p, 10, 60)});
+        raft_log_check_invariants(&log);
+        raft_log_compact(&log, (struct log_index){prng_range(&p, 10, log.last.v)});
+        raft_log_check_invariants(&log);
+        raft_log_free(&log);
+        raft_log_free(&whole);
         assert_int_equal(mem.used, 0);
     }
 }
@@ -344,54 +347,55 @@ static void a_log_reaches_back_to_what_led_up_to_it(void **state)
 static void a_log_at_rest_holds_little_and_goes_on(void **state)
 {
     struct mem mem = mem_for_test();
-    struct log log;
+    struct raft_log log;
     (void)state;
 
-    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
     for (uint32_t i = 0; i < 5000; i++)
-        log_append(&log, (struct term){1}, RAFT_COMMAND, BYTES_OF("some hundred bytes"), NULL);
-    assert_true(log_rest(&log));
-    log_verify(&log);
-    assert_true(mem.used < 2 * LOG_REST_BYTES);
-    assert_int_equal(log_term_at(&log, (struct log_index){1}).v, 1);
-    assert_null(log_at(&log, (struct log_index){4900}));
-    assert_true(bytes_equal(log_at(&log, (struct log_index){5000})->payload,
+        raft_log_append(&log, (struct term){1}, RAFT_COMMAND, BYTES_OF("some hundred bytes"), NULL);
+    assert_true(raft_log_shrink_idle(&log));
+    raft_log_check_invariants(&log);
+    assert_true(mem.used < 2 * LOG_IDLE_BYTES);
+    assert_int_equal(raft_log_term(&log, (struct log_index){1}).v, 1);
+    assert_null(raft_log_entry(&log, (struct log_index){4900}));
+    assert_true(bytes_equal(raft_log_entry(&log, (struct log_index){5000})->payload,
                             BYTES_OF("some hundred bytes")));
-    log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("more"), NULL);
-    log_verify(&log);
-    assert_non_null(log_at(&log, (struct log_index){5001}));
-    append_small(&log, 3 * LOG_PIECE);
-    log_verify(&log);
-    assert_int_equal(log_at(&log, log.last)->index.v, 5001 + 3 * LOG_PIECE);
-    assert_true(bytes_equal(log_at(&log, (struct log_index){5001})->payload, BYTES_OF("more")));
-    assert_true(log_rest(&log));
-    log_verify(&log);
-    log_compact(&log, log.last);
-    assert_true(log_rest(&log));
-    log_verify(&log);
+    raft_log_append(&log, (struct term){2}, RAFT_COMMAND, BYTES_OF("more"), NULL);
+    raft_log_check_invariants(&log);
+    assert_non_null(raft_log_entry(&log, (struct log_index){5001}));
+    append_small(&log, 3 * LOG_PIECE_ENTRIES);
+    raft_log_check_invariants(&log);
+    assert_int_equal(raft_log_entry(&log, log.last)->index.v, 5001 + 3 * LOG_PIECE_ENTRIES);
+    assert_true(
+        bytes_equal(raft_log_entry(&log, (struct log_index){5001})->payload, BYTES_OF("more")));
+    assert_true(raft_log_shrink_idle(&log));
+    raft_log_check_invariants(&log);
+    raft_log_compact(&log, log.last);
+    assert_true(raft_log_shrink_idle(&log));
+    raft_log_check_invariants(&log);
     assert_int_equal(mem.used, log.runs_cap * sizeof *log.runs);
-    log_free(&log);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 
 static void a_long_log_comes_to_rest_in_steps(void **state)
 {
     struct mem mem = mem_for_test();
-    struct log log;
+    struct raft_log log;
     uint32_t steps = 1;
 
     (void)state;
-    log_init(&log, &mem, (struct log_index){0}, (struct term){0});
-    append_small(&log, 200 * LOG_PIECE);
+    raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
+    append_small(&log, 200 * LOG_PIECE_ENTRIES);
     const uint64_t bytes = log.bytes;
-    while (!log_rest(&log)) {
-        log_verify(&log);
-        assert_true(log.bytes + (uint64_t)steps * (LOG_REST_STEP + 100) > bytes);
+    while (!raft_log_shrink_idle(&log)) {
+        raft_log_check_invariants(&log);
+        assert_true(log.bytes + (uint64_t)steps * (LOG_SHRINK_STEP_BYTES + 100) > bytes);
         steps++;
     }
-    assert_int_equal(steps, (bytes + LOG_REST_STEP - 1) / LOG_REST_STEP);
-    assert_true(mem.used < 2 * LOG_REST_BYTES);
-    log_free(&log);
+    assert_int_equal(steps, (bytes + LOG_SHRINK_STEP_BYTES - 1) / LOG_SHRINK_STEP_BYTES);
+    assert_true(mem.used < 2 * LOG_IDLE_BYTES);
+    raft_log_free(&log);
     assert_int_equal(mem.used, 0);
 }
 

@@ -5,7 +5,7 @@
 
 static void change(struct rig *rig, struct raft_config config)
 {
-    rig_step(rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &config});
+    rig_step(rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &config});
 }
 
 static void R85_no_change_before_an_entry_of_the_own_term_is_committed(void **state)
@@ -98,7 +98,7 @@ static void unsound_configs_are_refused(void **state)
         {.old = {{1}}, .n_old = 1},
     };
     struct raft_config out, many = {0};
-    struct raft_state s;
+    struct raft_hard_state s;
     (void)state;
     for (uint32_t i = 0; i <= sizeof bad / sizeof bad[0]; i++) {
         struct buf bytes = buf_new(&mem);
@@ -114,10 +114,10 @@ static void unsound_configs_are_refused(void **state)
         assert_false(raft_config_decode(buf_bytes(&bytes), &out));
         buf_free(&bytes);
     }
-    assert_false(raft_state_decode(BYTES_OF("\x01\x02\x02\0\0\0\0\0\0\0\0"), &s));
-    assert_false(raft_state_decode(BYTES_OF("\x01\x02\x04\0\0\0\0\0\0\0\0"), &s));
-    assert_true(raft_state_decode(BYTES_OF("\x01\x02\x01\0\0\0\0\0\0\0\0"), &s));
-    assert_true(s.trust == RAFT_TRUST_DAMAGED && s.term.v == 1 && s.vote.v == 2);
+    assert_false(raft_hard_state_decode(BYTES_OF("\x01\x02\x02\0\0\0\0\0\0\0\0"), &s));
+    assert_false(raft_hard_state_decode(BYTES_OF("\x01\x02\x04\0\0\0\0\0\0\0\0"), &s));
+    assert_true(raft_hard_state_decode(BYTES_OF("\x01\x02\x01\0\0\0\0\0\0\0\0"), &s));
+    assert_true(s.trust == RAFT_TRUST_CORRUPT && s.term.v == 1 && s.vote.v == 2);
 }
 
 int main(void)

@@ -38,7 +38,7 @@ struct disk_entry {
 };
 
 struct disk {
-    struct raft_state state;
+    struct raft_hard_state state;
     uint64_t base, last;
     struct term base_term;
     struct raft_config config;
@@ -48,7 +48,7 @@ struct disk {
 struct write { /* A disk write that is not durable yet. */
     uint64_t mark, done_at;
     bool has_state;
-    struct raft_state state;
+    struct raft_hard_state state;
     uint64_t from, upto;
     struct disk_entry *entries;
 };
@@ -178,7 +178,7 @@ static void check_commit(struct world *w, uint32_t id, uint64_t commit)
         if (e.kind == RAFT_CONFIG && w->committed_config[i].n_old > 0) w->joints++;
     }
     if (commit < n->applied) WRONG(w, "n%u: commit went back", id);
-    if (n->raft->accusations > 0 && !w->settings.bug_ack_before_durable)
+    if (n->raft->n_data_losses_detected > 0 && !w->settings.bug_ack_before_durable)
         WRONG(w, "n%u: a peer that lost nothing is said to have", id);
 }
 
@@ -267,7 +267,7 @@ static void write_apply(struct node *n, const struct write *wr)
 
 static void write_take(struct world *w, struct node *n, const struct raft_out *out)
 {
-    if (out->mark == 0) return;
+    if (out->write_seq == 0) return;
     check(n->n_writes < WRITES_MAX);
 
     struct write *wr = &n->writes[n->n_writes++];
@@ -275,7 +275,7 @@ static void write_take(struct world *w, struct node *n, const struct raft_out *o
     uint64_t done_at = w->now + delay;
     if (n->n_writes > 1 && n->writes[n->n_writes - 2].done_at > done_at)
         done_at = n->writes[n->n_writes - 2].done_at;
-    *wr = (struct write){.mark = out->mark,
+    *wr = (struct write){.mark = out->write_seq,
                          .done_at = done_at,
                          .has_state = out->write_state,
                          .state = out->state,
@@ -342,10 +342,10 @@ static void send_all(struct world *w, uint32_t id, const struct raft_out *out)
         check(n->n_held < HELD_MAX);
         struct packet *k = &n->held[n->n_held++];
         *k = (struct packet){
-            .from = id, .to = m->to.v, .after = m->after, .bytes = buf_new(&w->mem)};
+            .from = id, .to = m->to.v, .after = m->after_write_seq, .bytes = buf_new(&w->mem)};
         raft_msg_encode(&k->bytes, m);
     }
-    held_release(w, id, n->raft->mark_durable);
+    held_release(w, id, n->raft->durable_write_seq);
 }
 
 /* --- nodes --- */
@@ -376,7 +376,7 @@ static void send_snapshot(struct world *w, uint32_t id, struct server_id to)
     raft_config_encode(&data, &config);
     const struct raft_msg m = {
         .kind = RAFT_SNAPSHOT,
-        .flags = RAFT_DONE,
+        .flags = RAFT_LAST_CHUNK,
         .from = {id},
         .to = to,
         .term = n->raft->state.term,
@@ -405,7 +405,8 @@ static void load(struct world *w, uint32_t id, struct raft_load wanted)
         const struct disk_entry *d = &n->disk.log[i];
         entries[count++] = (struct raft_entry){{i}, d->term, d->kind, {d->payload, d->len}, NULL};
     }
-    step(w, id, (struct raft_event){.kind = RAFT_LOADED, .entries = entries, .n_entries = count});
+    step(w, id,
+         (struct raft_event){.kind = RAFT_ENTRIES_LOADED, .entries = entries, .n_entries = count});
 }
 
 static void finish_reads(struct world *w, uint32_t id, const struct raft_out *out)
@@ -455,7 +456,7 @@ static void turn_end(struct world *w, uint32_t id)
     write_take(w, n, &out);
     send_all(w, id, &out);
     finish_reads(w, id, &out);
-    n->wake = moment_of(n, out.wake);
+    n->wake = moment_of(n, out.wake_at);
     if (out.commit.v > n->applied) {
         n->applied = out.commit.v;
         step(w, id, (struct raft_event){.kind = RAFT_APPLIED, .index = {n->applied}});
@@ -484,8 +485,8 @@ static void start(struct world *w, uint32_t id)
     n->applied = n->disk.base;
     for (uint64_t i = n->disk.base + 1; i <= n->disk.last; i++) {
         const struct disk_entry *d = &n->disk.log[i];
-        raft_restore(n->raft,
-                     &(struct raft_entry){{i}, d->term, d->kind, {d->payload, d->len}, NULL});
+        raft_restore_entry(n->raft,
+                           &(struct raft_entry){{i}, d->term, d->kind, {d->payload, d->len}, NULL});
     }
     n->n_reads = n->n_follower_reads = 0;
     n->dirty = true;
@@ -528,7 +529,7 @@ static void crash(struct world *w, uint32_t id)
     n->up_at = w->now + prng_below(&w->prng, 600 * NS_PER_MS);
     bool damaged = false;
     for (uint32_t i = 1; i <= w->plan.nodes; i++)
-        damaged = damaged || w->nodes[i].disk.state.trust != RAFT_TRUST_WHOLE;
+        damaged = damaged || w->nodes[i].disk.state.trust != RAFT_TRUST_INTACT;
     const bool damage = !damaged && chance(w, w->plan.damage);
     drop_wire(w, id, damage);
     if (damage) { /* Lose the end of the log, and sometimes the latest term and vote. */
@@ -542,7 +543,7 @@ static void crash(struct world *w, uint32_t id)
                 n->disk.state.term.v += 1;
             n->disk.state.vote.v = 0;
         }
-        n->disk.state.trust = RAFT_TRUST_DAMAGED;
+        n->disk.state.trust = RAFT_TRUST_CORRUPT;
         /* Create the worst case: the node restarts immediately, during a partition that
          * may isolate the nodes with the lost entries. */
         do_cut(w);
@@ -563,8 +564,10 @@ static void install(struct world *w, uint32_t id, const struct raft_msg *m)
         return;
     }
     step(w, id,
-         (struct raft_event){
-             .kind = RAFT_INSTALLED, .index = m->index, .term = m->log_term, .config = &config});
+         (struct raft_event){.kind = RAFT_SNAPSHOT_INSTALLED,
+                             .index = m->index,
+                             .term = m->log_term,
+                             .config = &config});
     struct raft_info info;
     raft_info(n->raft, &info);
     n->applied = m->index.v;
@@ -593,7 +596,8 @@ static void deliver(struct world *w, struct packet k)
             WRONG(w, "a message does not decode");
         } else {
             step(w, k.to, (struct raft_event){.kind = RAFT_RECV, .msg = &m});
-            if (m.kind == RAFT_SNAPSHOT && raft_snapshot_welcome(n->raft, &m)) install(w, k.to, &m);
+            if (m.kind == RAFT_SNAPSHOT && raft_should_accept_snapshot(n->raft, &m))
+                install(w, k.to, &m);
         }
     }
     buf_free(&k.bytes);
@@ -612,7 +616,7 @@ static void do_read(struct world *w, uint32_t id)
     const bool leads = info.role == RAFT_LEADER;
     if (leads && n->n_reads == READS_MAX) return;
     if (!leads && n->n_follower_reads == READS_MAX) return;
-    const uint64_t round = raft_read(n->raft, mode, node_now(w, n));
+    const uint64_t round = raft_request_read(n->raft, mode, node_now(w, n));
     const struct read r = {round, w->n_committed, info.term};
     n->dirty = true;
     if (!leads) {
@@ -645,7 +649,7 @@ static void do_change(struct world *w, uint32_t id)
         else if (prng_chance(&w->prng, 500))
             c.learners[c.n_learners++].v = order[i];
     }
-    step(w, id, (struct raft_event){.kind = RAFT_CHANGE, .config = &c});
+    step(w, id, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &c});
 }
 
 static void do_compact(struct world *w, uint32_t id)
@@ -729,10 +733,10 @@ static void run_disk(struct world *w, uint32_t id)
         memmove(n->writes, n->writes + 1, --n->n_writes * sizeof n->writes[0]);
         write_apply(n, &wr);
         write_free(w, &wr);
-        step(w, id, (struct raft_event){.kind = RAFT_DURABLE, .mark = wr.mark});
+        step(w, id, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = wr.mark});
         held_release(w, id, wr.mark);
     }
-    if (before != RAFT_TRUST_WHOLE && n->disk.state.trust == RAFT_TRUST_WHOLE) w->cleared++;
+    if (before != RAFT_TRUST_INTACT && n->disk.state.trust == RAFT_TRUST_INTACT) w->cleared++;
 }
 
 static uint64_t next_moment(const struct world *w)
@@ -865,7 +869,7 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings, enu
     case WEATHER_LOSSY: w->plan = lossy_of(seed); break;
     case WEATHER_CLOCKS:
         w->plan = plan_of(seed);
-        /* Leases are safe only if clocks drift by at most drift_ns. */
+        /* Leases are safe only if clocks drift by at most clock_drift_ns. */
         w->plan.lease = false;
         break;
     }
@@ -874,7 +878,7 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings, enu
     for (uint32_t i = 1; i <= w->plan.nodes; i++) {
         struct node *n = &w->nodes[i];
         n->offset = prng_below(&w->prng, 1000) * NS_PER_SEC;
-        /* These rates keep the clocks within drift_ns of each other. */
+        /* These rates keep the clocks within clock_drift_ns of each other. */
         n->rate = prng_range(&w->prng, 980, 1020);
         if (weather == WEATHER_CLOCKS) n->rate = prng_range(&w->prng, 500, 2000);
         n->disk.log = calloc(LOG_MAX, sizeof *n->disk.log);
@@ -930,10 +934,10 @@ static void calm_down(struct world *w)
     for (uint32_t i = 1; i <= w->plan.nodes; i++) {
         struct raft_info of;
         raft_info(w->nodes[i].raft, &of);
-        if (raft_members_has(&info.config, (struct server_id){i}) && of.commit.v < at.v)
+        if (raft_members_contains(&info.config, (struct server_id){i}) && of.commit.v < at.v)
             WRONG(w, "n%u is left behind at %lu of %lu", i, (unsigned long)of.commit.v,
                   (unsigned long)at.v);
-        if (raft_members_has(&info.config, (struct server_id){i}) && of.needs_repair)
+        if (raft_members_contains(&info.config, (struct server_id){i}) && of.needs_repair)
             WRONG(w, "n%u is doubtful for ever", i);
         check_logs(w, i, leader);
     }
@@ -944,7 +948,7 @@ static struct raft_settings usual(void)
     return (struct raft_settings){
         .election_ns = 100 * NS_PER_MS,
         .heartbeat_ns = 20 * NS_PER_MS,
-        .drift_ns = 5 * NS_PER_MS,
+        .clock_drift_ns = 5 * NS_PER_MS,
         .append_entries_max = 8,
         .append_bytes_max = 500,
         .inflight_max = 4,

@@ -48,7 +48,7 @@ static void s5_2_a_follower_that_hears_nothing_stands(void **state)
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    const uint64_t wait = rig.out.wake.ns - rig.now.ns;
+    const uint64_t wait = rig.out.wake_at.ns - rig.now.ns;
     assert_in_range(wait, NS_PER_SEC, 2 * NS_PER_SEC);
     rig_tick_after(&rig, wait - 1);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -125,7 +125,7 @@ static void s5_2_timeouts_differ_from_round_to_round(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     for (uint32_t i = 0; i < 20; i++) {
-        const uint64_t wait = rig.out.wake.ns - rig.now.ns;
+        const uint64_t wait = rig.out.wake_at.ns - rig.now.ns;
         assert_in_range(wait, NS_PER_SEC, 2 * NS_PER_SEC);
         different += wait != before;
         before = wait;
@@ -152,7 +152,7 @@ static void s5_3_entries_go_out_with_what_precedes_them(void **state)
         assert_int_equal(m->log_term.v, 1);
         assert_int_equal(m->n_entries, 1);
         assert_int_equal(m->commit.v, 1);
-        assert_int_equal(m->after, 0);
+        assert_int_equal(m->after_write_seq, 0);
     }
     assert_int_equal(rig.out.append_from.v, 2);
     assert_int_equal(rig.out.append_upto.v, 2);
@@ -342,7 +342,7 @@ static void s6_a_joint_config_needs_both_majorities(void **state)
         rig_lead(&rig);
         next.voters[next.n_voters++].v = 4;
         next.voters[next.n_voters++].v = 5;
-        rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
+        rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
         assert_true(rig_info(&rig).joint);
         rig_durable(&rig);
         rig_ack(&rig, 4, 2);
@@ -366,7 +366,7 @@ static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **sta
     (void)state;
     rig_open_voter(&rig, 1, 2);
     rig_lead(&rig);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
     rig_durable(&rig);
     rig_ack(&rig, 2, 2);
     assert_int_equal(rig.out.commit.v, 2);
@@ -419,8 +419,9 @@ static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {2}, .term = {1}, .config = &config});
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {2}, .term = {1}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 2);
     assert_int_equal(rig_info(&rig).last.v, 4);
     assert_int_equal(rig_info(&rig).commit.v, 2);
@@ -437,8 +438,9 @@ static void s7_a_snapshot_of_another_history_ends_the_log(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
     rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 2);
     assert_int_equal(rig_info(&rig).last.v, 2);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);
@@ -479,12 +481,12 @@ static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
     rig_ack(&rig, 3, 2);
     /* A client still waits for entry 2, which is not committed. */
     assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
-    assert_true(raft_may_read(rig.raft)); /* Reads are still allowed. */
-    const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    assert_true(raft_may_confirm_reads(rig.raft)); /* Reads are still allowed. */
+    const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_durable(&rig);
     rig_apply(&rig);
     assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* A read is still pending. */
-    assert_false(raft_may_read(rig.raft));
+    assert_false(raft_may_confirm_reads(rig.raft));
     rig_ack(&rig, 2, 2);
     assert_int_equal(rig.out.confirmed_round, round);
     assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
@@ -504,13 +506,13 @@ static void t6_4_a_read_waits_for_a_round_of_its_own(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_elect(&rig);
-    const uint64_t early = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t early = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     rig_ack(&rig, 2, 0);
     assert_true(rig.out.confirmed_round < early); /* The no-op is not committed yet. */
     rig_ack(&rig, 2, 1);
     assert_true(rig.out.confirmed_round >= early);
-    const uint64_t late = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t late = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(late > rig.out.confirmed_round);
     rig_turn(&rig);
     /* The read triggers heartbeats to both followers. */

@@ -21,7 +21,7 @@ static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
                                      .term = {1},
                                      .index = {1},
                                      .round = rig.raft->round};
-        const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+        const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
         rig_turn(&rig);
         rig_recv(&rig, old); /* This reply was sent before the read arrived. */
         assert_int_equal(rig.out.confirmed_round >= round, mutant == 1);
@@ -37,7 +37,7 @@ static void R51_rounds_of_a_cut_off_leader_are_never_confirmed(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 5);
     rig_lead(&rig);
-    const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     rig_ack(&rig, 2, 1); /* Two of five voters are not a majority. */
     assert_true(rig.out.confirmed_round < round);
@@ -55,7 +55,7 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
     for (uint32_t i = 0; i < 1000; i++) {
-        const uint64_t n = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+        const uint64_t n = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
         assert_true(i == 0 || n == number);
         number = n;
     }
@@ -72,14 +72,14 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     rig_recv(&rig, answer); /* A duplicate reply is ignored. */
     assert_int_equal(rig.out.n_reads, 0);
 
-    const uint64_t next = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t next = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     /* A leader change fails the pending read. */
     rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
     assert_int_equal(rig.out.n_reads, 1);
     assert_int_equal(rig.out.reads[0].round, next);
     assert_int_equal(rig.out.reads[0].index.v, 0);
-    const uint64_t last = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+    const uint64_t last = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     rig_tick_after(&rig, 100 * NS_PER_MS);
     /* The request is sent again. */
@@ -140,14 +140,14 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
     rig.now.ns += 10 * NS_PER_MS;
     /* No follower has been asked for a lease yet. */
     assert_false(raft_lease_valid(rig.raft, rig.now));
-    assert_true(raft_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0);
+    assert_true(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0);
     rig_turn(&rig);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_true(m->flags & RAFT_LEASE);
     const uint64_t sent = m->sent_ns;
     rig.now.ns += 300 * NS_PER_MS;
     ack_with_lease(&rig, 2, sent, rig.raft->round);
-    assert_int_equal(raft_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
+    assert_int_equal(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
     assert_true(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS - 1}));
     assert_false(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS}));
     rig_close(&rig);
@@ -163,7 +163,7 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
         s.bug_lease_through_transfer = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_lead(&rig);
-        raft_read(rig.raft, RAFT_READ_LEASE, rig.now);
+        raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now);
         rig_turn(&rig);
         ack_with_lease(&rig, 2, rig.now.ns, rig.raft->round);
         assert_true(raft_lease_valid(rig.raft, rig.now));

@@ -17,13 +17,13 @@ static void R72_a_snapshot_of_what_we_have_is_answered_with_our_position(void **
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
     rig_durable(&rig);
     rig_recv(&rig, piece);
-    assert_false(raft_snapshot_welcome(rig.raft, &piece));
+    assert_false(raft_should_accept_snapshot(rig.raft, &piece));
     assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 3);
     piece.index.v = 5;
     rig_recv(&rig, piece);
-    assert_true(raft_snapshot_welcome(rig.raft, &piece));
+    assert_true(raft_should_accept_snapshot(rig.raft, &piece));
     piece.term.v = 0; /* R83: a snapshot from an older leader. */
-    assert_false(raft_snapshot_welcome(rig.raft, &piece));
+    assert_false(raft_should_accept_snapshot(rig.raft, &piece));
     rig_close(&rig);
 }
 
@@ -35,26 +35,27 @@ static void R74_what_was_overwritten_does_not_come_back(void **state)
              (struct raft_start){
                  .state = {.term = {3}}, .base = {3}, .base_term = {2}, .config = rig_voters(3)});
     for (uint64_t i = 1; i <= 6; i++)
-        raft_restore(rig.raft, &(struct raft_entry){{i}, {2}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+        raft_restore_entry(rig.raft,
+                           &(struct raft_entry){{i}, {2}, RAFT_COMMAND, BYTES_OF("x"), NULL});
     assert_int_equal(rig_info(&rig).last.v, 6);
-    raft_restore(rig.raft, &(struct raft_entry){{2}, {2}, RAFT_COMMAND, BYTES_OF("y"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{2}, {2}, RAFT_COMMAND, BYTES_OF("y"), NULL});
     assert_int_equal(rig_info(&rig).last.v, 3);
-    raft_restore(rig.raft, &(struct raft_entry){{4}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
-    raft_restore(rig.raft, &(struct raft_entry){{5}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
-    raft_restore(rig.raft, &(struct raft_entry){{5}, {3}, RAFT_COMMAND, BYTES_OF("w"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{4}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{5}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{5}, {3}, RAFT_COMMAND, BYTES_OF("w"), NULL});
     rig_turn(&rig);
     assert_int_equal(rig_info(&rig).last.v, 5);
     assert_int_equal(rig_info(&rig).durable.v, 5);
     assert_int_equal(raft_term_at(rig.raft, (struct log_index){5}).v, 3);
-    assert_int_equal(rig.out.mark, 0);
+    assert_int_equal(rig.out.write_seq, 0);
     assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
 }
 
 static void restore(struct rig *rig, uint64_t index, uint64_t term)
 {
-    raft_restore(rig->raft,
-                 &(struct raft_entry){{index}, {term}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+    raft_restore_entry(rig->raft,
+                       &(struct raft_entry){{index}, {term}, RAFT_COMMAND, BYTES_OF("x"), NULL});
 }
 
 /* Opens a core whose store has a checkpoint at index 6, term 2. */
@@ -76,7 +77,7 @@ static void a_start_knows_its_log_below_the_checkpoint(void **state)
         restore(&rig, i, 1);
     for (uint64_t i = 5; i <= 8; i++) /* A later leader overwrote entries 5 to 7. */
         restore(&rig, i, 2);
-    raft_restored(rig.raft);
+    raft_finish_restore(rig.raft);
     rig_turn(&rig);
     assert_int_equal(rig_info(&rig).base.v, 3);
     assert_int_equal(rig_info(&rig).applied.v, 6);
@@ -99,22 +100,23 @@ static void a_start_reads_no_less_than_the_life_before(void **state)
         open_with_six(&rig);
         restore(&rig, 7, 2);
         restore(&rig, 8, 2);
-        raft_restore_state(rig.raft, &(struct raft_state){.term = {2}, .commit = {noted}});
-        assert_false(rig_info(&rig).regained);
-        raft_restored(rig.raft);
+        raft_restore_hard_state(rig.raft,
+                                &(struct raft_hard_state){.term = {2}, .commit = {noted}});
+        assert_false(rig_info(&rig).has_reapplied_log);
+        raft_finish_restore(rig.raft);
         rig_turn(&rig);
         assert_int_equal(rig.out.commit.v, noted);
-        assert_false(rig_info(&rig).regained);
+        assert_false(rig_info(&rig).has_reapplied_log);
         rig_apply(&rig);
-        assert_int_equal(rig_info(&rig).regained, noted == 8);
+        assert_int_equal(rig_info(&rig).has_reapplied_log, noted == 8);
         /* The new leader has committed nothing in its term yet. */
         rig_append(&rig, 2, 3, 7, 2, TERMS(3), 7);
         rig_apply(&rig);
         if (noted == 7) {
-            assert_false(rig_info(&rig).regained);
+            assert_false(rig_info(&rig).has_reapplied_log);
             rig_append(&rig, 2, 3, 8, 3, NO_ENTRIES, 8);
             rig_apply(&rig);
-            assert_true(rig_info(&rig).regained);
+            assert_true(rig_info(&rig).has_reapplied_log);
         }
         rig_close(&rig);
     }
@@ -127,8 +129,8 @@ static void a_repaired_replica_learns_the_commit_index_as_leader(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
-    raft_doubt(rig.raft);
-    raft_restored(rig.raft);
+    raft_mark_needs_repair(rig.raft);
+    raft_finish_restore(rig.raft);
     rig_append(&rig, 2, 2, 0, 0, TERMS(1, 2), 1);
     rig_durable(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
@@ -137,13 +139,13 @@ static void a_repaired_replica_learns_the_commit_index_as_leader(void **state)
                                      .index = {2},
                                      .log_term = {2},
                                      .commit = {1},
-                                     .flags = RAFT_CLEARED});
+                                     .flags = RAFT_REPAIRED});
     rig_durable(&rig);
     rig_apply(&rig);
     assert_false(rig_info(&rig).needs_repair);
-    assert_false(rig_info(&rig).regained);
+    assert_false(rig_info(&rig).has_reapplied_log);
     rig_lead(&rig);
-    assert_true(rig_info(&rig).regained);
+    assert_true(rig_info(&rig).has_reapplied_log);
     rig_close(&rig);
 }
 
@@ -181,9 +183,10 @@ static void what_does_not_lead_up_to_the_checkpoint_does_not_count(void **state)
         if (way == 1) restore(&rig, 6, 2);
         for (uint64_t i = 4; i <= 6 && way == 2; i++)
             restore(&rig, i, 1);
-        if (way == 3) raft_restore_base(rig.raft, (struct log_index){6}, (struct term){2}, true);
+        if (way == 3)
+            raft_restore_snapshot_record(rig.raft, (struct log_index){6}, (struct term){2}, true);
         if (way != 2) restore(&rig, 7, 2);
-        raft_restored(rig.raft);
+        raft_finish_restore(rig.raft);
         rig_turn(&rig);
         assert_int_equal(rig_info(&rig).base.v, way == 1 ? 5 : 6);
         assert_int_equal(rig_info(&rig).last.v, way == 2 ? 6 : 7);
@@ -198,11 +201,11 @@ static void a_log_with_a_hole_is_doubtful(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_restore(&rig, TERMS(1, 1));
-    raft_restore(rig.raft, &(struct raft_entry){{5}, {1}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{5}, {1}, RAFT_COMMAND, BYTES_OF("x"), NULL});
     rig_turn(&rig);
     assert_true(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
-    assert_int_equal(rig.out.state.trust, RAFT_TRUST_DAMAGED);
+    assert_int_equal(rig.out.state.trust, RAFT_TRUST_CORRUPT);
     rig_close(&rig);
 }
 
@@ -211,11 +214,11 @@ static void what_a_start_finds_later_counts_for_the_promise_too(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
-    raft_restore_state(rig.raft, &(struct raft_state){.term = {4}, .vote = {2}});
+    raft_restore_hard_state(rig.raft, &(struct raft_hard_state){.term = {4}, .vote = {2}});
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {5}});
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 4);
-    raft_restore_base(rig.raft, (struct log_index){7}, (struct term){4}, true);
+    raft_restore_snapshot_record(rig.raft, (struct log_index){7}, (struct term){4}, true);
     /* The log's base is past the store's checkpoint. */
     assert_true(rig_info(&rig).needs_repair);
     rig_close(&rig);
@@ -258,14 +261,16 @@ static void R75_a_snapshot_brings_its_config_and_newer_ones_stay(void **state)
         s.bug_snapshot_drops_config = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-        rig_step(&rig, (struct raft_event){
-                           .kind = RAFT_INSTALLED, .index = {5}, .term = {1}, .config = &four});
+        rig_step(&rig,
+                 (struct raft_event){
+                     .kind = RAFT_SNAPSHOT_INSTALLED, .index = {5}, .term = {1}, .config = &four});
         assert_int_equal(rig_info(&rig).config.n_voters, mutant == 1 ? 3 : 4);
         rig_append_config(&rig, 2, 1, 5, 1, &five, 5);
         rig_append(&rig, 2, 1, 6, 1, TERMS(1), 5);
         rig_append(&rig, 2, 1, 7, 1, NO_ENTRIES, 5);
-        rig_step(&rig, (struct raft_event){
-                           .kind = RAFT_INSTALLED, .index = {6}, .term = {1}, .config = &five});
+        rig_step(&rig,
+                 (struct raft_event){
+                     .kind = RAFT_SNAPSHOT_INSTALLED, .index = {6}, .term = {1}, .config = &five});
         assert_int_equal(rig_info(&rig).config.n_voters, mutant == 1 ? 3 : 5);
         assert_int_equal(rig_info(&rig).last.v, 7);
         rig_close(&rig);
@@ -280,19 +285,19 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
     struct rig rig;
     const struct raft_config config = rig_voters(3);
     struct raft_event installed = {
-        .kind = RAFT_INSTALLED, .index = {9}, .term = {2}, .config = &config};
+        .kind = RAFT_SNAPSHOT_INSTALLED, .index = {9}, .term = {2}, .config = &config};
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 1);
     rig_apply(&rig);
-    const uint64_t first = rig.out.mark;
+    const uint64_t first = rig.out.write_seq;
     rig_recv(&rig,
              (struct raft_msg){
                  .kind = RAFT_SNAPSHOT, .from = {3}, .term = {2}, .index = {9}, .log_term = {2}});
     rig_append(&rig, 3, 2, 2, 1, TERMS(2, 2), 1); /* Truncates entries 3 to 5. */
     assert_int_equal(rig_info(&rig).last.v, 4);
     assert_int_equal(rig.out.append_from.v, 3);
-    const uint64_t second = rig.out.mark;
+    const uint64_t second = rig.out.write_seq;
     rig_step(&rig, installed);
     assert_int_equal(rig_info(&rig).last.v, 9);
     assert_int_equal(rig_info(&rig).base.v, 9);
@@ -300,9 +305,9 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
     rig_append(&rig, 3, 2, 9, 2, TERMS(2, 2, 2), 9);
     assert_int_equal(rig.out.append_from.v, 10);
     assert_int_equal(rig.out.append_upto.v, 12);
-    const uint64_t third = rig.out.mark;
+    const uint64_t third = rig.out.write_seq;
     assert_true(first < second && second < third);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = second});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = second});
     /* That write covered entries that the snapshot replaced. */
     assert_int_equal(rig_info(&rig).durable.v, 9);
     installed.index.v = 11;
@@ -313,7 +318,7 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
     assert_int_equal(rig_info(&rig).durable.v, 11);
     /* The write of entry 12 is already pending. */
     assert_int_equal(rig.out.append_from.v, 0);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = third});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = third});
     assert_int_equal(rig_info(&rig).durable.v, 12);
     rig_append(&rig, 3, 2, 12, 2, TERMS(2), 12);
     assert_int_equal(rig.out.append_from.v, 13);
@@ -329,14 +334,17 @@ static void R77_R78_an_older_snapshot_changes_nothing(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 4, 0, 0, TERMS(1, 2, 2), 3);
     rig_apply(&rig);
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 0);
     assert_int_equal(rig_info(&rig).term.v, 4);
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 9);
     assert_int_equal(rig_info(&rig).last.v, 9);
     assert_int_equal(rig_info(&rig).durable.v, 9);
@@ -353,7 +361,7 @@ static void R102_R103_a_doubtful_replica_neither_votes_nor_stands(void **state)
     for (uint32_t voters = 1; voters <= 3; voters += 2) {
         struct rig rig;
         rig_open(&rig, 1, rig_settings(),
-                 (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_DAMAGED},
+                 (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_CORRUPT},
                                      .config = rig_voters(voters)});
         rig_tick_after(&rig, 3 * NS_PER_SEC);
         rig_tick_after(&rig, 3 * NS_PER_SEC);
@@ -384,7 +392,7 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        s.bug_doubtful_counts = mutant == 1;
+        s.bug_unrepaired_counts = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_lead(&rig);
         ack_doubtful(&rig, 2, 0, rig.raft->round);
@@ -394,7 +402,7 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         rig_propose(&rig, "a");
         rig_turn(&rig);
         rig_durable(&rig);
-        const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
+        const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
         rig_turn(&rig);
         ack_doubtful(&rig, 2, 2, round);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
@@ -404,7 +412,7 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         rig_ack(&rig, 3, 1);
         const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
         assert_non_null(m);
-        assert_true(m->flags & RAFT_CLEARED);
+        assert_true(m->flags & RAFT_REPAIRED);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
         rig_ack(&rig, 2, 2); /* This reply no longer has RAFT_NEEDS_REPAIR. */
         assert_false(rig_peer(&rig, 2).needs_repair);
@@ -418,12 +426,12 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
 static void who_comes_back_with_its_promises_waits_for_no_other(void **state)
 {
     struct rig rig;
-    struct raft_state kept;
+    struct raft_hard_state kept;
     (void)state;
     rig_open(&rig, 2, rig_settings(), (struct raft_start){.now = {1}});
-    raft_return(rig.raft, &(struct raft_state){.term = {4}, .vote = {3}});
-    raft_restored(rig.raft);
-    assert_true(raft_promises(rig.raft, &kept));
+    raft_restore_for_rejoin(rig.raft, &(struct raft_hard_state){.term = {4}, .vote = {3}});
+    raft_finish_restore(rig.raft);
+    assert_true(raft_get_hard_state(rig.raft, &kept));
     assert_int_equal(kept.vote.v, 3);
     assert_int_equal(kept.term.v, 4);
     rig_close(&rig);
@@ -431,12 +439,12 @@ static void who_comes_back_with_its_promises_waits_for_no_other(void **state)
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
     rig_lead(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
-                                     .flags = RAFT_NEEDS_REPAIR | RAFT_REMEMBERS,
+                                     .flags = RAFT_NEEDS_REPAIR | RAFT_HAS_HARD_STATE,
                                      .from = {2},
                                      .term = rig.raft->state.term,
                                      .index = {1},
                                      .round = rig.raft->round});
-    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_CLEARED);
+    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_REPAIRED);
     rig_close(&rig);
 }
 
@@ -455,7 +463,7 @@ static void R102_a_doubt_begins_again_with_the_next_life(void **state)
     rig_turn(&rig);
     ack_doubtful(&rig, 2, 2, rig.raft->round);
     rig_ack(&rig, 3, 1);
-    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_CLEARED);
+    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_REPAIRED);
     assert_int_equal(rig_peer(&rig, 2).match.v, 2);
 
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
@@ -467,9 +475,9 @@ static void R102_a_doubt_begins_again_with_the_next_life(void **state)
     rig_turn(&rig);
     /* The repair must not end before a new round is confirmed. */
     for (uint32_t i = 0; i < rig.out.n_msgs; i++)
-        if (rig.out.msgs[i].to.v == 2) assert_false(rig.out.msgs[i].flags & RAFT_CLEARED);
+        if (rig.out.msgs[i].to.v == 2) assert_false(rig.out.msgs[i].flags & RAFT_REPAIRED);
     rig_ack(&rig, 3, 2);
-    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_CLEARED);
+    assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_REPAIRED);
     rig_close(&rig);
 }
 
@@ -477,14 +485,14 @@ static void R102_a_follower_is_cleared_by_an_append_that_matches(void **state)
 {
     struct rig rig;
     struct raft_msg clear = {.kind = RAFT_APPEND,
-                             .flags = RAFT_CLEARED,
+                             .flags = RAFT_REPAIRED,
                              .from = {2},
                              .term = {2},
                              .index = {5},
                              .log_term = {2}};
     (void)state;
     rig_open(&rig, 1, rig_settings(),
-             (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_DAMAGED},
+             (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_CORRUPT},
                                  .config = rig_voters(3)});
     rig_restore(&rig, TERMS(1, 2));
     rig_recv(&rig, clear);
@@ -494,11 +502,11 @@ static void R102_a_follower_is_cleared_by_an_append_that_matches(void **state)
     rig_recv(&rig, clear);
     assert_false(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
-    assert_int_equal(rig.out.state.trust, RAFT_TRUST_WHOLE);
+    assert_int_equal(rig.out.state.trust, RAFT_TRUST_INTACT);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_false(reply->flags & RAFT_NEEDS_REPAIR);
     /* The reply waits until the new state is durable. */
-    assert_int_equal(reply->after, rig.out.mark);
+    assert_int_equal(reply->after_write_seq, rig.out.write_seq);
     rig_close(&rig);
 }
 
@@ -533,19 +541,19 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     /* The follower still has all entries that it acknowledged. */
     rig_recv(&rig, later_refusal(&rig, 2, 5, 3));
     assert_false(rig_peer(&rig, 2).needs_repair);
-    assert_int_equal(rig_info(&rig).accusations, 0);
+    assert_int_equal(rig_info(&rig).n_data_losses_detected, 0);
 
     rig_recv(&rig, later_refusal(&rig, 2, 3, 1));
     assert_true(rig_peer(&rig, 2).needs_repair);
-    assert_true(rig_peer(&rig, 2).accused);
+    assert_true(rig_peer(&rig, 2).data_loss_detected);
     assert_int_equal(rig_peer(&rig, 2).match.v, 0);
-    assert_int_equal(rig_info(&rig).accusations, 1);
-    assert_int_equal(rig.out.accused.v, 2);
+    assert_int_equal(rig_info(&rig).n_data_losses_detected, 1);
+    assert_int_equal(rig.out.peer_with_data_loss.v, 2);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
-    assert_int_equal(m->flags & (RAFT_NEEDS_REPAIR | RAFT_CLEARED), RAFT_NEEDS_REPAIR);
+    assert_int_equal(m->flags & (RAFT_NEEDS_REPAIR | RAFT_REPAIRED), RAFT_NEEDS_REPAIR);
     rig_turn(&rig);
-    assert_int_equal(rig.out.accused.v, 0); /* The data loss is reported only once. */
+    assert_int_equal(rig.out.peer_with_data_loss.v, 0); /* The data loss is reported only once. */
 
     /* The follower does not know yet that it needs repair. The follower's
      * acknowledgements neither count nor end the repair. */
@@ -561,12 +569,12 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     assert_int_equal(rig.out.commit.v, 1);
     ack_doubtful(&rig, 2, 3, rig.raft->round);
     assert_true(rig_peer(&rig, 2).needs_repair);
-    assert_false(rig_peer(&rig, 2).accused);
+    assert_false(rig_peer(&rig, 2).data_loss_detected);
     rig.now.ns += NS_PER_MS;
     /* Server 3 has now replied again, and server 2 has all entries. */
     rig_ack(&rig, 3, 1);
     rig_turn(&rig);
-    assert_int_equal(rig.raft->peers[0].doubt, RAFT_REPAIR_CLEARING);
+    assert_int_equal(rig.raft->peers[0].repair, RAFT_REPAIR_FINISHING);
     rig_ack(&rig, 2, 3);
     assert_false(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 3);
@@ -589,12 +597,12 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     rig_recv(&rig, told);
     assert_true(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
-    assert_int_equal(rig.out.state.trust, RAFT_TRUST_DAMAGED);
+    assert_int_equal(rig.out.state.trust, RAFT_TRUST_CORRUPT);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_int_equal(reply->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR),
                      RAFT_REJECT | RAFT_NEEDS_REPAIR);
     /* The reply waits for the disk, so that a crash cannot lose the need for repair. */
-    assert_int_equal(reply->after, rig.out.mark);
+    assert_int_equal(reply->after_write_seq, rig.out.write_seq);
     rig_recv(&rig, told);
     assert_false(rig.out.write_state); /* The state is written only once. */
     rig_tick_after(&rig, 5 * NS_PER_SEC);

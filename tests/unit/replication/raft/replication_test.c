@@ -30,10 +30,10 @@ static void R32_what_is_committed_is_never_truncated(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
     rig_append(&rig, 3, 2, 0, 0, TERMS(1, 2), 0);
-    assert_int_equal(rig_info(&rig).refused, 1);
+    assert_int_equal(rig_info(&rig).n_ignored, 1);
     assert_int_equal(rig_info(&rig).last.v, 3);
     rig_append(&rig, 3, 2, 2, 2, TERMS(2), 0);
-    assert_int_equal(rig_info(&rig).refused, 2);
+    assert_int_equal(rig_info(&rig).n_ignored, 2);
     assert_int_equal(raft_term_at(rig.raft, (struct log_index){2}).v, 1);
     rig_close(&rig);
 }
@@ -61,19 +61,19 @@ static void R34_a_late_completion_does_not_speak_for_a_newer_entry(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 0);
-    const uint64_t first = rig.out.mark;
+    const uint64_t first = rig.out.write_seq;
     rig_append(&rig, 3, 2, 0, 0, TERMS(2, 2, 2), 0);
-    const uint64_t second = rig.out.mark;
+    const uint64_t second = rig.out.write_seq;
     rig_append(&rig, 2, 3, 0, 0, TERMS(3, 3, 3), 0);
-    const uint64_t third = rig.out.mark;
+    const uint64_t third = rig.out.write_seq;
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_int_equal(reply->index.v, 3);
-    assert_int_equal(reply->after, third);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = first});
+    assert_int_equal(reply->after_write_seq, third);
+    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = first});
     assert_int_equal(rig_info(&rig).durable.v, 0);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = second});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = second});
     assert_int_equal(rig_info(&rig).durable.v, 0);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = third});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = third});
     assert_int_equal(rig_info(&rig).durable.v, 3);
     rig_close(&rig);
 }
@@ -88,15 +88,15 @@ static void an_ack_waits_for_the_disk_and_a_heartbeat_does_not(void **state)
     rig_durable(&rig);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
     assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 1);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after, rig.out.mark);
+    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, rig.out.write_seq);
     /* A heartbeat gets an immediate reply, so a slow disk does not look like a dead
      * follower. */
     rig_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 0);
     assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 2);
     assert_int_equal(rig.out.msgs[0].index.v, 0);
-    assert_int_equal(rig.out.msgs[0].after, 0);
+    assert_int_equal(rig.out.msgs[0].after_write_seq, 0);
     assert_int_equal(rig.out.msgs[1].index.v, 2);
-    assert_true(rig.out.msgs[1].after > 0);
+    assert_true(rig.out.msgs[1].after_write_seq > 0);
     rig_close(&rig);
 
     s.bug_ack_before_durable = true;
@@ -104,7 +104,7 @@ static void an_ack_waits_for_the_disk_and_a_heartbeat_does_not(void **state)
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
     rig_durable(&rig);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after, 0);
+    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, 0);
     rig_close(&rig);
 }
 
@@ -165,7 +165,7 @@ static void alone_by_an_uncommitted_change_it_does_not_hurry(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append_config(&rig, 2, 1, 0, 0, &alone, 0);
-    assert_true(rig.out.wake.ns >= rig.now.ns + NS_PER_SEC);
+    assert_true(rig.out.wake_at.ns >= rig.now.ns + NS_PER_SEC);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     /* The configuration commits, which removes leader 2. */
@@ -220,7 +220,7 @@ static void R37_an_idle_follower_is_told_the_commit_soon(void **state)
     rig_turn(&rig);
     rig_durable(&rig);
     rig_ack(&rig, 2, 2);
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 10 * NS_PER_MS);
+    assert_in_range(rig.out.wake_at.ns - rig.now.ns, 1, 10 * NS_PER_MS);
     rig_tick_after(&rig, 10 * NS_PER_MS);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, 2);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->index.v, 2);
@@ -241,7 +241,7 @@ static void R39_a_leader_cut_off_takes_no_more_than_its_bound(void **state)
         taken++;
     }
     assert_in_range(taken, 2, 100);
-    assert_int_equal(raft_may_propose(rig.raft), RAFT_FULL);
+    assert_int_equal(raft_may_propose(rig.raft), RAFT_UNCOMMITTED_LIMIT);
     rig_turn(&rig);
     rig_durable(&rig);
     rig_ack(&rig, 2, 1 + taken);
@@ -370,7 +370,7 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
 static void cut_at_ten(struct rig *rig, bool past_followers)
 {
     rig_open_voter(rig, 1, 3);
-    rig->raft->settings.bug_cut_past_followers = past_followers;
+    rig->raft->settings.bug_compact_past_followers = past_followers;
     rig_elect(rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(rig, "a");
@@ -521,7 +521,8 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     assert_false(rig.out.load_wanted); /* Only one load is pending at a time. */
     for (uint64_t i = 2; i <= 4; i++)
         entries[i - 2] = (struct raft_entry){{i}, {1}, RAFT_COMMAND, BYTES_OF("aaaa"), NULL};
-    rig_step(&rig, (struct raft_event){.kind = RAFT_LOADED, .entries = entries, .n_entries = 3});
+    rig_step(&rig,
+             (struct raft_event){.kind = RAFT_ENTRIES_LOADED, .entries = entries, .n_entries = 3});
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 3);
     assert_int_equal(m->index.v, 1);
     assert_int_equal(m->n_entries, 3);
@@ -529,7 +530,7 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     assert_int_equal(rig.out.load.from.v, 5);
     /* An empty load means that the entries are no longer on disk, so the follower needs a
      * snapshot. */
-    rig_step(&rig, (struct raft_event){.kind = RAFT_LOADED});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_ENTRIES_LOADED});
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_close(&rig);
 }
@@ -569,7 +570,7 @@ static void a_large_entry_is_not_copied(void **state)
 
     struct buf out = buf_new(&rig.mem);
     size_t gap = 0;
-    assert_ptr_equal(raft_msg_encode_around(&out, m, &gap), &m->entries[0]);
+    assert_ptr_equal(raft_msg_encode_zero_copy(&out, m, &gap), &m->entries[0]);
     assert_true(out.len < 100);
     struct buf whole = buf_new(&rig.mem);
     buf_put(&whole, out.at, gap);
@@ -629,7 +630,7 @@ static void a_probe_brings_no_large_entry(void **state)
     const uint64_t match = rig.raft->log.last.v;
     propose_large(&rig);
     rig_turn(&rig);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_UNSENT, .peer = {2}});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_MESSAGES_DROPPED, .peer = {2}});
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     assert_int_equal(m->n_entries, 0);
@@ -721,7 +722,7 @@ static void messages_survive_their_encoding(void **state)
                                     {{9}, {5}, RAFT_COMMAND, BYTES_OF("command"), NULL}};
     const struct raft_msg m = {
         .kind = RAFT_APPEND,
-        .flags = RAFT_CLEARED | RAFT_LEASE,
+        .flags = RAFT_REPAIRED | RAFT_LEASE,
         .from = {1},
         .to = {300},
         .term = {term_of_epoch(7).v + 5},

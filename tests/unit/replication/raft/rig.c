@@ -9,7 +9,7 @@ struct raft_settings rig_settings(void)
     return (struct raft_settings){
         .election_ns = NS_PER_SEC,
         .heartbeat_ns = 100 * NS_PER_MS,
-        .drift_ns = 50 * NS_PER_MS,
+        .clock_drift_ns = 50 * NS_PER_MS,
         .append_entries_max = 64,
         .append_bytes_max = 1 << 20,
         .inflight_max = 8,
@@ -54,7 +54,7 @@ void rig_close(struct rig *rig)
 void rig_turn(struct rig *rig)
 {
     raft_end_iteration(rig->raft, rig->now, &rig->out);
-    raft_verify(rig->raft);
+    raft_check_invariants(rig->raft);
 }
 
 void rig_step(struct rig *rig, struct raft_event event)
@@ -78,7 +78,7 @@ void rig_tick_after(struct rig *rig, uint64_t ns)
 
 void rig_durable(struct rig *rig)
 {
-    rig_step(rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = rig->raft->mark});
+    rig_step(rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = rig->raft->write_seq});
 }
 
 void rig_apply(struct rig *rig)
@@ -113,17 +113,17 @@ struct raft_info rig_info(const struct rig *rig)
     return info;
 }
 
-struct raft_peer rig_peer(const struct rig *rig, uint32_t id)
+struct raft_peer_status rig_peer(const struct rig *rig, uint32_t id)
 {
-    struct raft_peer peer;
+    struct raft_peer_status peer;
 
-    if (raft_peer_of(rig->raft, (struct server_id){id}, &peer)) return peer;
-    return (struct raft_peer){0};
+    if (raft_find_peer_status(rig->raft, (struct server_id){id}, &peer)) return peer;
+    return (struct raft_peer_status){0};
 }
 
 static void grant(struct rig *rig, enum raft_msg_kind kind, struct term term)
 {
-    const struct raft_members *c = raft_member_config(rig->raft);
+    const struct raft_members *c = raft_current_config(rig->raft);
     const enum raft_role role = rig->raft->role;
 
     for (uint32_t id = 1; id <= 16 && rig->raft->role == role; id++) {
@@ -230,7 +230,8 @@ struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
 void rig_restore(struct rig *rig, const uint64_t *terms, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
-        raft_restore(rig->raft, &(struct raft_entry){
-                                    {i + 1}, {terms[i]}, RAFT_COMMAND, BYTES_OF("old"), NULL});
+        raft_restore_entry(
+            rig->raft,
+            &(struct raft_entry){{i + 1}, {terms[i]}, RAFT_COMMAND, BYTES_OF("old"), NULL});
     rig_turn(rig);
 }

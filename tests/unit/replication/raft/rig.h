@@ -49,7 +49,7 @@ uint32_t rig_count(const struct rig *rig, enum raft_msg_kind kind);
 /* Returns the core's status. */
 struct raft_info rig_info(const struct rig *rig);
 /* Returns the status of peer `id`, or a zeroed struct for an unknown peer. */
-struct raft_peer rig_peer(const struct rig *rig, uint32_t id);
+struct raft_peer_status rig_peer(const struct rig *rig, uint32_t id);
 
 /* Makes the core the leader by letting the election timer expire and granting the votes.
  * Afterwards the leader's log is durable, and no follower has acknowledged anything. */

@@ -6,10 +6,10 @@
  * a bug_ setting enables. */
 #include "rig.h"
 
-static const struct raft_rules async = {.early = true};
-static const struct raft_rules ack_one = {.early = true, .ack = 1};
-static const struct raft_rules ack_all = {.early = true, .ack = RAFT_ACK_ALL};
-static const struct raft_rules in_memory = {.early = true, .memory = true};
+static const struct raft_rules async = {.replies_before_commit = true};
+static const struct raft_rules ack_one = {.replies_before_commit = true, .ack = 1};
+static const struct raft_rules ack_all = {.replies_before_commit = true, .ack = RAFT_ACK_ALL};
+static const struct raft_rules in_memory = {.replies_before_commit = true, .skips_fsync = true};
 
 static struct raft_config ruled(uint32_t voters, struct raft_rules rules)
 {
@@ -127,7 +127,7 @@ static void ack_all_waits_for_no_copy_that_is_being_made(void **state)
         rig_ack(&rig, 2, rig.raft->log.last.v);
     }
     c.learners[c.n_learners++].v = 3;
-    rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &c});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &c});
     struct log_index at = rig_propose(&rig, "x");
     rig_turn(&rig);
     rig_durable(&rig);
@@ -135,10 +135,10 @@ static void ack_all_waits_for_no_copy_that_is_being_made(void **state)
     rig_ack(&rig, 2, at.v);
     assert_int_equal(rig.out.acked.v, at.v);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
-    assert_true(rig_peer(&rig, 3).filling);
+    assert_true(rig_peer(&rig, 3).is_catching_up);
 
     rig_ack(&rig, 3, at.v - 10);
-    assert_true(rig_peer(&rig, 3).filling);
+    assert_true(rig_peer(&rig, 3).is_catching_up);
     const struct log_index whole = at;
     at = rig_propose(&rig, "x");
     rig_turn(&rig);
@@ -146,7 +146,7 @@ static void ack_all_waits_for_no_copy_that_is_being_made(void **state)
     rig_ack(&rig, 2, at.v);
     assert_int_equal(rig.out.acked.v, whole.v);
     rig_ack(&rig, 3, whole.v);
-    assert_false(rig_peer(&rig, 3).filling);
+    assert_false(rig_peer(&rig, 3).is_catching_up);
     rig_ack(&rig, 3, at.v);
     assert_int_equal(rig.out.acked.v, at.v);
     rig_close(&rig);
@@ -163,7 +163,7 @@ static void P22_what_nobody_could_confirm_is_refused_before_it_is_taken(void **s
         rig_ack(&rig, 2, rig.raft->log.last.v);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    assert_int_equal(raft_may_propose(rig.raft), RAFT_LONELY);
+    assert_int_equal(raft_may_propose(rig.raft), RAFT_TOO_FEW_FOLLOWERS);
     rig_ack(&rig, 3, rig.raft->log.last.v);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);
@@ -179,7 +179,7 @@ static void P33_the_stricter_rules_hold_while_they_change(void **state)
         struct rig rig;
         open_leader(&rig, 3, back ? consensus : async);
         const struct raft_config next = ruled(3, back ? async : consensus);
-        rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
+        rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
         const struct log_index change = rig.raft->log.last, at = rig_propose(&rig, "x");
         assert_int_equal(at.v, change.v + 1);
         rig_turn(&rig);
@@ -204,7 +204,7 @@ static void a_leader_that_is_left_out_does_not_answer_early(void **state)
     next.voters[0].v = 2;
     next.learners[next.n_learners++].v = 1;
     next.learners[next.n_learners++].v = 3;
-    rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
     const struct log_index at = rig_propose(&rig, "x");
     rig_turn(&rig);
     rig_durable(&rig);
@@ -246,7 +246,7 @@ static void an_async_commit_is_told_at_once_only_in_a_hurry(void **state)
     (void)state;
     open_leader(&rig, 3, async);
     assert_false(commit_is_told(&rig, rig_propose(&rig, "x")));
-    raft_hurry(rig.raft);
+    raft_expedite_commit(rig.raft);
     assert_true(commit_is_told(&rig, rig_propose(&rig, "y")));
     assert_false(commit_is_told(&rig, rig_propose(&rig, "z")));
     rig_close(&rig);
@@ -275,7 +275,7 @@ static void commits_of_a_write_loop_travel_with_the_next_entries(void **state)
         assert_true(announces_after(&rig, NS_PER_MS / 2));
     for (uint32_t i = 0; i < 10; i++)
         assert_false(announces_after(&rig, NS_PER_MS / 2));
-    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 2 * NS_PER_MS);
+    assert_in_range(rig.out.wake_at.ns - rig.now.ns, 1, 2 * NS_PER_MS);
     rig_tick_after(&rig, 2 * NS_PER_MS);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, rig_info(&rig).last.v);
     assert_true(announces_after(&rig, NS_PER_MS));
@@ -306,8 +306,8 @@ static void async_entries_share_an_acknowledgement(void **state)
 
     /* A timer sends this acknowledgement later. */
     assert_int_equal(acknowledges(&rig), 0);
-    assert_in_range(rig.out.wake.ns, rig.now.ns + NS_PER_MS, rig.now.ns + 12 * NS_PER_MS);
-    rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
+    assert_in_range(rig.out.wake_at.ns, rig.now.ns + NS_PER_MS, rig.now.ns + 12 * NS_PER_MS);
+    rig_tick_after(&rig, rig.out.wake_at.ns - rig.now.ns);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 18);
 
     /* A heartbeat also triggers the delayed acknowledgement. */
@@ -332,7 +332,8 @@ static void P2_elections_meet_a_minority_of_copies(void **state)
     for (int mutant = 0; mutant < 2; mutant++) {
         struct rig rig;
         struct raft_settings s = rig_settings();
-        const struct raft_rules rules = {.early = true, .ack = 1, .copies = 2};
+        const struct raft_rules rules = {
+            .replies_before_commit = true, .ack = 1, .commit_quorum = 2};
         s.bug_elect_majority = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = ruled(5, rules)});
         rig_turn(&rig);
@@ -357,11 +358,11 @@ static void P2_elections_meet_a_minority_of_copies(void **state)
 static void a_smaller_number_of_copies_comes_through_a_joint_phase(void **state)
 {
     struct rig rig;
-    const struct raft_rules rules = {.early = true, .ack = 1, .copies = 2};
+    const struct raft_rules rules = {.replies_before_commit = true, .ack = 1, .commit_quorum = 2};
     (void)state;
     open_leader(&rig, 5, async);
     const struct raft_config next = ruled(5, rules);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
     assert_true(rig_info(&rig).joint);
     const uint64_t last = rig.raft->log.last.v;
     rig_durable(&rig);
@@ -383,7 +384,7 @@ static void P12_a_longer_log_of_an_older_term_wins_nothing(void **state)
         s.bug_vote_bare_index = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = ruled(3, async)});
         rig_restore(&rig, TERMS(1, 1, 3));
-        raft_restored(rig.raft);
+        raft_finish_restore(rig.raft);
         rig_turn(&rig);
         rig_durable(&rig);
         /* Wait until no leader is active and no lease promise applies. */
@@ -408,17 +409,17 @@ static void P29_only_entries_may_wait_for_their_sync(void **state)
     rig_elect(&rig);
     rig_propose(&rig, "x");
     rig_turn(&rig);
-    assert_true(rig.out.mark > 0);
-    assert_true(rig.out.lazy);
+    assert_true(rig.out.write_seq > 0);
+    assert_true(rig.out.may_skip_fsync);
     rig_durable(&rig);
     rig_ack(&rig, 2, rig.raft->log.last.v);
     rig_apply(&rig);
     const struct raft_config next = ruled(3, async);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
-    assert_true(rig.out.mark > 0);
+    rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
+    assert_true(rig.out.write_seq > 0);
     /* A configuration entry is always synced, because it determines whether a power
      * failure can lose data. */
-    assert_false(rig.out.lazy);
+    assert_false(rig.out.may_skip_fsync);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                      .flags = RAFT_TRANSFER,
                                      .from = {2},
@@ -426,7 +427,7 @@ static void P29_only_entries_may_wait_for_their_sync(void **state)
                                      .index = {99},
                                      .log_term = {8}});
     assert_true(rig.out.write_state);
-    assert_false(rig.out.lazy);
+    assert_false(rig.out.may_skip_fsync);
     rig_close(&rig);
 }
 
@@ -436,11 +437,11 @@ static void open_after(struct rig *rig, struct raft_rules rules, uint64_t writte
 {
     struct raft_settings s = rig_settings();
 
-    s.boot = boot;
+    s.boot_id = boot;
     rig_open(rig, 1, s, (struct raft_start){.config = ruled(3, rules)});
-    raft_restore_state(rig->raft, &(struct raft_state){.term = {1}, .boot = written});
+    raft_restore_hard_state(rig->raft, &(struct raft_hard_state){.term = {1}, .boot_id = written});
     rig_restore(rig, TERMS(1, 1));
-    raft_restored(rig->raft);
+    raft_finish_restore(rig->raft);
     rig_turn(rig);
 }
 
@@ -464,7 +465,7 @@ static void a_restart_of_the_machine_makes_a_replica_unsure(void **state)
     assert_true(rig_info(&rig).rebooted);
     /* The state is written to disk before any message is sent. */
     assert_true(rig.out.write_state);
-    assert_int_equal(rig.out.state.boot, 8);
+    assert_int_equal(rig.out.state.boot_id, 8);
     rig_close(&rig);
 }
 
@@ -549,7 +550,7 @@ static void damage_weighs_more_than_a_power_cut(void **state)
     struct rig rig;
     (void)state;
     open_in_boot(&rig, in_memory, 8);
-    raft_doubt(rig.raft);
+    raft_mark_needs_repair(rig.raft);
     rig_turn(&rig);
     assert_true(rig_info(&rig).needs_repair);
     assert_false(rig_info(&rig).rebooted);
@@ -572,10 +573,10 @@ static void P25_a_lone_primary_reads_with_those_it_writes_with(void **state)
                                       .voters = {{1}},
                                       .n_learners = 2,
                                       .learners = {{2}, {3}},
-                                      .rules = {.early = true, .ack = ack}};
+                                      .rules = {.replies_before_commit = true, .ack = ack}};
         rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = c});
         rig_lead(&rig);
-        const uint64_t round = raft_read(rig.raft, RAFT_READ_LEASE, rig.now);
+        const uint64_t round = raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now);
         assert_int_equal(round > 0, ack > 0);
         rig_turn(&rig);
         for (uint32_t heard = 0; heard <= 2; heard++) {
@@ -653,14 +654,15 @@ static void what_a_snapshot_takes_the_place_of_is_told(void **state)
     rig_durable(&rig);
     /* A new leader whose log is far ahead. */
     rig_append(&rig, 3, 5, 9, 4, NO_ENTRIES, 0);
-    assert_false(raft_gives_way(rig.raft, (struct log_index){3}, (struct term){1}));
+    assert_false(raft_snapshot_discards_acked(rig.raft, (struct log_index){3}, (struct term){1}));
     /* A later snapshot of the same leader includes all three entries. */
-    assert_false(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){1}));
-    assert_true(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){4}));
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_INSTALLED, .index = {9}, .term = {4}, .config = &config});
+    assert_false(raft_snapshot_discards_acked(rig.raft, (struct log_index){9}, (struct term){1}));
+    assert_true(raft_snapshot_discards_acked(rig.raft, (struct log_index){9}, (struct term){4}));
+    rig_step(&rig,
+             (struct raft_event){
+                 .kind = RAFT_SNAPSHOT_INSTALLED, .index = {9}, .term = {4}, .config = &config});
     assert_int_equal(rig.out.n_discarded, 0);
-    assert_false(raft_gives_way(rig.raft, (struct log_index){20}, (struct term){4}));
+    assert_false(raft_snapshot_discards_acked(rig.raft, (struct log_index){20}, (struct term){4}));
     rig_close(&rig);
 }
 
@@ -669,10 +671,10 @@ static void a_start_meets_what_was_discarded_again(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = ruled(3, async)});
-    raft_restore(rig.raft, &(struct raft_entry){{1}, {1}, RAFT_COMMAND, BYTES_OF("a"), NULL});
-    raft_restore(rig.raft, &(struct raft_entry){{2}, {1}, RAFT_COMMAND, BYTES_OF("b"), NULL});
-    raft_restore(rig.raft, &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
-    raft_restored(rig.raft);
+    raft_restore_entry(rig.raft, &(struct raft_entry){{1}, {1}, RAFT_COMMAND, BYTES_OF("a"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{2}, {1}, RAFT_COMMAND, BYTES_OF("b"), NULL});
+    raft_restore_entry(rig.raft, &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
+    raft_finish_restore(rig.raft);
     /* No leader commits the replacement, so the entry's outcome stays unknown. */
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_discarded, 1);
@@ -697,8 +699,8 @@ static void a_start_meets_at_once_what_was_discarded_in_turn(void **state)
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = ruled(3, async)});
     for (size_t i = 0; i < sizeof found / sizeof *found; i++)
-        raft_restore(rig.raft, &found[i]);
-    raft_restored(rig.raft);
+        raft_restore_entry(rig.raft, &found[i]);
+    raft_finish_restore(rig.raft);
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(rig.out.n_discarded, 3);
     assert_int_equal(rig.out.discarded[2].term.v, 3);
@@ -715,7 +717,7 @@ static void stamped(struct rig *rig, uint64_t stamp_ns, uint64_t last, uint64_t 
                                     .index = rig->raft->log.last,
                                     .log_term = {rig->raft->log.last.v > 0},
                                     .commit = {commit},
-                                    .stamp_ns = stamp_ns,
+                                    .echo_ns = stamp_ns,
                                     .last = {last}});
 }
 
@@ -731,17 +733,17 @@ static void lag_is_the_age_of_the_newest_echo_whose_entries_are_applied(void **s
     stamped(&rig, first, 2, 0);
     /* The staleness is unknown, because the follower has not applied the leader's last
      * entry. */
-    assert_int_equal(rig_info(&rig).fresh_ns, 0);
+    assert_int_equal(rig_info(&rig).current_as_of_ns, 0);
     assert_int_equal(rig_info(&rig).leader_last.v, 2);
     stamped(&rig, first + NS_PER_MS, 2, 2);
     rig_apply(&rig);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
+    assert_int_equal(rig_info(&rig).current_as_of_ns, first + NS_PER_MS);
     /* The leader now has a third entry, which is not applied here. */
     stamped(&rig, first + 2 * NS_PER_MS, 3, 2);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
+    assert_int_equal(rig_info(&rig).current_as_of_ns, first + NS_PER_MS);
     /* A stamp in the future cannot be this follower's own, and is ignored. */
     stamped(&rig, rig.now.ns + NS_PER_SEC, 2, 2);
-    assert_int_equal(rig_info(&rig).fresh_ns, first + NS_PER_MS);
+    assert_int_equal(rig_info(&rig).current_as_of_ns, first + NS_PER_MS);
     rig_close(&rig);
 }
 
@@ -756,17 +758,17 @@ static void a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection(
                                      .index = rig.raft->log.last,
                                      .round = rig.raft->round,
                                      .sent_ns = rig.now.ns,
-                                     .stamp_ns = 4242});
+                                     .echo_ns = 4242});
     rig_tick_after(&rig, 200 * NS_PER_MS);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
-    assert_int_equal(m->stamp_ns, 4242);
+    assert_int_equal(m->echo_ns, 4242);
     assert_int_equal(m->last.v, rig.raft->log.last.v);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
     rig_tick_after(&rig, 200 * NS_PER_MS);
     m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
-    assert_int_equal(m->stamp_ns, 0);
+    assert_int_equal(m->echo_ns, 0);
     rig_close(&rig);
 }
 
@@ -778,7 +780,7 @@ static void who_begins_to_lead_is_no_fresher_than_before(void **state)
     open_ruled(&rig, 3, async);
     rig_elect(&rig);
     assert_false(rig_info(&rig).ready);
-    assert_int_equal(rig_info(&rig).fresh_ns, 0);
+    assert_int_equal(rig_info(&rig).current_as_of_ns, 0);
     rig_close(&rig);
 }
 
@@ -788,20 +790,21 @@ static void rules_survive_their_encoding_and_unsound_ones_are_refused(void **sta
 {
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct raft_config c = ruled(5,
-                                 (struct raft_rules){
-                                     .early = true, .memory = true, .ack = 1, .copies = 2}),
+    struct raft_config c = ruled(5, (struct raft_rules){.replies_before_commit = true,
+                                                        .skips_fsync = true,
+                                                        .ack = 1,
+                                                        .commit_quorum = 2}),
                        got;
     (void)state;
     raft_config_encode(&b, &c);
     assert_true(raft_config_decode(buf_bytes(&b), &got));
     assert_true(raft_rules_equal(&got.rules, &c.rules));
-    c.rules.copies = 3; /* Invalid: a majority must be encoded as 0. */
+    c.rules.commit_quorum = 3; /* Invalid: a majority must be encoded as 0. */
     b.len = 0;
     raft_config_encode(&b, &c);
     assert_false(raft_config_decode(buf_bytes(&b), &got));
     /* Invalid: one copy would commit, and elections would need every vote. */
-    c.rules.copies = 1;
+    c.rules.commit_quorum = 1;
     b.len = 0;
     raft_config_encode(&b, &c);
     assert_false(raft_config_decode(buf_bytes(&b), &got));

@@ -46,7 +46,7 @@ static void a_lease_does_not_grow_with_the_distance(void **state)
     (void)state;
 
     lead_far_voters(&rig, &rtts);
-    assert_int_not_equal(raft_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
+    assert_int_not_equal(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
     rig_turn(&rig);
     struct raft_msg reply = *rig_sent(&rig, RAFT_APPEND, 2);
     reply = (struct raft_msg){.kind = RAFT_APPEND_REPLY,
@@ -105,7 +105,7 @@ static void a_leader_without_a_quorum_does_not_become_idle(void **state)
         rig_ack(&rig, 4, rig.raft->log.last.v);
         rig_durable(&rig);
         rig_tick_after(&rig, 100 * NS_PER_MS);
-        assert_false(rig.out.quiet);
+        assert_false(rig.out.is_idle);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     close_all(&rig, &rtts);

@@ -25,25 +25,26 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
 static enum raft_trust after(uint32_t trust, uint32_t event)
 {
     if (setjmp(impossible) != 0) return RAFT_TRUST_END;
-    return raft_trust_after((enum raft_trust)trust, (enum raft_trust_event)event);
+    return raft_trust_next_state((enum raft_trust)trust, (enum raft_trust_event)event);
 }
 
 static enum raft_trust expected(enum raft_trust from, enum raft_trust_event event)
 {
-    const bool whole = from == RAFT_TRUST_WHOLE;
+    const bool whole = from == RAFT_TRUST_INTACT;
 
     switch (event) {
     /* Corruption overrides every other state. */
-    case RAFT_TRUST_ON_DAMAGE: return RAFT_TRUST_DAMAGED;
-    case RAFT_TRUST_ON_RETURN:
+    case RAFT_TRUST_ON_CORRUPTION: return RAFT_TRUST_CORRUPT;
+    case RAFT_TRUST_ON_REJOIN:
         /* A returning replica is empty, and so must not take part in elections. */
-        return raft_trust_elects(from) ? RAFT_TRUST_RETURNED : from;
+        return raft_trust_may_vote(from) ? RAFT_TRUST_REJOINED : from;
     /* The next two events do not change a replica that already needs repair. */
-    case RAFT_TRUST_ON_POWER_CUT: return whole ? RAFT_TRUST_REBOOTED : from;
-    case RAFT_TRUST_ON_ACCUSED: return whole ? RAFT_TRUST_DAMAGED : from;
-    case RAFT_TRUST_ON_CLEARED:
-    case RAFT_TRUST_ON_DECREED: return RAFT_TRUST_WHOLE;
-    case RAFT_TRUST_ON_ELECTED: return raft_trust_elects(from) ? RAFT_TRUST_WHOLE : RAFT_TRUST_END;
+    case RAFT_TRUST_ON_REBOOT: return whole ? RAFT_TRUST_REBOOTED : from;
+    case RAFT_TRUST_ON_LOSS_DETECTED: return whole ? RAFT_TRUST_CORRUPT : from;
+    case RAFT_TRUST_ON_REPAIRED:
+    case RAFT_TRUST_ON_FORCED_FAILOVER: return RAFT_TRUST_INTACT;
+    case RAFT_TRUST_ON_ELECTED:
+        return raft_trust_may_vote(from) ? RAFT_TRUST_INTACT : RAFT_TRUST_END;
     case RAFT_TRUST_EVENT_END: break;
     }
     return RAFT_TRUST_END;
@@ -61,9 +62,9 @@ static void each_event_moves_each_state_as_its_rule_says(void **state)
 static void what_is_no_state_or_no_event_is_a_failed_check(void **state)
 {
     (void)state;
-    assert_int_equal(after(RAFT_TRUST_END, RAFT_TRUST_ON_CLEARED), RAFT_TRUST_END);
-    assert_int_equal(after(RAFT_TRUST_WHOLE, 0), RAFT_TRUST_END);
-    assert_int_equal(after(RAFT_TRUST_WHOLE, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
+    assert_int_equal(after(RAFT_TRUST_END, RAFT_TRUST_ON_REPAIRED), RAFT_TRUST_END);
+    assert_int_equal(after(RAFT_TRUST_INTACT, 0), RAFT_TRUST_END);
+    assert_int_equal(after(RAFT_TRUST_INTACT, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
 }
 
 /* Scenarios R102 and R103. */
@@ -72,16 +73,16 @@ static void a_replica_may_do_what_its_state_allows(void **state)
     static const struct {
         bool elects, counts, recalls;
     } may[RAFT_TRUST_END] = {
-        [RAFT_TRUST_WHOLE] = {true, true, true},
+        [RAFT_TRUST_INTACT] = {true, true, true},
         [RAFT_TRUST_REBOOTED] = {true, false, false},
-        [RAFT_TRUST_RETURNED] = {false, false, true},
-        [RAFT_TRUST_DAMAGED] = {false, false, false},
+        [RAFT_TRUST_REJOINED] = {false, false, true},
+        [RAFT_TRUST_CORRUPT] = {false, false, false},
     };
     (void)state;
     for (enum raft_trust t = 0; t < RAFT_TRUST_END; t++) {
-        assert_int_equal(raft_trust_elects(t), may[t].elects);
-        assert_int_equal(raft_trust_counts(t), may[t].counts);
-        assert_int_equal(raft_trust_recalls(t), may[t].recalls);
+        assert_int_equal(raft_trust_may_vote(t), may[t].elects);
+        assert_int_equal(raft_trust_counts_in_quorum(t), may[t].counts);
+        assert_int_equal(raft_trust_has_hard_state(t), may[t].recalls);
     }
 }
 
@@ -89,12 +90,12 @@ static void a_replica_may_do_what_its_state_allows(void **state)
  * that belong to no state are refused. */
 static void each_state_has_its_bits_on_disk(void **state)
 {
-    static const int trust_of[8] = {RAFT_TRUST_WHOLE,
-                                    RAFT_TRUST_DAMAGED,
+    static const int trust_of[8] = {RAFT_TRUST_INTACT,
+                                    RAFT_TRUST_CORRUPT,
                                     -1,
                                     RAFT_TRUST_REBOOTED,
                                     -1,
-                                    RAFT_TRUST_RETURNED,
+                                    RAFT_TRUST_REJOINED,
                                     -1,
                                     -1};
     struct mem mem = mem_for_test();
@@ -103,12 +104,12 @@ static void each_state_has_its_bits_on_disk(void **state)
         uint8_t record[11] = {1, 2, (uint8_t)bits};
         const struct bytes in = {record, sizeof record};
         const int want = bits < 8 ? trust_of[bits] : -1;
-        struct raft_state s;
-        assert_int_equal(raft_state_decode(in, &s), want >= 0);
+        struct raft_hard_state s;
+        assert_int_equal(raft_hard_state_decode(in, &s), want >= 0);
         if (want < 0) continue;
         assert_int_equal(s.trust, want);
         struct buf out = buf_new(&mem);
-        raft_state_encode(&out, &s);
+        raft_hard_state_encode(&out, &s);
         assert_int_equal(out.len, sizeof record);
         assert_memory_equal(out.at, record, sizeof record);
         buf_free(&out);

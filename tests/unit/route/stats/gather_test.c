@@ -174,7 +174,7 @@ uint32_t peer_feature(const struct server *s, struct server_id id)
 {
     (void)s;
     (void)id;
-    return META_FEATURE;
+    return META_FEATURE_LEVEL_MAX;
 }
 
 struct peer *peer_find(const struct server *s, struct server_id id)

@@ -82,7 +82,7 @@ static void step(struct pair *p, struct catch_up *from, struct catch_up *to)
     struct buf message = buf_new(&p->w->mem);
     uint64_t space = UINT64_MAX;
 
-    assert_in_range(catch_up_work(from, 1000), 0, 1100);
+    assert_in_range(catch_up_scan(from, 1000), 0, 1100);
     for (; catch_up_next_message(from, &space, &message); message.len = 0) {
         p->bytes += message.len;
         if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0) continue;
@@ -182,7 +182,7 @@ static void a_distant_sender_keeps_8_mb_in_flight(void **state)
     for (uint32_t i = 0; i < 100; i++)
         step(p, p->sender, NULL);
     assert_in_range(p->bytes, 8 << 20, 10 << 20);
-    assert_false(catch_up_can_work(p->sender));
+    assert_false(catch_up_can_scan(p->sender));
     p->shard->config.raft.rtts = NULL;
     rtt_table_free(&rtts);
     pair_free(p);
@@ -227,7 +227,7 @@ static void a_long_scan_is_no_timeout(void **state)
     /* The receiver scans one range in 10 seconds, and the sender does no work at all. */
     for (uint32_t i = 0; i < 100; i++) {
         p->shard->now.ns += 10 * NS_PER_SEC;
-        (void)catch_up_work(p->receiver, 1);
+        (void)catch_up_scan(p->receiver, 1);
         for (; catch_up_next_message(p->sender, &space, &message); message.len = 0)
             assert_true(catch_up_receive(p->receiver, buf_bytes(&message)));
         for (; catch_up_next_message(p->receiver, &space, &message); message.len = 0)
@@ -243,24 +243,24 @@ static void a_long_scan_is_no_timeout(void **state)
 static bool accepts_summaries(struct bytes summaries)
 {
     struct pair *p = pair_new(&(struct records){0}, &(struct records){0});
-    struct channel peer = channel_new(&p->w->mem, false);
+    struct duplex peer = duplex_new(&p->w->mem, false);
     struct buf message = buf_new(&p->w->mem);
 
     buf_put(&peer.out.buf, summaries.at, summaries.len);
     peer.out_ended = true;
     peer.send_limit = UINT64_MAX;
-    channel_put_message(&peer, summaries.len, &message);
+    duplex_encode_message(&peer, summaries.len, &message);
     const bool is_accepted = catch_up_receive(p->sender, buf_bytes(&message));
-    assert_int_equal(catch_up_can_work(p->sender), is_accepted);
+    assert_int_equal(catch_up_can_scan(p->sender), is_accepted);
     buf_free(&message);
-    channel_free(&peer);
+    duplex_free(&peer);
     pair_free(p);
     return is_accepted;
 }
 
 static void malformed_summaries_are_refused(void **state)
 {
-    static uint8_t many[6 * (CHANNEL_DATA_MAX / 6 + 1)];
+    static uint8_t many[6 * (DUPLEX_DATA_MAX / 6 + 1)];
     (void)state;
 
     assert_true(accepts_summaries(BYTES_OF("\x08\x01hash\x08\x01hash")));
@@ -283,7 +283,7 @@ static void set_keys(struct shards *w, uint32_t leader, uint32_t n, uint32_t ver
 
     for (uint32_t i = 0; i < n; i++) {
         snprintf(line, sizeof line, "SET key%u %0*u", i, VALUE, version);
-        assert_int_equal(shards_ask(w, leader, line), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, leader, line), SHARD_ACCEPTED);
         if (i % 10 == 9) shards_run(w, 20);
     }
     shards_run(w, 200);
@@ -304,7 +304,7 @@ static struct shards *fall_behind(uint32_t n, uint32_t *leader, uint32_t *away)
     shards_run(w, 3000);
     set_keys(w, *leader, n, 2);
     for (uint32_t id = 1; id <= 3; id++)
-        if (id != *away) shard_want_checkpoint(w->at[id].shard);
+        if (id != *away) shard_request_checkpoint(w->at[id].shard);
     shards_run(w, 50);
     return w;
 }
@@ -388,7 +388,7 @@ static void an_interrupted_snapshot_resumes(void **state)
         line[sizeof line - 1] = 0;
         shards_expect(w, leader, line, "+OK\r\n");
     }
-    shard_want_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->at[leader].shard);
     shards_run(w, 50);
     w->passes = pass_some;
     w->passed = 500; /* Two thirds of the pieces. */
@@ -405,7 +405,7 @@ static void an_interrupted_snapshot_resumes(void **state)
 static uint32_t lose_first_done(struct shards *w, uint32_t from, struct raft_msg *m)
 {
     (void)from;
-    return m->kind != RAFT_SNAPSHOT_REPLY || !(m->flags & RAFT_DONE) || w->passed++ > 0;
+    return m->kind != RAFT_SNAPSHOT_REPLY || !(m->flags & RAFT_LAST_CHUNK) || w->passed++ > 0;
 }
 
 static void the_sender_learns_that_its_snapshot_is_not_needed(void **state)

@@ -19,26 +19,26 @@ static struct instant at_s(uint64_t seconds)
 }
 
 /* Writes 1000 new keys in each second, and checks that the table grows in small steps. */
-static struct history *filled(struct mem *mem)
+static struct access_history *filled(struct mem *mem)
 {
-    struct history *h = history_new(mem, HISTORY_LRU, at_s(0));
+    struct access_history *h = history_new(mem, HISTORY_LRU, at_s(0));
 
     for (uint64_t i = 0; i < KEYS; i++) {
         const size_t before = mem->used;
         (void)history_advance(h, i, at_s(i / 1000));
-        history_record(h, key(i));
+        history_record_access(h, key(i));
         assert_true(mem->used <= before + MEM_SLAB_BYTES + 1024);
     }
     (void)history_advance(h, KEYS, at_s(KEYS / 1000));
     return h;
 }
 
-static uint64_t count_exact(const struct history *h, uint64_t from, uint64_t upto)
+static uint64_t count_exact(const struct access_history *h, uint64_t from, uint64_t upto)
 {
     uint64_t n = 0;
 
     for (uint64_t i = from; i < upto; i++)
-        n += history_get(h, key(i)) == KEYS / 1000 - i / 1000;
+        n += history_get_idle_or_freq(h, key(i)) == KEYS / 1000 - i / 1000;
     return n;
 }
 
@@ -46,7 +46,7 @@ static void idle_times_survive_growth(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct history *h = filled(&mem);
+    struct access_history *h = filled(&mem);
 
     assert_true(count_exact(h, 0, KEYS) > KEYS * 90 / 100);
     assert_true(count_exact(h, KEYS / 2, KEYS) > KEYS / 2 * 98 / 100);
@@ -62,10 +62,10 @@ static void a_limited_table_shrinks_in_steps_and_keeps_the_hottest_keys(void **s
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct history *h = filled(&mem);
+    struct access_history *h = filled(&mem);
     uint32_t steps = 0;
 
-    history_limit(h, KEYS / 20);
+    history_set_keys_max(h, KEYS / 20);
     while (history_advance(h, KEYS, at_s(KEYS / 1000)))
         steps++;
     assert_true(steps > 5);
@@ -79,24 +79,25 @@ static void the_clock_wraps_and_never_goes_back(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct history *h = history_new(&mem, HISTORY_LRU, at_s(198 * DAY_S));
+    struct access_history *h = history_new(&mem, HISTORY_LRU, at_s(198 * DAY_S));
 
-    history_record(h, key(1));
+    history_record_access(h, key(1));
     (void)history_advance(h, 3, at_s(200 * DAY_S));
-    history_record(h, key(2));
-    history_set(h, key(3), UINT64_MAX);
+    history_record_access(h, key(2));
+    history_set_idle_or_freq(h, key(3), UINT64_MAX);
     (void)history_advance(h, 3, at_s(199 * DAY_S));
-    assert_int_equal(history_get(h, key(1)), 2 * DAY_S);
-    assert_int_equal(history_get(h, key(2)), 0);
-    assert_int_equal(history_get(h, key(3)) / DAY_S, 99);
-    assert_int_equal(history_get(h, key(4)), 2 * DAY_S); /* Not used since the start. */
+    assert_int_equal(history_get_idle_or_freq(h, key(1)), 2 * DAY_S);
+    assert_int_equal(history_get_idle_or_freq(h, key(2)), 0);
+    assert_int_equal(history_get_idle_or_freq(h, key(3)) / DAY_S, 99);
+    /* Not used since the start. */
+    assert_int_equal(history_get_idle_or_freq(h, key(4)), 2 * DAY_S);
     history_free(h);
 }
 
-static void access_times(struct history *h, uint32_t hash, uint32_t n)
+static void access_times(struct access_history *h, uint32_t hash, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
-        history_record(h, hash);
+        history_record_access(h, hash);
     (void)history_advance(h, 2048, at_s(0));
 }
 
@@ -104,21 +105,21 @@ static void counts_saturate_and_are_halved(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct history *h = history_new(&mem, HISTORY_LFU, at_s(0));
+    struct access_history *h = history_new(&mem, HISTORY_LFU, at_s(0));
 
     (void)history_advance(h, 2048, at_s(0));
     access_times(h, key(1), 100);
     access_times(h, key(2), 1000);
     access_times(h, 0, 100); /* The hash 0 does not mean a free entry. */
-    assert_int_equal(history_get(h, key(1)), 100);
-    assert_int_equal(history_get(h, key(2)), HISTORY_FREQUENCY_MAX);
-    assert_int_equal(history_get(h, 0), 100);
+    assert_int_equal(history_get_idle_or_freq(h, key(1)), 100);
+    assert_int_equal(history_get_idle_or_freq(h, key(2)), HISTORY_FREQUENCY_MAX);
+    assert_int_equal(history_get_idle_or_freq(h, 0), 100);
     assert_true(history_coldness(h, key(1)) > history_coldness(h, 0));
     assert_true(history_coldness(h, 0) > history_coldness(h, key(2)));
     access_times(h, key(2), 16 * 2048);
-    assert_int_equal(history_get(h, key(1)), 50);
+    assert_int_equal(history_get_idle_or_freq(h, key(1)), 50);
     access_times(h, key(2), 10 * 16 * 2048);
-    assert_int_equal(history_get(h, key(1)), 0);
+    assert_int_equal(history_get_idle_or_freq(h, key(1)), 0);
     history_free(h);
 }
 
@@ -126,14 +127,14 @@ static void frequent_keys_survive_a_scan(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct history *h = history_new(&mem, HISTORY_LFU, at_s(0));
+    struct access_history *h = history_new(&mem, HISTORY_LFU, at_s(0));
 
     for (uint64_t i = 0; i < 500; i++)
         access_times(h, key(i), 5);
     for (uint64_t i = 500; i < 20000; i++)
         access_times(h, key(i), 1);
     for (uint64_t i = 0; i < 500; i++)
-        assert_int_equal(history_get(h, key(i)), 5);
+        assert_int_equal(history_get_idle_or_freq(h, key(i)), 5);
     history_free(h);
 }
 

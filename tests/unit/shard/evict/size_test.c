@@ -32,14 +32,15 @@ static void hide(struct shards *w, uint32_t id, struct bytes name)
 static void set_limit(struct shards *w)
 {
     for (uint32_t id = 1; id <= w->n; id++)
-        w->at[id].shard->limit.maxmemory_bytes = w->at[id].shard->limit.part_bytes = 1 << 20;
+        w->at[id].shard->evict_options.maxmemory_bytes = w->at[id].shard->evict_options.part_bytes =
+            1 << 20;
 }
 
 static void transfer(struct shards *w, uint32_t to)
 {
     shards_run(w, 500);
     const uint32_t from = shards_lead(w);
-    if (from != to) shard_transfer(w->at[from].shard, (struct server_id){to}, w->now);
+    if (from != to) shard_transfer_leadership(w->at[from].shard, (struct server_id){to}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), to);
 }
@@ -64,7 +65,7 @@ static void test_a_repair_corrects_the_size_that_a_damaged_leader_logged(void **
     transfer(w, healthy);
     assert_int_equal(shard_data_size(leader).bytes, 2 * bytes);
 
-    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied(leader), w->now);
+    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied_index(leader), w->now);
     shards_run(w, 500);
     for (uint32_t id = 1; id <= w->n; id++)
         assert_int_equal(shard_data_size(w->at[id].shard).bytes, bytes);

@@ -53,7 +53,7 @@ static void forget(struct shards *w, uint32_t sites)
     for (int i = 0; i < 40; i++) {
         shards_run(w, 500);
         for (uint32_t id = 1; id <= sites; id++)
-            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+            (void)shard_remove_expired(w->at[id].shard, w->wall, w->now);
     }
 }
 
@@ -86,7 +86,7 @@ static void outlive_logs(struct shards *w)
     for (uint32_t id = 1; id <= 2; id++) {
         for (int i = 0; i < 400; i++)
             ask(w, id, "HSET much %u.%d %03500d", id, i, i);
-        shard_want_checkpoint(w->at[id].shard);
+        shard_request_checkpoint(w->at[id].shard);
         shards_run(w, 1000);
     }
 }
@@ -304,7 +304,7 @@ static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **sta
     assert_true(stored_bytes(w, 1) > 300);
     for (int i = 0; i < 100; i++) {
         ask(w, 1, "ZINCRBY board 1 stays");
-        (void)shard_expire(w->at[1].shard, w->wall, w->now);
+        (void)shard_remove_expired(w->at[1].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     assert_true(stored_bytes(w, 1) < 300);
@@ -340,7 +340,7 @@ static bool takes(uint8_t type, struct bytes field, struct cell_write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
 
-    return site_collection_takes(&e, w, false);
+    return site_collection_effect_is_valid(&e, w, false);
 }
 
 static void writes_that_no_command_makes_are_refused(void **state)
@@ -362,14 +362,15 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(takes(ITEM_SET, field, put));
     assert_false(takes(ITEM_LIST, field, put));
     assert_false(takes(ITEM_STRING, field, put));
-    assert_false(takes(ITEM_ZSET | SITE_ONLY_SEEN, field, put));
+    assert_false(takes(ITEM_ZSET | SITE_META_ONLY_SEEN, field, put));
     assert_false(takes(ITEM_TOMBSTONE, head, put));
     assert_false(takes(ITEM_TOMBSTONE, field, (struct cell_write){.kind = WRITE_REMOVE}));
     assert_false(takes(ITEM_TYPE_END, field, put));
     assert_false(takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_ADD}));
     assert_false(
         takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_PUT, .expires_at_ms = 1}));
-    assert_false(site_collection_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
+    assert_false(
+        site_collection_effect_is_valid(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
     score_encode(score, NAN);
     assert_false(takes(ITEM_ZSET, field, put));
     buf_free(&name);
@@ -382,12 +383,12 @@ static bool offer_mass_write(struct shards *w, struct dot dot)
     struct mem mem = mem_for_test();
     struct buf meta = buf_new(&mem), effects = buf_new(&mem);
 
-    buf_put_u8(&meta, ITEM_HASH | SITE_MASS);
+    buf_put_u8(&meta, ITEM_HASH | SITE_META_BULK);
     bulk_write_encode(&meta, &(struct bulk_write){.dot = dot});
     effect_encode(
         &effects,
         &(struct effect){.kind = EFFECT_REMOVE, .key = BYTES_OF("h"), .meta = buf_bytes(&meta)});
-    const bool is_ready = site_mass_prepare(w->at[1].shard, dot, cursor_of(buf_bytes(&effects)));
+    const bool is_ready = site_bulk_prepare(w->at[1].shard, dot, cursor_of(buf_bytes(&effects)));
     buf_free(&effects);
     buf_free(&meta);
     return is_ready;

@@ -62,11 +62,11 @@ static void a_transaction_is_seen_whole(void **state)
 
     shards_expect(w, 2, "SET z 1", "+OK\r\n");
     shards_run(w, 500);
-    assert_int_equal(shards_exec(w, 1, both, 4, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, 1, both, 4, NULL, 0), SHARD_ACCEPTED);
     for (int i = 0; i < 100; i++) {
         shards_run(w, 5);
         const char *reads[] = {"GET x", "GET y", "EXISTS z"};
-        assert_int_equal(shards_exec(w, 2, reads, 3, NULL, 0), SHARD_TAKEN);
+        assert_int_equal(shards_exec(w, 2, reads, 3, NULL, 0), SHARD_ACCEPTED);
         if (strcmp((const char *)w->reply.at, "*3\r\n$1\r\n2\r\n$1\r\n1\r\n:0\r\n") == 0) break;
         assert_string_equal((const char *)w->reply.at, "*3\r\n$-1\r\n$-1\r\n:1\r\n");
         assert_true(i < 99);
@@ -96,7 +96,7 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
             if (k % 3 == round) shards_expect(w, 1 + (uint32_t)k % 2, line, NULL);
         }
         shards_run(w, 500);
-        shard_want_checkpoint(w->at[1].shard);
+        shard_request_checkpoint(w->at[1].shard);
         shards_pump(w); /* Each iteration writes one part of the checkpoint. */
         struct term term;
         for (int i = 0;
@@ -106,7 +106,7 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
         shards_crash(w, 1);
         shards_start(w, 1, false);
         shards_run(w, 3000);
-        assert_int_equal(shards_ask(w, 1, "DBSIZE"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, 1, "DBSIZE"), SHARD_ACCEPTED);
         const struct buf mine = w->reply;
         w->reply = buf_new(&w->mem);
         shards_expect(w, 2, "DBSIZE", (const char *)mine.at);
@@ -115,7 +115,7 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
         for (int k = 0; k < 60; k++) {
             char value[64];
             snprintf(line, sizeof line, "GET k%d", k);
-            assert_int_equal(shards_ask(w, 1, line), SHARD_TAKEN);
+            assert_int_equal(shards_ask(w, 1, line), SHARD_ACCEPTED);
             snprintf(value, sizeof value, "%s", (const char *)w->reply.at);
             shards_expect(w, 2, line, value);
         }
@@ -145,7 +145,7 @@ static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **st
     }
     /* The checkpoints truncate the logs. */
     for (uint32_t id = 1; id <= 2; id++)
-        shard_want_checkpoint(w->at[id].shard);
+        shard_request_checkpoint(w->at[id].shard);
     shards_run(w, 1000);
     shards_isolate(w, 3, false);
     shards_run(w, 10000);
@@ -167,7 +167,7 @@ static void run_and_forget(struct shards *w)
     for (int i = 0; i < 20; i++) {
         shards_run(w, 500);
         for (uint32_t id = 1; id <= w->n; id++)
-            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+            (void)shard_remove_expired(w->at[id].shard, w->wall, w->now);
     }
 }
 
@@ -194,18 +194,18 @@ static void a_delete_is_forgotten_once_all_have_it(void **state)
     shards_free(w);
 }
 
-static struct causal_site link_of(struct shards *w, uint32_t id, uint32_t to)
+static struct causal_peer_status link_of(struct shards *w, uint32_t id, uint32_t to)
 {
-    struct causal_site site = {.id = {0}};
+    struct causal_peer_status site = {.id = {0}};
 
     for (uint32_t i = 0; site.id.v != to; i++)
-        assert_true(shard_site(w->at[id].shard, i, w->now, w->wall, &site));
+        assert_true(shard_get_site_status(w->at[id].shard, i, w->now, w->wall, &site));
     return site;
 }
 
-static struct shard_site_info info_of(struct shards *w, uint32_t id, uint64_t count_most)
+static struct shard_site_stats info_of(struct shards *w, uint32_t id, uint64_t count_most)
 {
-    return shard_site_info(w->at[id].shard, w->wall, count_most);
+    return shard_get_site_stats(w->at[id].shard, w->wall, count_most);
 }
 
 static void a_site_tells_who_lacks_what_and_what_waits(void **state)
@@ -216,36 +216,36 @@ static void a_site_tells_who_lacks_what_and_what_waits(void **state)
 
     shards_expect(w, 1, "MSET a 1 b 1 c 1", "+OK\r\n");
     shards_run(w, 3000);
-    assert_int_equal(link_of(w, 1, 3).to_send, 0);
-    assert_int_equal(link_of(w, 1, 3).behind_ns, 0);
+    assert_int_equal(link_of(w, 1, 3).n_to_send, 0);
+    assert_int_equal(link_of(w, 1, 3).lag_ns, 0);
     shards_isolate(w, 3, true);
     shards_expect(w, 1, "DEL a b", ":2\r\n");
     shards_expect(w, 1, "SET c 2", "+OK\r\n");
     shards_expect(w, 3, "SET c 3", "+OK\r\n");
     shards_run(w, 5000);
-    assert_int_equal(link_of(w, 1, 2).to_send, 0);
+    assert_int_equal(link_of(w, 1, 2).n_to_send, 0);
     /* The count is of changed keys, not of commands. */
-    assert_int_equal(link_of(w, 1, 3).to_send, 3);
+    assert_int_equal(link_of(w, 1, 3).n_to_send, 3);
     /* Replica 2 would forward replica 1's writes. */
-    assert_int_equal(link_of(w, 2, 3).to_send, 3);
-    assert_in_range(link_of(w, 1, 3).behind_ns / NS_PER_MS, 5000, 5500);
+    assert_int_equal(link_of(w, 2, 3).n_to_send, 3);
+    assert_in_range(link_of(w, 1, 3).lag_ns / NS_PER_MS, 5000, 5500);
 
-    struct shard_site_info info = info_of(w, 1, 100);
-    assert_int_equal(info.to_forget, 2);
-    assert_in_range(info.to_forget_ms, 5000, 5500);
+    struct shard_site_stats info = info_of(w, 1, 100);
+    assert_int_equal(info.n_tombstones, 2);
+    assert_in_range(info.oldest_tombstone_ms, 5000, 5500);
     assert_int_equal(info.waits_for.v, 3);
-    assert_int_equal(info_of(w, 1, 1).to_forget, 1);
+    assert_int_equal(info_of(w, 1, 1).n_tombstones, 1);
 
     shards_isolate(w, 3, false);
     run_and_forget(w);
     info = info_of(w, 1, 100);
-    assert_int_equal(link_of(w, 1, 3).to_send, 0);
-    assert_int_equal(info.to_forget, 0);
+    assert_int_equal(link_of(w, 1, 3).n_to_send, 0);
+    assert_int_equal(info.n_tombstones, 0);
     assert_int_equal(info.waits_for.v, 0);
     assert_int_equal(info.conflicts, 1);
-    assert_in_range(info.conflicts_lately, 0, 1);
+    assert_in_range(info.recent_conflicts, 0, 1);
     shards_run(w, 120000);
-    assert_int_equal(info_of(w, 1, 100).conflicts_lately, 0);
+    assert_int_equal(info_of(w, 1, 100).recent_conflicts, 0);
     assert_int_equal(info_of(w, 1, 100).conflicts, 1);
     shards_free(w);
 }
@@ -255,7 +255,7 @@ static void context_of(struct shards *w, uint32_t id, const char *key, char out[
     char line[64];
 
     snprintf(line, sizeof line, "VGET %s", key);
-    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
     const char *text = strchr((const char *)w->reply.at, '$');
     assert_int_equal(sscanf(strchr(text, '\n'), "%255s", out), 1);
 }
@@ -308,11 +308,11 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
     shards_expect(w, 1, "DEL n", ":1\r\n");
     shards_run(w, 3000);
     for (int i = 0; i < 3; i++)
-        (void)shard_expire(w->at[1].shard, w->wall, w->now);
+        (void)shard_remove_expired(w->at[1].shard, w->wall, w->now);
     shards_run(w, 500);
     assert_true(shards_digest(w, 1) == shards_digest(w, 2));
-    assert_true(shard_digest(w->at[1].shard, &first));
-    assert_true(shard_digest(w->at[2].shard, &second));
+    assert_true(shard_get_digest(w->at[1].shard, &first));
+    assert_true(shard_get_digest(w->at[2].shard, &second));
     assert_int_equal(first.position, second.position);
     assert_int_equal(first.keys, 1);
     assert_int_equal(second.keys, 1);
@@ -331,17 +331,17 @@ static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(voi
     shards_expect(w, 1, "SET k a", "+OK\r\n");
     const struct shard_position session = shard_position_at(w->at[1].shard, (struct log_index){0});
     struct shard_position wrote = session;
-    wrote.settled = false;
+    wrote.is_committed = false;
     w->position = wrote;
     assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
-    shard_peer_lost(w->at[2].shard, (struct server_id){1}, w->now);
+    shard_on_peer_lost(w->at[2].shard, (struct server_id){1}, w->now);
     w->position = wrote;
     assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
     w->position = session;
     assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
     w->position = (struct shard_position){0};
     shards_isolate(w, 2, false);
-    shard_peer_up(w->at[2].shard, (struct server_id){1}, w->now);
+    shard_on_peer_up(w->at[2].shard, (struct server_id){1}, w->now);
     shards_run(w, 3000);
     w->position = wrote;
     shards_expect(w, 2, "GET k", "$1\r\na\r\n");
@@ -352,7 +352,7 @@ static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(voi
  * siblings, "n:" precedes them. */
 static void put_copy(struct shard *s, struct buf *text)
 {
-    struct store_export *x = shard_export(s);
+    struct store_export *x = shard_open_export(s);
     struct buf out = buf_new(text->mem);
     struct backup_reader reader = {0};
     struct backup_record r;
@@ -391,7 +391,7 @@ static void a_copy_has_all_that_readers_see(void **state)
     shards_expect(w, 2, "INCR gone", ":1\r\n");
     shards_expect(w, 2, "DEL gone", ":1\r\n");
     part(w, false);
-    shard_want_checkpoint(w->at[1].shard);
+    shard_request_checkpoint(w->at[1].shard);
     shards_run(w, 500);
     put_copy(w->at[1].shard, &text);
     assert_non_null(strstr((const char *)text.at, "2:k=a k=b "));
@@ -411,7 +411,7 @@ static uint64_t log_end(const struct shards *w, uint32_t id)
  * iteration. */
 static void in_turn(struct shards *w, uint32_t id, const char *line, const char *reply)
 {
-    assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, reply);
 }
 
@@ -431,7 +431,7 @@ static void what_a_turn_writes_is_one_entry(void **state)
     assert_int_equal(w->condition.index.v, before + 1);
     in_turn(w, 1, "GET b", "$-1\r\n");
     assert_int_equal(w->condition.index.v, before + 1);
-    assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, before + 1);
     in_turn(w, 1, "DEL a", ":1\r\n");
     shards_pump(w);
@@ -460,7 +460,7 @@ static void versions_of_one_turn_stay_apart(void **state)
     }
     shards_run(w, 500);
     for (uint32_t id = 1; id <= 2; id++) {
-        assert_int_equal(shards_ask(w, id, "VGET k"), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, id, "VGET k"), SHARD_ACCEPTED);
         assert_non_null(
             strstr((const char *)w->reply.at, "*3\r\n$2\r\nv1\r\n$2\r\nv2\r\n$2\r\nv3\r\n"));
     }
@@ -476,11 +476,11 @@ static void a_watch_hears_of_a_write_in_the_same_turn(void **state)
     (void)state;
 
     in_turn(w, 1, "SET k 1", "+OK\r\n");
-    assert_int_equal(shards_watch(w, 1, watch.key, &watch.change), SHARD_TAKEN);
-    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_watch(w, 1, watch.key, &watch.change), SHARD_ACCEPTED);
+    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*1\r\n+OK\r\n");
     in_turn(w, 1, "SET k 2", "+OK\r\n");
-    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_free(w);
 }

@@ -25,11 +25,11 @@ static void expect(struct shards *w, uint32_t id, const char *line, const char *
 
     for (int tries = 0; condition == CONDITION_LOST; tries++) {
         assert_true(tries < 100);
-        if (shards_ask(w, id, line) == SHARD_TAKEN) {
+        if (shards_ask(w, id, line) == SHARD_ACCEPTED) {
             const struct shard_reply_condition ours = w->condition;
             shards_run(w, 20);
-            condition = shard_reply_condition(w->at[id].shard, &ours);
-            shard_condition_end(w->at[id].shard, &ours);
+            condition = shard_check_reply_condition(w->at[id].shard, &ours);
+            shard_release_reply_condition(w->at[id].shard, &ours);
         }
         shards_run(w, 20);
     }
@@ -106,15 +106,15 @@ static void ids_are_forgotten_when_they_are_old(void **state)
         snprintf(sum, sizeof sum, ":%u\r\n", i / 7 + 1);
         expect_once(w, 1 + i % 3, dedup, incr, sum);
     }
-    assert_true(shard_remembered(w->at[2].shard) > 0);
+    assert_true(shard_count_dedup_items(w->at[2].shard) > 0);
     shards_crash(w, 1); /* The hash slots of replica 1 now have no live owner. */
     for (uint32_t i = 0; i < 60; i++) {
         shards_run(w, 500);
         for (uint32_t id = 2; id <= 3; id++)
-            (void)shard_expire(w->at[id].shard, w->wall, w->now);
+            (void)shard_remove_expired(w->at[id].shard, w->wall, w->now);
     }
-    assert_int_equal(shard_remembered(w->at[2].shard), 0);
-    assert_int_equal(shard_remembered(w->at[3].shard), 0);
+    assert_int_equal(shard_count_dedup_items(w->at[2].shard), 0);
+    assert_int_equal(shard_count_dedup_items(w->at[3].shard), 0);
     shards_free(w);
 }
 
@@ -124,7 +124,7 @@ static struct paxos_stamp next_state(uint32_t bucket, uint64_t number)
 {
     return (struct paxos_stamp){.kind = PAXOS_STATE,
                                 .epoch = 1,
-                                .bucket = bucket,
+                                .slot = bucket,
                                 .ballot = {UINT64_C(99) << ROUND_SERVER_BITS | 1, number}};
 }
 
@@ -155,25 +155,26 @@ static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
     expect_once(w, 1, "id", "SET {a}3 three", "+OK\r\n");
     expect(w, 1, "HSET {a}4 f v g w", ":2\r\n");
     expect(w, 1, "ZADD {a}5 1 m", ":1\r\n");
-    assert_true(acceptor_log.put_state(from, bucket, buf_bytes(&known), &sound));
+    assert_true(acceptor_log_callbacks.encode_state(from, bucket, buf_bytes(&known), &sound));
     for (uint64_t i = 1; i <= 20000; i++) {
         text.len = 0;
         buf_put(&text, sound.at, sound.len);
         spoil(&prng, &text);
         const struct paxos_stamp s = next_state(bucket, i);
-        const enum paxos_took got = acceptor_log.state(to, &s, buf_bytes(&text));
-        took += got == PAXOS_TOOK;
-        senseless += got == PAXOS_SENSELESS;
+        const enum paxos_log_result got = acceptor_log_callbacks.log_state(to, &s,
+                                                                           buf_bytes(&text));
+        took += got == PAXOS_LOG_OK;
+        senseless += got == PAXOS_LOG_MALFORMED;
         known.len = 0;
-        acceptor_log.known(to, bucket, &known);
+        acceptor_log_callbacks.encode_versions(to, bucket, &known);
         spoil(&prng, &known);
         text.len = 0;
-        (void)acceptor_log.put_state(from, bucket, buf_bytes(&known), &text);
+        (void)acceptor_log_callbacks.encode_state(from, bucket, buf_bytes(&known), &text);
         if (i % 16 == 0) shards_run(w, 5);
     }
     assert_true(took > 100 && senseless > 100);
     const struct paxos_stamp last = next_state(bucket, 20001);
-    assert_int_equal(acceptor_log.state(to, &last, buf_bytes(&sound)), PAXOS_TOOK);
+    assert_int_equal(acceptor_log_callbacks.log_state(to, &last, buf_bytes(&sound)), PAXOS_LOG_OK);
     shards_run(w, 100);
     expect(w, 3, "MGET {a}1 {a}2 {a}3", "*3\r\n$3\r\none\r\n$3\r\ntwo\r\n$5\r\nthree\r\n");
     expect_once(w, 3, "id", "SET {a}3 three", "+OK\r\n");
@@ -197,9 +198,10 @@ static void a_state_without_what_is_missing_here_is_not_taken(void **state)
     expect(w, 1, "SET {a}1 old", "+OK\r\n");
     shards_isolate(w, 2, true);
     expect(w, 1, "SET {a}1 new", "+OK\r\n");
-    acceptor_log.known(from, bucket, &known);
-    assert_true(acceptor_log.put_state(from, bucket, buf_bytes(&known), &text));
-    assert_int_equal(acceptor_log.state(to, &s, buf_bytes(&text)), PAXOS_LACKS);
+    acceptor_log_callbacks.encode_versions(from, bucket, &known);
+    assert_true(acceptor_log_callbacks.encode_state(from, bucket, buf_bytes(&known), &text));
+    assert_int_equal(acceptor_log_callbacks.log_state(to, &s, buf_bytes(&text)),
+                     PAXOS_LOG_VALUE_MISSING);
     shards_isolate(w, 2, false);
     expect(w, 2, "GET {a}1", "$3\r\nnew\r\n");
     buf_free(&known);
@@ -214,12 +216,12 @@ static void put_fill(struct shards *w, struct bytes key, struct buf *out)
     const struct paxos *core = from->acceptor->core;
     struct buf state = buf_new(&w->mem);
 
-    assert_true(acceptor_log.put_state(from, key_slot(key), BYTES_OF(""), &state));
-    buf_put_u8(out, SAY_FILL);
+    assert_true(acceptor_log_callbacks.encode_state(from, key_slot(key), BYTES_OF(""), &state));
+    buf_put_u8(out, PAXOS_MSG_FILL);
     buf_put_varint(out, paxos_epoch(core));
     buf_put_varint(out, key_slot(key));
-    ballot_put(out, paxos_accepted(core, key_slot(key)));
-    ballot_put(out, paxos_deleted(core, key_slot(key)));
+    ballot_put(out, paxos_accepted_ballot(core, key_slot(key)));
+    ballot_put(out, paxos_last_delete_ballot(core, key_slot(key)));
     buf_put_blob(out, buf_bytes(&state));
     buf_free(&state);
 }
@@ -250,17 +252,17 @@ static void begin_change(struct shards *w, uint64_t epoch)
     static const struct server_id ids[] = {{1}, {2}, {3}};
 
     for (uint32_t id = 1; id <= 3; id++)
-        shard_members(w->at[id].shard, epoch, ids, 3, ids, 3);
+        shard_set_paxos_members(w->at[id].shard, epoch, ids, 3, ids, 3);
 }
 
 static enum paxos_outcome census(struct shards *w, uint8_t *occupied)
 {
     struct paxos *core = w->at[1].shard->acceptor->core;
-    const uint64_t ticket = paxos_census(core, 0, PAXOS_BUCKETS - 1, occupied, w->now);
+    const uint64_t ticket = paxos_find_occupied_slots(core, 0, PAXOS_SLOTS - 1, occupied, w->now);
 
     shards_run(w, 3000);
-    const enum paxos_outcome outcome = paxos_outcome(core, ticket);
-    paxos_drop(core, ticket);
+    const enum paxos_outcome outcome = paxos_ticket_outcome(core, ticket);
+    paxos_ticket_release(core, ticket);
     return outcome;
 }
 
@@ -269,16 +271,16 @@ static void a_census_counts_only_members_that_have_logged_the_epoch(void **state
     const struct paxos_stamp promise = {.kind = PAXOS_PROMISE, .epoch = 2};
     const uint32_t bucket = key_slot(BYTES_OF("a"));
     struct shards *w = three();
-    uint8_t occupied[PAXOS_BUCKETS / 8];
+    uint8_t occupied[PAXOS_SLOTS / 8];
     (void)state;
 
     expect(w, 2, "SET a 1", "+OK\r\n");
     begin_change(w, 2);
-    assert_int_equal(acceptor_log.promise(w->at[1].shard, &promise), PAXOS_TOOK);
+    assert_int_equal(acceptor_log_callbacks.log_promise(w->at[1].shard, &promise), PAXOS_LOG_OK);
     assert_int_equal(census(w, occupied), PAXOS_LOST);
-    assert_int_equal(acceptor_log.promise(w->at[3].shard, &promise), PAXOS_TOOK);
+    assert_int_equal(acceptor_log_callbacks.log_promise(w->at[3].shard, &promise), PAXOS_LOG_OK);
     assert_int_equal(census(w, occupied), PAXOS_AGREED);
-    for (uint32_t i = 0; i < PAXOS_BUCKETS; i++)
+    for (uint32_t i = 0; i < PAXOS_SLOTS; i++)
         assert_int_equal(occupied[i / 8] >> i % 8 & 1, i == bucket);
     shards_free(w);
 }
@@ -298,11 +300,12 @@ static void a_write_of_other_keys_is_refused_whole(void **state)
     (void)state;
 
     stamp.kind = PAXOS_WRITE;
-    paxos_stamp_put(&meta, &stamp);
+    paxos_stamp_encode(&meta, &stamp);
     entry_encode_meta(&payload, buf_bytes(&meta));
     effect_encode(&payload, &mine);
     effect_encode(&payload, &other);
-    assert_int_equal(acceptor_log.write(s, &stamp, buf_bytes(&payload), NULL), PAXOS_SENSELESS);
+    assert_int_equal(acceptor_log_callbacks.log_write(s, &stamp, buf_bytes(&payload), NULL),
+                     PAXOS_LOG_MALFORMED);
     expect(w, 2, "EXISTS {a}1", ":0\r\n");
     buf_free(&meta);
     buf_free(&payload);

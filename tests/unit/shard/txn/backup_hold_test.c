@@ -29,7 +29,8 @@ static void commit(struct shards *w, uint32_t id, const struct txn *txn)
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, TXN_COMMITS, &condition), SHARD_TAKEN);
+    assert_int_equal(shard_txn_resolve(w->at[id].shard, &txn->id, TXN_COMMIT, &condition),
+                     SHARD_ACCEPTED);
 }
 
 static void expect_copy(struct store_export *copy, const char *key, const char *value)
@@ -65,33 +66,33 @@ static void no_transaction_is_open_while_the_copy_is_fixed(void **state)
     struct shard *shard = w->at[id].shard;
     (void)state;
 
-    assert_int_equal(prepare(w, id, &one), SHARD_TAKEN);
-    assert_true(shard_hold(shard, US));
-    assert_false(shard_hold(shard, THEM));
-    assert_int_equal(shard_held(shard, THEM), HOLD_NONE);
-    assert_int_equal(shard_held(shard, US), HOLD_BEGUN);
-    assert_int_equal(prepare(w, id, &two), SHARD_CLAIMED);
+    assert_int_equal(prepare(w, id, &one), SHARD_ACCEPTED);
+    assert_true(shard_backup_hold(shard, US));
+    assert_false(shard_backup_hold(shard, THEM));
+    assert_int_equal(shard_backup_hold_state(shard, THEM), HOLD_NONE);
+    assert_int_equal(shard_backup_hold_state(shard, US), HOLD_DRAINING);
+    assert_int_equal(prepare(w, id, &two), SHARD_KEYS_LOCKED);
     shards_expect(w, id, "SET alone 1", "+OK\r\n");
     commit(w, id, &one);
-    assert_int_equal(shard_held(shard, US), HOLD_QUIET);
+    assert_int_equal(shard_backup_hold_state(shard, US), HOLD_DRAINED);
 
     /* Stall the checkpoint. New transactions must not have to wait for it. */
     w->at[id].jobs_held = true;
-    shard_fix(shard, US);
+    shard_backup_set_index(shard, US);
     shards_run(w, 100);
-    assert_int_equal(shard_held(shard, US), HOLD_FROZEN);
-    assert_int_equal(prepare(w, id, &two), SHARD_TAKEN);
+    assert_int_equal(shard_backup_hold_state(shard, US), HOLD_FROZEN);
+    assert_int_equal(prepare(w, id, &two), SHARD_ACCEPTED);
     commit(w, id, &two);
     shards_expect(w, id, "GET n", "$1\r\n2\r\n");
     w->at[id].jobs_held = false;
     shards_run(w, 200);
-    assert_int_equal(shard_held(shard, US), HOLD_WRITTEN);
-    expect_copy(shard_take_copy(shard, US), "n", "1");
-    assert_true(shard_hold(shard, THEM));
-    shard_let_go(shard, US);
-    assert_int_equal(shard_held(shard, THEM), HOLD_QUIET);
-    shard_let_go(shard, THEM);
-    assert_false(shard_holds(shard));
+    assert_int_equal(shard_backup_hold_state(shard, US), HOLD_WRITTEN);
+    expect_copy(shard_backup_take_export(shard, US), "n", "1");
+    assert_true(shard_backup_hold(shard, THEM));
+    shard_backup_release(shard, US);
+    assert_int_equal(shard_backup_hold_state(shard, THEM), HOLD_DRAINED);
+    shard_backup_release(shard, THEM);
+    assert_false(shard_is_held_for_backup(shard));
     shards_free(w);
 }
 
@@ -102,16 +103,16 @@ static void a_leader_that_is_deposed_holds_nothing(void **state)
     struct shard *shard = w->at[old].shard;
     (void)state;
 
-    assert_true(shard_hold(shard, US));
+    assert_true(shard_backup_hold(shard, US));
     shards_isolate(w, old, true);
     shards_run(w, 5000);
     const uint32_t id = shards_lead(w);
     assert_int_not_equal(id, old);
-    assert_int_equal(prepare(w, id, &one), SHARD_TAKEN);
+    assert_int_equal(prepare(w, id, &one), SHARD_ACCEPTED);
     shards_isolate(w, old, false);
     shards_run(w, 1000);
-    assert_int_equal(shard_held(shard, US), HOLD_NONE);
-    assert_false(shard_hold(shard, US));
+    assert_int_equal(shard_backup_hold_state(shard, US), HOLD_NONE);
+    assert_false(shard_backup_hold(shard, US));
     shards_free(w);
 }
 

@@ -55,7 +55,7 @@ static void an_answer_that_says_no_is_not_remembered(void **state)
 
     shards_expect(w, id, "SET n abc", "+OK\r\n");
     w->dedup = "x";
-    assert_int_equal(shards_ask(w, id, "INCR n"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "INCR n"), SHARD_ACCEPTED);
     assert_true(says(w, "-ERR"));
     w->dedup = NULL;
     shards_expect(w, id, "SET n 1", "+OK\r\n");
@@ -74,7 +74,7 @@ static void an_id_is_good_for_one_command(void **state)
     w->dedup = "x";
     const char *const others[] = {"SET a 2", "SET b 1", "DEL a"};
     for (uint32_t i = 0; i < 3; i++) {
-        assert_int_equal(shards_ask(w, id, others[i]), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, id, others[i]), SHARD_ACCEPTED);
         assert_true(says(w, "-ERR this CLIENT REQUEST id"));
         assert_false(w->condition.wrote);
     }
@@ -95,13 +95,13 @@ static void R65_flush_snapshot_and_restart_keep_what_was_carried_out(void **stat
         shards_expect(w, leader, "INCR other", NULL);
     shards_expect(w, leader, "FLUSHALL", "+OK\r\n");
     shards_expect(w, leader, "DBSIZE", ":0\r\n");
-    shard_want_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->at[leader].shard);
     shards_run(w, 200);
     shards_crash(w, leader);
     shards_start(w, leader, false);
     const uint32_t next = shards_lead(w);
     expect_once(w, next, "x", "INCR n", ":1\r\n");
-    shard_want_checkpoint(w->at[next].shard);
+    shard_request_checkpoint(w->at[next].shard);
     shards_run(w, 200);
     shards_start(w, away, false);
     shards_run(w, 3000);
@@ -109,7 +109,7 @@ static void R65_flush_snapshot_and_restart_keep_what_was_carried_out(void **stat
     assert_string_equal(shards_committed(w, away, "n"), "$-1\r\n");
 
     /* The replica that was down has caught up, and must also recognize the request id. */
-    shard_transfer(w->at[shards_lead(w)].shard, (struct server_id){away}, w->now);
+    shard_transfer_leadership(w->at[shards_lead(w)].shard, (struct server_id){away}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), away);
     expect_once(w, away, "x", "INCR n", ":1\r\n");
@@ -125,7 +125,7 @@ static void R63_a_repeat_at_the_next_leader_is_not_carried_out_again(void **stat
     (void)state;
 
     w->dedup = "x";
-    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_ACCEPTED);
     shards_run(w, 300); /* The write commits, but the client gets no reply. */
     shards_crash(w, old);
     const uint32_t next = shards_lead(w);
@@ -144,9 +144,9 @@ static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
 
     shards_isolate(w, old, true);
     w->dedup = "x";
-    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_ACCEPTED);
     const struct shard_reply_condition first = w->condition;
-    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, ":1\r\n");
     /* The repeat waits for the first attempt's entry. */
     assert_int_equal(w->condition.index.v, first.index.v);
@@ -163,7 +163,7 @@ static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
     expect_once(w, next, "x", "INCR n", ":11\r\n");
     shards_isolate(w, old, false);
     shards_run(w, 3000);
-    assert_int_equal(shard_reply_condition(w->at[old].shard, &again), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(w->at[old].shard, &again), CONDITION_LOST);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -177,15 +177,15 @@ static void exec_has_one_id(void **state)
     (void)state;
 
     w->dedup = "x";
-    assert_int_equal(shards_exec(w, id, lines, 2, &gone, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 2, &gone, 1), SHARD_ACCEPTED);
     /* The EXEC was aborted, so its request id is not remembered. */
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     for (uint32_t i = 0; i < 2; i++) {
-        assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
+        assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_ACCEPTED);
         assert_string_equal((const char *)w->reply.at, "*2\r\n:1\r\n:1\r\n");
         shards_run(w, 50);
     }
-    assert_int_equal(shards_exec(w, id, lines, 1, &gone, 1), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 1, &gone, 1), SHARD_ACCEPTED);
     assert_true(says(w, "-ERR"));
     shards_free(w);
 }
@@ -200,10 +200,10 @@ static void a_long_answer_is_remembered_as_done(void **state)
     memset(line + strlen(line), 'x', ANSWER_LONG);
     shards_expect(w, id, line, "+OK\r\n");
     w->dedup = "x";
-    assert_int_equal(shards_ask(w, id, "GETDEL a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GETDEL a"), SHARD_ACCEPTED);
     assert_true(says(w, "$5000\r\nxx"));
     shards_run(w, 50);
-    assert_int_equal(shards_ask(w, id, "GETDEL a"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "GETDEL a"), SHARD_ACCEPTED);
     assert_true(says(w, "-DONE "));
     shards_free(w);
 }
@@ -239,12 +239,12 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
 
     w->wall.ms += 3600000; /* A jump of the wall clock must not expire request ids. */
     for (int i = 0; i < 20; i++) {
-        shard_expire(w->at[leader].shard, w->wall, w->now);
+        shard_remove_expired(w->at[leader].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     assert_int_equal(store_system_item_count(shard_store(w->at[leader].shard)), 20);
     for (int i = 0; i < 100; i++) {
-        shard_expire(w->at[leader].shard, w->wall, w->now);
+        shard_remove_expired(w->at[leader].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     assert_int_equal(store_system_item_count(shard_store(w->at[leader].shard)), 0);
@@ -263,12 +263,12 @@ static void the_young_stay_while_the_old_are_forgotten(void **state)
 
     expect_once(w, id, "old", "INCR n", ":1\r\n");
     for (int i = 0; i < 80; i++) {
-        shard_expire(w->at[id].shard, w->wall, w->now);
+        shard_remove_expired(w->at[id].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     expect_once(w, id, "young", "INCR n", ":2\r\n");
     for (int i = 0; i < 50; i++) {
-        shard_expire(w->at[id].shard, w->wall, w->now);
+        shard_remove_expired(w->at[id].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     assert_int_equal(store_system_item_count(shard_store(w->at[id].shard)), 1);
@@ -287,17 +287,17 @@ static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void *
 
     /* The test cluster runs every replica in each iteration. To imitate an idle follower,
      * postpone the follower's next periodic sample of its applied index. */
-    follower->ages.next.ns = w->now.ns + w->dedup_keep_ns - 1100 * NS_PER_MS;
+    follower->applied_samples.next_sample_at.ns = w->now.ns + w->dedup_keep_ns - 1100 * NS_PER_MS;
     expect_once(w, old, "id", "INCR n", ":1\r\n");
     shards_run(w, w->dedup_keep_ns / NS_PER_MS - 1000);
-    shard_transfer(w->at[old].shard, (struct server_id){next}, w->now);
+    shard_transfer_leadership(w->at[old].shard, (struct server_id){next}, w->now);
     shards_run(w, 100);
     expect_once(w, next, "id", "INCR n", ":1\r\n");
     for (int i = 0; i < 20; i++) {
-        shard_expire(follower, w->wall, w->now);
+        shard_remove_expired(follower, w->wall, w->now);
         shards_run(w, 100);
     }
-    assert_int_equal(shard_remembered(follower), 0);
+    assert_int_equal(shard_count_dedup_items(follower), 0);
     shards_free(w);
 }
 

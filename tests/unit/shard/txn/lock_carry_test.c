@@ -50,10 +50,10 @@ static uint32_t transfer(struct shards *w, uint32_t from)
 {
     const uint32_t to = shards_follower(w, from, 0);
 
-    shard_transfer(w->at[from].shard, (struct server_id){to}, w->now);
-    assert_true(shard_status(w->at[from].shard).transferring);
+    shard_transfer_leadership(w->at[from].shard, (struct server_id){to}, w->now);
+    assert_true(shard_raft_status(w->at[from].shard).transferring);
     shards_run(w, TRANSFER_MS);
-    assert_true(shard_leads(w->at[to].shard));
+    assert_true(shard_is_ready_leader(w->at[to].shard));
     return to;
 }
 
@@ -65,9 +65,9 @@ static void fail_transfer(struct shards *w, uint32_t from)
 
     shards_crash(w, to);
     shards_expect(w, from, "SET k v", "+OK\r\n");
-    shard_transfer(w->at[from].shard, (struct server_id){to}, w->now);
+    shard_transfer_leadership(w->at[from].shard, (struct server_id){to}, w->now);
     shards_run(w, 1100);
-    assert_false(shard_status(w->at[from].shard).transferring);
+    assert_false(shard_raft_status(w->at[from].shard).transferring);
     shards_start(w, to, false);
 }
 
@@ -164,7 +164,7 @@ static void older_servers_get_the_remaining_time_as_the_ttl(void **state)
     struct shards *w = shards_new(3, 3);
     const uint32_t old = lead(w), next = shards_follower(w, old, 0);
     const struct instant end = after_ttl(w);
-    static struct meta mixed = {.cluster.feature = META_FEATURE_LOCK_REMAINDER - 1};
+    static struct meta mixed = {.cluster.feature_level = META_FEATURE_LOCK_REMAINDER - 1};
     struct item item;
     (void)state;
 
@@ -184,7 +184,7 @@ static void acquire_many(struct shards *w, uint32_t id, int n)
 
     for (int i = 0; i < n; i++) {
         snprintf(line, sizeof line, "LOCK ACQUIRE %d 60000", i);
-        assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
         if (i % 200 == 0) shards_pump(w);
     }
     shards_run(w, 3000);
@@ -220,11 +220,12 @@ static void a_pass_that_cannot_commit_is_abandoned(void **state)
     /* Too many locks to fit within the limit on uncommitted entries. */
     acquire_many(w, id, 3000);
     shards_isolate(w, id, true);
-    shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, 0)}, w->now);
+    shard_transfer_leadership(w->at[id].shard, (struct server_id){shards_follower(w, id, 0)},
+                              w->now);
     shards_run(w, 100);
-    assert_true(w->at[id].shard->locks.carry.active);
+    assert_true(w->at[id].shard->locks.handoff.active);
     shards_run(w, 500);
-    assert_false(w->at[id].shard->locks.carry.active);
+    assert_false(w->at[id].shard->locks.handoff.active);
     assert_true(shards_info(w, id).transferring);
     shards_free(w);
 }

@@ -80,11 +80,11 @@ static void a_lease_ends_by_the_leaders_clock_and_log(void **state)
     w->wall.ms += 3600000;
     shards_run(w, 300);
     shards_expect(w, id, "LOCK ACQUIRE a 500", "$-1\r\n");
-    assert_false(shard_freed(w->at[id].shard, &what));
+    assert_false(shard_next_wakeup(w->at[id].shard, &what));
     shards_run(w, 200);
-    assert_true(shard_freed(w->at[id].shard, &what));
+    assert_true(shard_next_wakeup(w->at[id].shard, &what));
     assert_int_equal(what, hash64(BYTES_OF("a")));
-    assert_false(shard_freed(w->at[id].shard, &what));
+    assert_false(shard_next_wakeup(w->at[id].shard, &what));
     /* The lock's item is gone, and only the item with the last token remains. */
     for (uint32_t i = 1; i <= 3; i++)
         assert_int_equal(store_system_item_count(shard_store(w->at[i].shard)), 1);
@@ -101,7 +101,7 @@ static void a_lease_begins_no_sooner_than_its_entry_is_committed(void **state)
     (void)state;
 
     shards_isolate(w, id, true);
-    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100"), SHARD_ACCEPTED);
     shards_run(w, 300);
     shards_isolate(w, id, false);
     shards_run(w, 20);
@@ -149,13 +149,14 @@ static void R113_a_deposed_leader_renews_and_expires_nothing(void **state)
 
     const long long token = number(w, old, "LOCK ACQUIRE a 5000");
     shards_isolate(w, old, true);
-    assert_int_equal(shards_ask(w, old, with(line, "LOCK RENEW a %lld 5000", token)), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, with(line, "LOCK RENEW a %lld 5000", token)),
+                     SHARD_ACCEPTED);
     assert_int_equal(shards_condition(w, old), CONDITION_PENDING);
     const struct shard_reply_condition condition = w->condition;
     shards_run(w, 3000);
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
-    assert_int_equal(shard_reply_condition(w->at[old].shard, &condition), CONDITION_LOST);
+    assert_int_equal(shard_check_reply_condition(w->at[old].shard, &condition), CONDITION_LOST);
     shards_isolate(w, old, false);
     shards_run(w, 1000);
     shards_expect(w, next, "LOCK ACQUIRE a 100", "$-1\r\n");
@@ -171,14 +172,14 @@ static void exec_takes_effect_only_while_the_fence_holds(void **state)
 
     const long long token = number(w, id, "LOCK ACQUIRE a 100");
     const char *const lines[] = {"SET x 1", with(fence, "FENCE a %lld", token)};
-    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*2\r\n+OK\r\n+OK\r\n");
     shards_expect(w, id, "DEL x", ":1\r\n");
     shards_run(w, 200);
-    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_ACCEPTED);
     assert_true(says(w, "-FENCED "));
     number(w, id, "LOCK ACQUIRE a 100");
-    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_ACCEPTED);
     assert_true(says(w, "-FENCED "));
     shards_expect(w, id, "GET x", "$-1\r\n");
     shards_ask(w, id, fence);
@@ -196,14 +197,14 @@ static void the_first_token_of_an_epoch_waits(void **state)
     uint64_t what;
     (void)state;
 
-    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100"), SHARD_PARKED);
-    const struct shard_parking p = shard_parking(w->at[id].shard);
+    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100"), SHARD_AWAITS_LOCK);
+    const struct shard_lock_wait p = shard_last_lock_wait(w->at[id].shard);
     assert_true(p.until.ns > w->now.ns && p.until.ns <= w->now.ns + EARLY_MS * NS_PER_MS);
     shards_run(w, (p.until.ns - w->now.ns) / NS_PER_MS - 10);
-    assert_false(shard_freed(w->at[id].shard, &what));
+    assert_false(shard_next_wakeup(w->at[id].shard, &what));
     shards_run(w, 20);
-    assert_true(shard_freed(w->at[id].shard, &what));
-    assert_int_equal(what, p.what);
+    assert_true(shard_next_wakeup(w->at[id].shard, &what));
+    assert_int_equal(what, p.wakeup_id);
     const long long token = number(w, id, "LOCK ACQUIRE a 100");
 
     /* A restart keeps the epoch and the last token, so no wait is needed. */
@@ -219,14 +220,14 @@ static void one_waits_for_as_long_as_it_says_and_passes_nobody(void **state)
 {
     struct shards *w = shards_new(1, 1);
     const uint32_t id = lead(w);
-    struct shard_line line = {1};
+    struct shard_lock_queue line = {1};
     struct hmap lines = hmap_new(&w->mem);
     (void)state;
 
     number(w, id, "LOCK ACQUIRE a 60000");
-    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100 WAIT 500"), SHARD_PARKED);
-    const struct shard_parking p = shard_parking(w->at[id].shard);
-    assert_int_equal(p.what, hash64(BYTES_OF("a")));
+    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE a 100 WAIT 500"), SHARD_AWAITS_LOCK);
+    const struct shard_lock_wait p = shard_last_lock_wait(w->at[id].shard);
+    assert_int_equal(p.wakeup_id, hash64(BYTES_OF("a")));
     assert_int_equal(p.until.ns, w->now.ns + 500 * NS_PER_MS);
     w->since = w->now;
     shards_run(w, 500);
@@ -235,7 +236,7 @@ static void one_waits_for_as_long_as_it_says_and_passes_nobody(void **state)
 
     hmap_put(&lines, hash64(BYTES_OF("b")), &line);
     w->lines = &lines;
-    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE b 100 WAIT 500"), SHARD_PARKED);
+    assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE b 100 WAIT 500"), SHARD_AWAITS_LOCK);
     shards_expect(w, id, "LOCK ACQUIRE b 100", "$-1\r\n");
     w->lines = NULL; /* The request is now first in the queue for the lock. */
     number(w, id, "LOCK ACQUIRE b 100 WAIT 500");
@@ -255,12 +256,12 @@ static void locks_outlive_flush_snapshot_and_restart(void **state)
     for (uint32_t i = 0; i < 40; i++)
         shards_expect(w, leader, "INCR other", NULL);
     shards_expect(w, leader, "FLUSHALL", "+OK\r\n");
-    shard_want_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->at[leader].shard);
     shards_run(w, 200);
     shards_start(w, away, false);
     shards_run(w, 3000);
     shards_assert_equal(w);
-    shard_transfer(w->at[leader].shard, (struct server_id){away}, w->now);
+    shard_transfer_leadership(w->at[leader].shard, (struct server_id){away}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), away);
     shards_expect(w, away, "LOCK ACQUIRE a 100", "$-1\r\n");
@@ -281,12 +282,12 @@ static void locks_take_no_room_from_request_ids(void **state)
         snprintf(line, sizeof line, "LOCK ACQUIRE %d 60000", i);
         number(w, id, line);
     }
-    assert_int_equal(shard_locks(w->at[id].shard), 50);
-    assert_int_equal(shard_remembered(w->at[id].shard), 0);
+    assert_int_equal(shard_count_locks(w->at[id].shard), 50);
+    assert_int_equal(shard_count_dedup_items(w->at[id].shard), 0);
     w->dedup = "x";
     const long long token = number(w, id, "LOCK ACQUIRE a 60000 WAIT 500");
     assert_int_equal(number(w, id, "LOCK ACQUIRE a 60000 WAIT 500"), token);
-    assert_int_equal(shard_remembered(w->at[id].shard), 1);
+    assert_int_equal(shard_count_dedup_items(w->at[id].shard), 1);
     shards_free(w);
 }
 
@@ -315,7 +316,7 @@ static void wrong_words_are_refused_and_change_nothing(void **state)
     (void)state;
 
     for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
-        assert_int_equal(shards_ask(w, id, lines[i][0]), SHARD_TAKEN);
+        assert_int_equal(shards_ask(w, id, lines[i][0]), SHARD_ACCEPTED);
         if (!says(w, lines[i][1])) fail_msg("%s: %s", lines[i][0], w->reply.at);
     }
     assert_int_equal(shards_info(w, id).last.v, last);
@@ -332,7 +333,7 @@ static void a_lock_that_was_released_in_vain_is_still_held(void **state)
 
     const long long token = number(w, id, "LOCK ACQUIRE a 5000");
     with(release, "LOCK RELEASE a %lld", token);
-    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_ACCEPTED);
     assert_true(says(w, "-ERR the script was stopped"));
     shards_expect(w, id, "LOCK ACQUIRE a 5000", "$-1\r\n");
     assert_int_equal(number(w, id, release), 1);

@@ -27,23 +27,23 @@ static enum shard_refusal prepare(struct shards *w, uint32_t id, const struct tx
 static void expect_prepared(struct shards *w, uint32_t id, const struct txn *txn,
                             const char *const *lines, uint32_t n, const char *replies)
 {
-    assert_int_equal(prepare(w, id, txn, lines, n), SHARD_TAKEN);
-    assert_int_equal(w->vote, TXN_YES);
+    assert_int_equal(prepare(w, id, txn, lines, n), SHARD_ACCEPTED);
+    assert_int_equal(w->vote, TXN_VOTE_YES);
     assert_string_equal((const char *)w->reply.at, replies);
     shards_run(w, 100);
     assert_int_equal(shards_condition(w, id), CONDITION_MET);
 }
 
-static void settle(struct shards *w, uint32_t id, const struct txn *txn, enum txn_end end)
+static void settle(struct shards *w, uint32_t id, const struct txn *txn, enum txn_decision end)
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, end, &condition), SHARD_TAKEN);
+    assert_int_equal(shard_txn_resolve(w->at[id].shard, &txn->id, end, &condition), SHARD_ACCEPTED);
 }
 
 static void expect_waits(struct shards *w, uint32_t id, const char *line)
 {
-    assert_int_equal(shards_ask(w, id, line), SHARD_CLAIMED);
+    assert_int_equal(shards_ask(w, id, line), SHARD_KEYS_LOCKED);
 }
 
 /* Asserts which waiting requests the shard has woken. Each decimal digit of `tickets`
@@ -52,7 +52,7 @@ static void expect_told(struct shards *w, uint32_t id, uint64_t tickets)
 {
     uint64_t told = 0, ticket;
 
-    while (shard_freed(w->at[id].shard, &ticket))
+    while (shard_next_wakeup(w->at[id].shard, &ticket))
         told = told * 10 + ticket;
     assert_int_equal(told, tickets);
 }
@@ -77,17 +77,17 @@ static void it_is_seen_once_it_is_settled_and_its_keys_wait(void **state)
     shards_expect(w, id, "SET b 1", "+OK\r\n");
     assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"), "closed");
 
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     shards_expect(w, id, "MGET a r n", "*3\r\n$1\r\n2\r\n$1\r\n1\r\n$1\r\n2\r\n");
     shards_expect(w, id, "DBSIZE", ":4\r\n");
-    settle(w, id, &one, TXN_ENDS); /* An abort after the commit changes nothing. */
+    settle(w, id, &one, TXN_ABORT); /* An abort after the commit changes nothing. */
     shards_expect(w, id, "GET a", "$1\r\n2\r\n");
     shards_assert_equal(w);
-    assert_int_equal(shard_n_open(w->at[id].shard, &prepared), 1);
-    assert_int_equal(shard_forget(w->at[id].shard, &one.id, 1), SHARD_TAKEN);
+    assert_int_equal(shard_txn_count(w->at[id].shard, &prepared), 1);
+    assert_int_equal(shard_txn_remove_done(w->at[id].shard, &one.id, 1), SHARD_ACCEPTED);
     shards_run(w, 100);
     for (uint32_t i = 1; i <= 3; i++)
-        assert_int_equal(shard_n_open(w->at[i].shard, &prepared), 0);
+        assert_int_equal(shard_txn_count(w->at[i].shard, &prepared), 0);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -101,8 +101,8 @@ static void one_that_ends_leaves_nothing(void **state)
 
     shards_expect(w, id, "SET b 1", "+OK\r\n");
     expect_prepared(w, id, &one, lines, 2, "+OK\r\n:1\r\n");
-    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_CLAIMED);
-    settle(w, id, &one, TXN_ENDS);
+    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_KEYS_LOCKED);
+    settle(w, id, &one, TXN_ABORT);
     shards_expect(w, id, "MGET a b", "*2\r\n$-1\r\n$1\r\n1\r\n");
     expect_prepared(w, id, &two, lines, 2, "+OK\r\n:1\r\n");
     shards_free(w);
@@ -118,12 +118,12 @@ static void the_next_leader_has_the_claims_and_the_effects(void **state)
     (void)state;
 
     expect_prepared(w, old, &one, lines, 2, "+OK\r\n:1\r\n");
-    shard_want_checkpoint(w->at[old].shard);
+    shard_request_checkpoint(w->at[old].shard);
     shards_run(w, 200);
     shards_crash(w, old);
     const uint32_t next = shards_lead(w);
     expect_waits(w, next, "GET a");
-    settle(w, next, &one, TXN_COMMITS);
+    settle(w, next, &one, TXN_COMMIT);
     shards_expect(w, next, "MGET a n", "*2\r\n$1\r\n2\r\n$1\r\n1\r\n");
     shards_start(w, old, false);
     shards_run(w, 3000);
@@ -142,14 +142,14 @@ static void claims_that_were_never_committed_are_forgotten(void **state)
     (void)state;
 
     shards_isolate(w, old, true);
-    assert_int_equal(prepare(w, old, &one, lines, 1), SHARD_TAKEN);
-    assert_int_equal(shard_n_open(w->at[old].shard, &prepared), 1);
+    assert_int_equal(prepare(w, old, &one, lines, 1), SHARD_ACCEPTED);
+    assert_int_equal(shard_txn_count(w->at[old].shard, &prepared), 1);
     shards_run(w, 4000);
     const uint32_t next = shards_lead(w);
     shards_expect(w, next, "SET a 3", "+OK\r\n");
     shards_isolate(w, old, false);
     shards_run(w, 3000);
-    assert_int_equal(shard_n_open(w->at[old].shard, &prepared), 0);
+    assert_int_equal(shard_txn_count(w->at[old].shard, &prepared), 0);
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -165,14 +165,17 @@ static void what_was_said_not_to_be_here_is_not_prepared_in_this_term(void **sta
     enum txn_state told;
     (void)state;
 
-    assert_int_equal(shard_tell(w->at[id].shard, &one.id, true, &told, &condition), SHARD_TAKEN);
-    assert_int_equal(told, TXN_NOTHING);
+    assert_int_equal(shard_txn_query_state(w->at[id].shard, &one.id, true, &told, &condition),
+                     SHARD_ACCEPTED);
+    assert_int_equal(told, TXN_NO_RECORD);
     assert_int_equal(prepare(w, id, &one, lines, 1), SHARD_NOT_LEADER);
     expect_prepared(w, id, &two, lines, 1, "+OK\r\n");
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, true, &told, &condition), SHARD_TAKEN);
+    assert_int_equal(shard_txn_query_state(w->at[id].shard, &two.id, true, &told, &condition),
+                     SHARD_ACCEPTED);
     assert_int_equal(told, TXN_PREPARED);
-    settle(w, id, &two, TXN_COMMITS);
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, false, &told, &condition), SHARD_TAKEN);
+    settle(w, id, &two, TXN_COMMIT);
+    assert_int_equal(shard_txn_query_state(w->at[id].shard, &two.id, false, &told, &condition),
+                     SHARD_ACCEPTED);
     assert_int_equal(told, TXN_DONE);
     shards_free(w);
 }
@@ -188,15 +191,15 @@ static void a_reply_that_is_not_as_expected_refuses_all(void **state)
 
     shards_expect(w, id, "SET n 3", "+OK\r\n");
     w->expects = BYTES_OF("\2\0\0\0\7$1\r\n5\r\n");
-    assert_int_equal(prepare(w, id, &one, lines, 3), SHARD_TAKEN);
-    assert_int_equal(w->vote, TXN_OTHER);
+    assert_int_equal(prepare(w, id, &one, lines, 3), SHARD_ACCEPTED);
+    assert_int_equal(w->vote, TXN_VOTE_REPLY_DIFFERS);
     assert_string_equal((const char *)w->reply.at, replies);
-    assert_int_equal(shard_n_open(w->at[id].shard, &prepared), 0);
+    assert_int_equal(shard_txn_count(w->at[id].shard, &prepared), 0);
     shards_expect(w, id, "MGET n a", "*2\r\n$1\r\n3\r\n$-1\r\n");
 
     w->expects = BYTES_OF("\2\0\0\0\7$1\r\n4\r\n");
     expect_prepared(w, id, &one, lines, 3, replies);
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     shards_expect(w, id, "MGET n a", "*2\r\n$1\r\n4\r\n$1\r\n2\r\n");
     shards_free(w);
 }
@@ -205,8 +208,8 @@ static uint64_t unchanged_ms(struct shards *w, uint32_t id, const char *key)
 {
     struct log_index change;
 
-    assert_int_equal(shards_watch(w, id, bytes_of_str(key), &change), SHARD_TAKEN);
-    return shard_unchanged(w->at[id].shard, &change) / NS_PER_MS;
+    assert_int_equal(shards_watch(w, id, bytes_of_str(key), &change), SHARD_ACCEPTED);
+    return shard_key_unchanged_ns(w->at[id].shard, &change) / NS_PER_MS;
 }
 
 /* A missing key counts as unchanged only since the shard's last delete, because that
@@ -221,10 +224,10 @@ static void a_key_is_known_to_be_unchanged_for_no_longer_than_it_is(void **state
     shards_run(w, 500);
     assert_in_range(unchanged_ms(w, id, "a"), 20, 500);
     assert_in_range(unchanged_ms(w, id, "none"), 20, 600);
-    assert_int_equal(shards_ask(w, id, "DEL b"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "DEL b"), SHARD_ACCEPTED);
     assert_int_equal(unchanged_ms(w, id, "none"), 0);
     assert_in_range(unchanged_ms(w, id, "a"), 20, 600);
-    assert_int_equal(shards_ask(w, id, "SET a 2"), SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, id, "SET a 2"), SHARD_ACCEPTED);
     assert_int_equal(unchanged_ms(w, id, "a"), 0);
     shards_run(w, 50);
     assert_in_range(unchanged_ms(w, id, "a"), 0, 50);
@@ -246,9 +249,9 @@ static void a_claimed_key_does_not_expire(void **state)
     shards_expect(w, id, "SET k v PX 500", "+OK\r\n");
     expect_prepared(w, id, &one, lines, 1, "$1\r\nv\r\n");
     shards_run(w, 1000);
-    shard_expire(w->at[id].shard, w->wall, w->now);
+    shard_remove_expired(w->at[id].shard, w->wall, w->now);
     expect_waits(w, id, "GET k");
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     shards_expect(w, id, "GET k", "$-1\r\n");
     shards_free(w);
 }
@@ -263,12 +266,12 @@ static void effects_of_many_items_come_back_whole(void **state)
 
     snprintf(line, sizeof line, "SET big %0*d", 50000, 7);
     expect_prepared(w, id, &one, lines, 2, "+OK\r\n:50001\r\n");
-    shard_want_checkpoint(w->at[id].shard);
+    shard_request_checkpoint(w->at[id].shard);
     shards_run(w, 200);
     shards_crash(w, id);
     shards_start(w, id, false);
     assert_int_equal(shards_lead(w), id);
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     shards_expect(w, id, "STRLEN big", ":50001\r\n");
     shards_free(w);
 }
@@ -289,7 +292,7 @@ static void a_script_waits_for_a_key_that_it_does_not_name(void **state)
     shards_expect(w, id, "EVAL " GET("r") " 0", "$1\r\n1\r\n");
     expect_waits(w, id, "EVAL " SET("r", "2") " 0");
     w->ticket = 1;
-    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_CLAIMED);
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_KEYS_LOCKED);
     assert_string_equal((const char *)w->reply.at, "");
     w->ticket = 0;
     shards_expect(w, id, "MGET b c", "*2\r\n$-1\r\n$-1\r\n");
@@ -298,18 +301,18 @@ static void a_script_waits_for_a_key_that_it_does_not_name(void **state)
      * later transaction that needs the key must not overtake the request. */
     w->ticket = 1;
     expect_waits(w, id, "EVAL no_Lua 0");
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     expect_told(w, id, 1);
     w->ticket = 2;
-    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_CLAIMED);
+    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_KEYS_LOCKED);
     w->ticket = 1;
-    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*2\r\n+OK\r\n$1\r\n2\r\n");
     expect_told(w, id, 0);
-    shard_wants_no_more(w->at[id].shard, 1);
+    shard_cancel_key_wait(w->at[id].shard, 1);
     expect_told(w, id, 2);
     w->ticket = 2;
-    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_TAKEN);
+    assert_int_equal(prepare(w, id, &two, lines, 1), SHARD_ACCEPTED);
     shards_free(w);
 }
 
@@ -327,16 +330,16 @@ static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
     expect_waits(w, id, "EVAL redis.pcall('SCAN',0) 0");
     expect_waits(w, id, "EVAL_RO redis.pcall('DBSIZE') 0");
     w->ticket = 1;
-    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_CLAIMED);
-    settle(w, id, &one, TXN_COMMITS);
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_KEYS_LOCKED);
+    settle(w, id, &one, TXN_COMMIT);
     expect_told(w, id, 1);
-    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_TAKEN);
+    assert_int_equal(shards_exec(w, id, exec, 2, NULL, 0), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*2\r\n+OK\r\n:2\r\n");
-    shard_wants_no_more(w->at[id].shard, 1);
+    shard_cancel_key_wait(w->at[id].shard, 1);
     w->ticket = 0;
 
-    assert_int_equal(prepare(w, id, &two, exec, 2), SHARD_TAKEN);
-    assert_int_equal(w->vote, TXN_REFUSED);
+    assert_int_equal(prepare(w, id, &two, exec, 2), SHARD_ACCEPTED);
+    assert_int_equal(w->vote, TXN_VOTE_ERROR);
     assert_non_null(strstr((const char *)w->reply.at, "only the keys in KEYS"));
     shards_free(w);
 }
@@ -344,7 +347,7 @@ static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
 static void wait_to_prepare(struct shards *w, uint32_t id, uint64_t ticket, const char *line)
 {
     w->ticket = ticket;
-    assert_int_equal(prepare(w, id, &two, &line, 1), SHARD_CLAIMED);
+    assert_int_equal(prepare(w, id, &two, &line, 1), SHARD_KEYS_LOCKED);
     w->ticket = 0;
 }
 
@@ -375,18 +378,18 @@ static void only_those_are_told_that_may_go(void **state)
     wait_to_run(w, id, 5, "GET a");
     wait_to_run(w, id, 6, "FLUSHALL");
     expect_told(w, id, 0);
-    settle(w, id, &one, TXN_ENDS);
+    settle(w, id, &one, TXN_ABORT);
     /* Request 5 takes no locks, so it may go first without delaying others. */
     expect_told(w, id, 5);
-    shard_wants_no_more(w->at[id].shard, 5);
-    settle(w, id, &three, TXN_ENDS);
+    shard_cancel_key_wait(w->at[id].shard, 5);
+    settle(w, id, &three, TXN_ABORT);
     expect_told(w, id, 6);
     w->ticket = 6;
     shards_expect(w, id, "FLUSHALL", "+OK\r\n");
     w->ticket = 0;
-    shard_wants_no_more(w->at[id].shard, 6);
+    shard_cancel_key_wait(w->at[id].shard, 6);
     expect_told(w, id, 1);
-    shard_wants_no_more(w->at[id].shard, 1); /* Request 1 times out. */
+    shard_cancel_key_wait(w->at[id].shard, 1); /* Request 1 times out. */
     expect_told(w, id, 234);
     shards_free(w);
 }
@@ -397,13 +400,13 @@ static void reserve(struct shards *w, uint32_t id, struct reservation_request *r
 {
     uint8_t claim[sizeof(uint64_t)];
 
-    store_u64le(claim, txn_claim(BYTES_OF("b"), true));
+    store_u64le(claim, txn_claim_for_key(BYTES_OF("b"), true));
     r->claims = (struct bytes){claim, sizeof claim};
     w->reservation = r;
-    assert_int_equal(prepare(w, id, &one, &line, 1), SHARD_TAKEN);
+    assert_int_equal(prepare(w, id, &one, &line, 1), SHARD_ACCEPTED);
     w->reservation = NULL;
     r->claims = BYTES_OF("");
-    assert_int_equal(w->vote, TXN_RESERVED);
+    assert_int_equal(w->vote, TXN_VOTE_RESERVED);
     assert_string_equal((const char *)w->reply.at, reply);
 }
 
@@ -420,12 +423,12 @@ static void a_reservation_passes_its_keys_to_the_prepare(void **state)
     wait_to_prepare(w, id, 1, "SET b 2");
     wait_to_run(w, id, 2, "SET a 2");
     reserve(w, id, &r, "INCR a", ":1\r\n");
-    assert_int_equal(shard_n_open(w->at[id].shard, &prepared), 0);
+    assert_int_equal(shard_txn_count(w->at[id].shard, &prepared), 0);
     w->reservation = &r;
     expect_prepared(w, id, &one, lines, 2, ":1\r\n+OK\r\n");
     w->reservation = NULL;
     expect_told(w, id, 0);
-    settle(w, id, &one, TXN_COMMITS);
+    settle(w, id, &one, TXN_COMMIT);
     shards_expect(w, id, "MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
     shards_free(w);
 }
@@ -450,11 +453,11 @@ static void a_reservation_that_ends_wakes_the_waiting_requests(void **state)
         reserve(w, id, &r, "GET a", "$-1\r\n");
         wait_to_run(w, id, 1, "GET b");
         if (released)
-            settle(w, id, &(struct txn){.id = r.id}, TXN_ENDS);
+            settle(w, id, &(struct txn){.id = r.id}, TXN_ABORT);
         else
             assert_true(shard_end_reservations(shard, always, NULL));
         expect_told(w, id, 1);
-        shard_wants_no_more(shard, 1);
+        shard_cancel_key_wait(shard, 1);
         assert_false(shard_end_reservations(shard, always, NULL));
     }
     shards_expect(w, id, "DBSIZE", ":0\r\n");
@@ -475,13 +478,13 @@ static void a_record_lists_every_shard_of_a_cluster(void **state)
     for (uint32_t i = 0; i < txn_n_groups(&wide); i++)
         store_u32le(all + i * sizeof i, i + 1);
     expect_prepared(w, id, &wide, lines, 1, "+OK\r\n");
-    settle(w, id, &wide, TXN_COMMITS);
+    settle(w, id, &wide, TXN_COMMIT);
     shards_run(w, 300);
-    assert_int_equal(shard_open(follower, &wide.id)->state, TXN_DONE);
-    assert_true(bytes_equal(shard_open(follower, &wide.id)->txn.groups, wide.groups));
-    assert_int_equal(shard_forget(w->at[id].shard, &wide.id, 1), SHARD_TAKEN);
+    assert_int_equal(shard_txn_find(follower, &wide.id)->state, TXN_DONE);
+    assert_true(bytes_equal(shard_txn_find(follower, &wide.id)->txn.groups, wide.groups));
+    assert_int_equal(shard_txn_remove_done(w->at[id].shard, &wide.id, 1), SHARD_ACCEPTED);
     shards_run(w, 300);
-    assert_null(shard_open(follower, &wide.id));
+    assert_null(shard_txn_find(follower, &wide.id));
     shards_expect(w, id, "GET a", "$1\r\n1\r\n");
     shards_assert_equal(w);
     shards_free(w);
@@ -497,8 +500,8 @@ static void a_script_that_is_prepared_touches_what_it_names(void **state)
     const char *const good[] = {"SET b 1", "EVAL " SET("a", "1") " 1 a"};
     (void)state;
 
-    assert_int_equal(prepare(w, id, &one, bad, 2), SHARD_TAKEN);
-    assert_int_equal(w->vote, TXN_REFUSED);
+    assert_int_equal(prepare(w, id, &one, bad, 2), SHARD_ACCEPTED);
+    assert_int_equal(w->vote, TXN_VOTE_ERROR);
     assert_non_null(strstr((const char *)w->reply.at, "only the keys in KEYS"));
     shards_expect(w, id, "MGET a b", "*2\r\n$-1\r\n$-1\r\n");
     expect_prepared(w, id, &one, good, 2, "+OK\r\n$-1\r\n");
@@ -529,7 +532,7 @@ static void read_by_commit(struct shard *s, struct wall_time now)
     struct shard_reply_condition condition;
 
     (void)now;
-    assert_int_equal(shard_settle(s, &one.id, TXN_COMMITS, &condition), SHARD_BUSY);
+    assert_int_equal(shard_txn_resolve(s, &one.id, TXN_COMMIT, &condition), SHARD_BUSY);
 }
 
 static void read_by_inquiry(struct shard *s, struct wall_time now)
@@ -538,7 +541,7 @@ static void read_by_inquiry(struct shard *s, struct wall_time now)
     enum txn_state state;
 
     (void)now;
-    assert_int_equal(shard_tell(s, &one.id, true, &state, &condition), SHARD_BUSY);
+    assert_int_equal(shard_txn_query_state(s, &one.id, true, &state, &condition), SHARD_BUSY);
 }
 
 static void read_by_watermark(struct shard *s, struct wall_time now)
@@ -559,7 +562,7 @@ static void expect_halt(void (*read)(struct shard *s, struct wall_time now), uin
     memset(large + 6, 'x', sizeof large - 7);
     kv.ops->enable_checksums(kv.engine);
     expect_prepared(w, old, &one, lines, 2, "+OK\r\n+OK\r\n");
-    shard_want_checkpoint(w->at[old].shard);
+    shard_request_checkpoint(w->at[old].shard);
     shards_run(w, 200);
     corrupt_item(&w->at[old], part);
     read(w->at[old].shard, w->wall);
@@ -567,7 +570,7 @@ static void expect_halt(void (*read)(struct shard *s, struct wall_time now), uin
 
     shards_crash(w, old);
     const uint32_t next = shards_lead(w);
-    settle(w, next, &one, TXN_COMMITS);
+    settle(w, next, &one, TXN_COMMIT);
     shards_expect(w, next, "GET a", "$1\r\n2\r\n");
     shards_free(w);
 }

@@ -63,7 +63,7 @@ bool acl_channel_allowed(const struct acl_user *user, struct bytes channel, bool
  *
  * acl_check_command() assumes that a keyspace other than `default` holds the keys with its prefix.
  * A numbered database holds keys of any name, and this module cannot look keyspaces up.
- * users_check() (context/users_check.h) adds the check for numbered databases. */
+ * users_check_permission() (context/users_check.h) adds the check for numbered databases. */
 uint32_t acl_keyspace_arg_index(const struct command *c, uint32_t *access);
 
 /* Appends Redis' text for a denial, without the error code NOPERM. Only a `verbose` text,

@@ -16,7 +16,7 @@ struct server_id admin_leader(const struct server *s, struct group_id group)
     const struct group_state *gs = server_group_state_find(s, group);
 
     if (gs == NULL) return (struct server_id){0};
-    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->hint;
+    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->leader_hint;
 }
 
 void admin_address(struct bytes text, struct address *out)
@@ -48,7 +48,8 @@ void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_N
 
 bool admin_is_up(const struct server *s, struct server_id id)
 {
-    return id.v == s->identity.server.v || (peer_reachable(s, id) && outage_responds(s, id));
+    return id.v == s->identity.server.v ||
+           (peer_is_reachable(s, id) && outage_is_server_responsive(s, id));
 }
 
 void admin_address_of(const struct server *s, struct server_id id, struct address *out)
@@ -117,7 +118,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
     uint32_t n = 0;
 
     *position = 0;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct shard *shard = s->all_groups[i]->shard;
         struct raft_peer_status peer;
         if (shard == NULL) continue;
@@ -131,7 +132,7 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
         const struct server_id id = m->servers[i]->id;
         if (id.v == s->identity.server.v || !admin_is_up(s, id)) continue;
         all[n] = all[i];
-        all[n].silent_s = (s->now.ns - peer_heard(s, id).ns) / NS_PER_SEC;
+        all[n].silent_s = (s->now.ns - peer_last_contact(s, id).ns) / NS_PER_SEC;
         admin_address_of(s, id, &all[n++].at);
     }
     *out = all;
@@ -208,9 +209,9 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
     case COMMAND_CONFIG_RESETSTAT: admin_config(s, command, args, n_args, r); return;
     case COMMAND_INFO: admin_info(s, args, n_args, r); return;
     case COMMAND_ROLE: reply_role(s, c, r); return;
-    case COMMAND_SERVER_INIT: bootstrap_command(s, r); return;
+    case COMMAND_SERVER_INIT: bootstrap_init_command(s, r); return;
     case COMMAND_SERVER_LIST:
-        c->reads_names = true;
+        c->expects_server_names = true;
         admin_servers(s, r);
         return;
     }

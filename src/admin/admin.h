@@ -8,9 +8,9 @@
  *
  * Most of the commands reply immediately:
  *
- *      struct reply r = pending_reply_now(c);
+ *      struct reply r = immediate_reply_begin(c);
  *      admin_command(s, c, command, args, n_args, &r);
- *      pending_reply_now_done(s, c);
+ *      immediate_reply_end(s, c);
  *
  *  D1  Except for CONFIG SET, no command here changes what data commands return. */
 #pragma once

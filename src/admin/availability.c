@@ -53,18 +53,19 @@ struct assessment {
 static struct server_view examine_server(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
-    /* outage_responds() assumes that all servers respond just after this one started. */
-    const bool ever = id.v == s->identity.server.v || (p != NULL && p->responded.ns != 0);
-    const uint8_t space = throttle_space_signal(s, id);
+    /* outage_is_server_responsive() assumes that all servers respond just after this one
+     * started. */
+    const bool ever = id.v == s->identity.server.v || (p != NULL && p->last_reply_at.ns != 0);
+    const uint8_t space = throttle_disk_full_bits(s, id);
 
     return (struct server_view){
         .id = id,
-        .responds = ever && outage_responds(s, id),
+        .responds = ever && outage_is_server_responsive(s, id),
         .connected = ever && admin_is_up(s, id),
         .full = (space & SIGNAL_FULL) != 0,
         .log_full = (space & SIGNAL_LOG_FULL) != 0,
         .disk_fails = disk_state_of(s, id) >= DISK_FULL,
-        .clock_off = clocks_off(s, id),
+        .clock_off = clock_sync_is_skewed(s, id),
         .has_broken_link = links_any_broken(s, id),
     };
 }
@@ -133,7 +134,7 @@ static void count_links(struct assessment *a, const struct server_id *ids, uint3
 {
     for (uint32_t i = 0; i < n; i++)
         for (uint32_t k = i + 1; k < n && t->spare > 0; k++) {
-            if (links_relay(a->server, ids[i], ids[k]).v == 0) continue;
+            if (links_relay_between(a->server, ids[i], ids[k]).v == 0) continue;
             const int32_t relays = spare_relays(a, ids[i], ids[k]);
             if (relays < t->spare) t->spare = relays;
         }
@@ -214,8 +215,8 @@ static struct server_id remote_writer(struct assessment *a, struct group_id grou
                                       const struct tally *t)
 {
     if (!t->can_write || (t->can_elect && !t->any_refuses)) return (struct server_id){0};
-    request_ask_leader(a->server, group);
-    return server_group_state(a->server, group)->route->hint;
+    request_discover_leader(a->server, group);
+    return server_group_state_ensure(a->server, group)->route->leader_hint;
 }
 
 /* Returns why a write to the shard would fail, or NULL. */
@@ -255,7 +256,7 @@ static uint64_t multi_lag_ns(struct assessment *a, const struct shard *replica)
     for (; shard_missing_writes(replica, n, s->now, &from, &ns); n++) {
         if (ns > most_ns) most_ns = ns;
         any_responds |= view_of(a, from)->responds;
-        if (peer_heard(s, from).ns > heard.ns) heard = peer_heard(s, from);
+        if (peer_last_contact(s, from).ns > heard.ns) heard = peer_last_contact(s, from);
     }
     ns = n > 0 && !any_responds ? s->now.ns - heard.ns : 0;
     return ns > most_ns ? ns : most_ns;
@@ -384,8 +385,8 @@ static const char *out_of_service(const struct server *s)
 {
     if (s->phase >= PHASE_STOPPING || s->removed || s->route->departure.number != 0)
         return "stopping";
-    if (s->waits_for != NULL) return s->waits_for;
-    return s->phase != PHASE_RUNNING || s->keys_at.ns != 0 ? "starting" : NULL;
+    if (s->bootstrap_wait_reason != NULL) return s->bootstrap_wait_reason;
+    return s->phase != PHASE_RUNNING || s->serve_keys_at.ns != 0 ? "starting" : NULL;
 }
 
 struct availability availability_of(struct server *s, const struct meta_keyspace *k)
@@ -429,7 +430,7 @@ const char *availability_not_ready(struct server *s)
     const char *reason = out_of_service(s);
 
     if (reason != NULL) return reason;
-    const bool cut_off = outage_is_cut_off(s, (struct group_id){META_GROUP});
+    const bool cut_off = outage_is_partitioned(s, (struct group_id){META_GROUP});
     if (!cut_off && has_found_meta_leader(s)) return NULL;
     /* A server without a quorum is still useful if no keyspace needs one. */
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {

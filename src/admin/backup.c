@@ -83,7 +83,7 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
         snprintf(text, sizeof text,
                  "FULL too many backups: at most %d at a time on one server; try again later",
                  BACKUPS_MAX);
-        client_ctx_error(s, c, text);
+        client_reply_error(s, c, text);
         return NULL;
     }
     struct backup *b = mem_alloc_zeroed(s->mem, sizeof *b);
@@ -146,10 +146,10 @@ static void give(struct server *s, struct backup *b, const struct backup_part *p
     b->group = p->group;
     b->opened = b->used = s->now;
     b->given = 0;
-    notice_event(s, NOTICE_BACKUP, c->number, LOG_INFO,
-                 "backup started by client %llu at %s: shard %u at log index %llu",
-                 (unsigned long long)c->number, c->address, p->group.v,
-                 (unsigned long long)store_export_base(p->copy).index.v);
+    notice_log_event(s, NOTICE_BACKUP, c->id, LOG_INFO,
+                     "backup started by client %llu at %s: shard %u at log index %llu",
+                     (unsigned long long)c->id, c->address, p->group.v,
+                     (unsigned long long)store_export_base(p->copy).index.v);
     reply_head(s, p, r);
 }
 
@@ -166,7 +166,7 @@ void backup_reply_no_export(struct shard *shard, struct reply *r)
 static void open_part(struct server *s, struct begin *w, struct backup_part *p)
 {
     struct shard *shard = server_group_state_find(s, w->group)->shard;
-    struct reply r = {&w->task.answer->bytes, w->task.resp};
+    struct reply r = {&w->task.reply->bytes, w->task.resp};
 
     p->copy = shard_open_export(shard);
     if (p->copy == NULL) {
@@ -174,7 +174,7 @@ static void open_part(struct server *s, struct begin *w, struct backup_part *p)
         return;
     }
     check(store_export_base(p->copy).index.v >= w->wanted.v);
-    give(s, w->task.answer->client_ctx->backup, p, &r);
+    give(s, w->task.reply->client_ctx->backup, p, &r);
 }
 
 /* Requests a checkpoint that includes the log up to w->wanted, and opens a reader
@@ -198,7 +198,7 @@ static bool is_written(struct server *s, struct begin *w)
     w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * NS_PER_MS;
     if (shard_has_storage_job(gs->shard)) return false;
     shard_request_checkpoint(gs->shard);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
     return false;
 }
 
@@ -224,22 +224,22 @@ static bool begin_step(struct server *s, struct task *t)
     struct group_state *gs = server_group_state_find(s, w->group);
 
     if (t->deadline.ns == 0) {
-        /* The deadline is unset, so this is the task's first step. t->last holds the
+        /* The deadline is unset, so this is the task's first step. t->last_result holds the
          * result of the read that checks whether a majority still accepts this leader. */
-        if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
-        if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
+        if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
+        if (!group_state_is_leader(gs) || shard_term(gs->shard).v != w->term.v)
             return task_fail(t, ERROR_NOLEADER);
         t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
         w->catches_up_to = s->now;
         /* Let the replica start to catch up in this event loop iteration. */
-        if (shard_is_acceptor(gs->shard)) group_state_touch(s, gs);
+        if (shard_is_acceptor(gs->shard)) group_state_mark_dirty(s, gs);
     }
     return is_complete(s, w) && is_written(s, w);
 }
 
 static void begin_too_late(struct server *s, struct task *t)
 {
-    struct reply r = {&t->answer->bytes, t->resp};
+    struct reply r = {&t->reply->bytes, t->resp};
 
     (void)s;
     reply_error(&r, "NOQUORUM backup timed out: the shard's log was not committed and "
@@ -248,7 +248,7 @@ static void begin_too_late(struct server *s, struct task *t)
 
 static void begin_end(struct server *s, struct task *t)
 {
-    struct client_ctx *c = t->answer->client_ctx;
+    struct client_ctx *c = t->reply->client_ctx;
 
     if (c != NULL && c->backup != NULL && c->backup->source == NULL) backup_end(s, c);
 }
@@ -262,13 +262,13 @@ static void moved(struct server *s, struct client_ctx *c, const struct meta_shar
     char text[META_ADDRESS_MAX + 32];
 
     /* The presumed leader may be outdated, so correct it for the client's next attempt. */
-    request_ask_leader(s, shard->group);
+    request_discover_leader(s, shard->group);
     if (server == NULL || leader.v == s->identity.server.v) {
-        client_ctx_error_code(s, c, ERROR_NOLEADER);
+        client_reply_error_code(s, c, ERROR_NOLEADER);
         return;
     }
     snprintf(text, sizeof text, "MOVED %u %s", shard->slot_first, server->client_address.at);
-    client_ctx_error(s, c, text);
+    client_reply_error(s, c, text);
 }
 
 struct group_id backup_shard(struct bytes number)
@@ -282,10 +282,10 @@ struct group_id backup_shard(struct bytes number)
 bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group)
 {
     if (group.v == META_GROUP || !is_known(s, group)) {
-        client_ctx_error(s, c, "ERR no such shard; SHARD LIST shows the shard numbers");
+        client_reply_error(s, c, "ERR no such shard; SHARD LIST shows the shard numbers");
         return false;
     }
-    if (group_state_leads(server_group_state_find(s, group))) return true;
+    if (group_state_is_leader(server_group_state_find(s, group))) return true;
     moved(s, c, meta_shard(&s->meta, group));
     return false;
 }
@@ -304,9 +304,9 @@ struct request *backup_round(struct server *s, struct group_id group)
 
 static void reply_timed_out(struct server *s, struct client_ctx *c)
 {
-    client_ctx_error(s, c,
-                     "ERR backup aborted: the client was idle for 60 seconds or read "
-                     "less than 1 MB per second; start the backup again");
+    client_reply_error(s, c,
+                       "ERR backup aborted: the client was idle for 60 seconds or read "
+                       "less than 1 MB per second; start the backup again");
 }
 
 static void begin(struct server *s, struct client_ctx *c, struct bytes number)
@@ -322,9 +322,9 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         fixed.copy = NULL;
     }
     if (fixed.copy != NULL) {
-        struct reply r = pending_reply_now(c);
+        struct reply r = immediate_reply_begin(c);
         give(s, c->backup, &fixed, &r);
-        pending_reply_now_done(s, c);
+        immediate_reply_end(s, c);
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
@@ -338,15 +338,15 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
     if (!backup_is_here(s, c, group) || backup_new(s, c) == NULL) return;
     static const struct task_kind kind = {.size = sizeof(struct begin),
                                           .step = begin_step,
-                                          .too_late = begin_too_late,
-                                          .end = begin_end};
+                                          .on_timeout = begin_too_late,
+                                          .cleanup = begin_end};
     struct begin *w = task_new(s, c, &kind);
     const struct raft_info info = shard_raft_status(server_group_state_find(s, group)->shard);
 
     w->group = group;
     w->term = info.term;
     if (s->config.mutant != MUTANT_backup_of_checkpoint) w->wanted = info.last;
-    task_call(s, &w->task, backup_round(s, group));
+    task_submit_request(s, &w->task, backup_round(s, group));
     task_start(s, &w->task);
 }
 
@@ -360,16 +360,16 @@ static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes e
     const bool has_replica = gs != NULL && gs->shard != NULL;
 
     scrub_report(s, ekey);
-    if (has_replica) integrity_look(s, gs);
+    if (has_replica) integrity_advance_checks(s, gs);
     if (has_replica && shard_service(gs->shard) == SERVICE_LAST_RESORT)
-        client_ctx_error(s, c,
-                         "CORRUPT a stored record of this shard failed its checksum; "
-                         "the server log names the key; run KEYSPACE CHECK to repair it, "
-                         "or overwrite or delete the key, then run the backup again");
+        client_reply_error(s, c,
+                           "CORRUPT a stored record of this shard failed its checksum; "
+                           "the server log names the key; run KEYSPACE CHECK to repair it, "
+                           "or overwrite or delete the key, then run the backup again");
     else
-        client_ctx_error(s, c,
-                         "TRYAGAIN a stored record of this replica is corrupt, and a "
-                         "healthy replica is taking over; send BACKUP BEGIN again");
+        client_reply_error(s, c,
+                           "TRYAGAIN a stored record of this replica is corrupt, and a "
+                           "healthy replica is taking over; send BACKUP BEGIN again");
 }
 
 static void next(struct server *s, struct client_ctx *c)
@@ -377,9 +377,9 @@ static void next(struct server *s, struct client_ctx *c)
     struct backup *b = c->backup;
 
     if (b == NULL || (b->source == NULL && !b->ended)) {
-        client_ctx_error(s, c,
-                         "ERR no backup in progress on this connection; send BACKUP "
-                         "BEGIN shard first");
+        client_reply_error(s, c,
+                           "ERR no backup in progress on this connection; send BACKUP "
+                           "BEGIN shard first");
         return;
     }
     if (b->ended) {
@@ -387,7 +387,7 @@ static void next(struct server *s, struct client_ctx *c)
         return;
     }
     if (!mem_has_space(s->mem, 2 * GIVEN_BYTES)) {
-        client_ctx_error_code(s, c, ERROR_FULL_MEMORY);
+        client_reply_error_code(s, c, ERROR_FULL_MEMORY);
         return;
     }
     struct buf piece = buf_new(s->mem);
@@ -398,12 +398,12 @@ static void next(struct server *s, struct client_ctx *c)
         reply_corrupt(s, c, corrupt);
         return;
     }
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
     if (any)
         reply_bulk(&r, buf_bytes(&piece));
     else
         reply_null(&r);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
     b->given += piece.len;
     b->used = s->now;
     buf_free(&piece);
@@ -428,7 +428,7 @@ void backups_on_iteration(struct server *s)
         backup_hold_on_iteration(s, b);
         if (!is_too_old(s, b)) continue;
         server_log(s, LOG_WARNING, "backup aborted: client %llu was idle or read too slowly",
-                   (unsigned long long)b->client_ctx->number);
+                   (unsigned long long)b->client_ctx->id);
         source_close(b);
         backup_let_go(s, b);
         b->ended = true;
@@ -445,11 +445,11 @@ void backup_command(struct server *s, struct client_ctx *c, const struct command
     case COMMAND_BACKUP_NEXT: next(s, c); return;
     case COMMAND_BACKUP_DONE:
         backup_time_set(s);
-        client_ctx_simple(s, c, "OK");
+        client_reply_simple(s, c, "OK");
         return;
     default:
         backup_end(s, c);
-        client_ctx_simple(s, c, "OK");
+        client_reply_simple(s, c, "OK");
         return;
     }
 }

@@ -31,7 +31,7 @@ static void save(struct server *s)
     t->job_ms = t->ms;
     t->job = (struct kv_job){
         .run = write_time, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
-    server_act(s, SERVER_JOB)->job = &t->job;
+    server_add_action(s, SERVER_JOB)->job = &t->job;
     s->n_jobs++;
 }
 

@@ -19,7 +19,7 @@ enum check_phase { CHECK_SCRUB = 0, CHECK_REPAIR, CHECK_COMPARE, CHECK_CONVERGE 
 
 struct checked_replica {
     struct server_id server;
-    struct integrity_probe probe;
+    struct integrity_scrub_probe probe;
     struct integrity_status status; /* The last reply. */
     struct instant heard;
     /* When the replica was last healthy or able to repair itself. */
@@ -56,7 +56,7 @@ struct check {
 static bool check_step(struct server *s, struct task *t);
 static void check_end(struct server *s, struct task *t);
 static const struct task_kind check_kind = {
-    .size = sizeof(struct check), .step = check_step, .end = check_end};
+    .size = sizeof(struct check), .step = check_step, .cleanup = check_end};
 
 /* ---- replies of the replicas ---- */
 
@@ -95,8 +95,8 @@ static void deliver(const struct server *s, struct task *list, struct server_id 
 
 static void on_status(struct server *s, struct server_id from, const struct integrity_message *m)
 {
-    deliver(s, s->route->tasks.waiting.first, from, m);
-    deliver(s, s->route->tasks.due.first, from, m);
+    deliver(s, s->route->tasks.polling.first, from, m);
+    deliver(s, s->route->tasks.runnable.first, from, m);
 }
 
 /* ---- one shard ---- */
@@ -139,17 +139,17 @@ static void shard_end_check(struct server *s, struct checked_shard **c)
 
 static void poll_replicas(struct server *s, struct checked_shard *c)
 {
-    struct group_state *gs = server_group_state(s, c->group);
+    struct group_state *gs = server_group_state_ensure(s, c->group);
 
     c->poll_at.ns = s->now.ns + POLL_MS * NS_PER_MS;
     for (uint32_t i = 0; i < c->n; i++) {
         struct checked_replica *r = &c->replicas[i];
         struct integrity_message m = {.kind = INTEGRITY_QUERY, .id = c->id};
-        if (!r->probe.has_ended) m.query.scrubs = r->probe.scrubs;
+        if (!r->probe.has_ended) m.query.scrubs = r->probe.scrub_number;
         if (c->leader == r) m.query.comparisons = c->comparison;
         integrity_send(s, r->server, c->group, &m);
         if (r->server.v != s->identity.server.v) continue;
-        const struct integrity_status own = integrity_serve(s, gs, &m.query);
+        const struct integrity_status own = integrity_execute_query(s, gs, &m.query);
         take_status(s, c, r, &own);
     }
 }
@@ -157,15 +157,15 @@ static void poll_replicas(struct server *s, struct checked_shard *c)
 static bool is_reachable(const struct server *s, const struct checked_replica *r)
 {
     return (r->server.v == s->identity.server.v ||
-            peer_feature(s, r->server) >= META_FEATURE_REPAIR) &&
-           s->now.ns < r->heard.ns + integrity_patience_ns(s);
+            peer_feature_level(s, r->server) >= META_FEATURE_REPAIR) &&
+           s->now.ns < r->heard.ns + integrity_reply_timeout_ns(s);
 }
 
 static bool is_being_repaired(const struct server *s, const struct checked_replica *r)
 {
     return (integrity_needs_repair((enum integrity_state)r->status.state) ||
             r->status.state == INTEGRITY_REBUILDING) &&
-           s->now.ns < r->unblocked.ns + integrity_patience_ns(s);
+           s->now.ns < r->unblocked.ns + integrity_reply_timeout_ns(s);
 }
 
 /* Returns whether the current phase waits for a reply, a scrub or a repair. */
@@ -207,7 +207,7 @@ static bool has_compared(struct server *s, struct checked_shard *c)
         c->poll_at = s->now;
         return false;
     }
-    return s->now.ns >= c->since.ns + integrity_patience_ns(s);
+    return s->now.ns >= c->since.ns + integrity_reply_timeout_ns(s);
 }
 
 /* Continues the check of one shard. Returns true when the check is complete. */
@@ -287,12 +287,12 @@ static bool check_step(struct server *s, struct task *t)
             *c = shard_begin_check(s, next);
             k->next++;
         }
-        if (*c != NULL) task_pause(s, (*c)->poll_at);
+        if (*c != NULL) task_schedule_wakeup(s, (*c)->poll_at);
         is_busy |= *c != NULL;
     }
     if (is_busy) return false;
-    reply_array(&(struct reply){&t->answer->bytes, t->resp}, k->n_rows);
-    buf_put(&t->answer->bytes, k->rows.at, k->rows.len);
+    reply_array(&(struct reply){&t->reply->bytes, t->resp}, k->n_rows);
+    buf_put(&t->reply->bytes, k->rows.at, k->rows.len);
     return true;
 }
 
@@ -310,12 +310,12 @@ void admin_check(struct server *s, struct client_ctx *c, struct bytes name)
     const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL && !bytes_equal(name, bytes_of_str(HEALTH_META_NAME))) {
-        client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
+        client_reply_error_code(s, c, ERROR_NOKEYSPACE);
         return;
     }
     struct check *k = task_new(s, c, &check_kind);
     k->keyspace = keyspace == NULL ? 0 : keyspace->id;
     k->rows = buf_new(s->mem);
-    s->controller->on_status = on_status;
-    task_start_late(s, &k->task);
+    s->controller->on_check_status = on_status;
+    task_start_deferred(s, &k->task);
 }

@@ -54,8 +54,8 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
 
     for (uint32_t i = 0; i < g->n_parts; i++) {
         const struct gather_part *part = &g->parts[i];
-        const struct report_row *row = gather_row(part, shard->group);
-        if (part->state != PART_ANSWERED && meta_shard_has_member(shard, part->server))
+        const struct report_row *row = gather_find_row(part, shard->group);
+        if (part->state != PART_RECEIVED && meta_shard_has_member(shard, part->server))
             t.unreachable = part->server;
         if (row == NULL) continue;
         const enum integrity_state state = integrity_of_problem(row->problem);

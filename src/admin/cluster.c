@@ -59,7 +59,7 @@ static uint64_t epoch(const struct slot_map *t)
     const struct group_state *gs = shard == NULL ? NULL : server_group_state_find(s, shard->group);
 
     if (gs == NULL) return 0;
-    return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->hint_term.v;
+    return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->leader_hint_term.v;
 }
 
 static void node_slots(const struct slot_map *t, struct server_id id, struct buf *out)
@@ -91,9 +91,10 @@ static bool reads_names(const struct server *s, struct client_ctx *c)
 {
     const uint64_t before = s->config.password.len > 0 ? 1 : 0;
 
-    if (c->nodes_asked == before + 1 && c->commands_total == before + 2) c->reads_names = true;
-    c->nodes_asked = c->commands_total;
-    return c->reads_names;
+    if (c->cluster_nodes_command == before + 1 && c->commands_total == before + 2)
+        c->expects_server_names = true;
+    c->cluster_nodes_command = c->commands_total;
+    return c->expects_server_names;
 }
 
 static void node(const struct slot_map *t, const struct meta_server *server,
@@ -144,7 +145,7 @@ static struct server_id leads(const struct server *s, const struct meta_shard *s
     const struct group_state *gs = server_group_state_find(s, shard->group);
     const struct server_id master = admin_master(s, shard);
 
-    if (outage_is_cut_off(s, shard->group)) return (struct server_id){0};
+    if (outage_is_partitioned(s, shard->group)) return (struct server_id){0};
     if (gs != NULL && gs->shard != NULL) return admin_leader(s, shard->group);
     return admin_is_up(s, master) ? master : (struct server_id){0};
 }
@@ -289,7 +290,7 @@ void admin_cluster(struct server *s, const struct command *command, const struct
     char text[ADMIN_NODE_ID_MAX];
 
     slot_map_init(&t, s, s->admin->asking);
-    if (shard != NULL) request_ask_leader(s, shard->group);
+    if (shard != NULL) request_discover_leader(s, shard->group);
     switch ((int)command->id) {
     case COMMAND_CLUSTER_INFO: info(&t, r); return;
     case COMMAND_CLUSTER_NODES: nodes(&t, r); return;

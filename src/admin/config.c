@@ -28,7 +28,7 @@ static bool number_of(const struct server *s, const struct setting *at, uint64_t
     else if (at == &settings[SETTING_MAXMEMORY_POLICY])
         *v = admin_maxmemory_policy(s);
     else if (at->limit_bytes > 0)
-        *v = setting_limit(at, &s->config.limits);
+        *v = setting_get_limit(at, &s->config.limits);
     else
         return false;
     return true;
@@ -39,10 +39,10 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
     if (at == &settings[SETTING_MEMORY])
         s->mem->limit = (size_t)v;
     else
-        setting_limit_set(at, &s->config.limits, v);
+        setting_set_limit(at, &s->config.limits, v);
     s->transfer_rate.bytes_per_s = s->config.limits.transfer_bytes_per_s;
     if (s->wal != NULL) wal_set_keep_bytes(s->wal, s->config.limits.wal_keep_bytes);
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->shard != NULL)
             shard_set_log_keep_bytes(s->all_groups[i]->shard, s->config.limits.wal_keep_bytes);
 }
@@ -60,12 +60,12 @@ static bool value_text(const struct server *s, const struct setting *at, char ou
     } else if (at == &settings[SETTING_NAME]) {
         snprintf(out, VALUE_TEXT_MAX, "%s", s->identity.name);
     } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
-        output_limits_text(&s->config.limits.client_output_limits, out);
+        output_limits_format(&s->config.limits.client_output_limits, out);
     } else if (number_of(s, at, &v)) {
-        setting_text(at, v, out);
+        setting_format(at, v, out);
     } else {
         return s->config.config_get != NULL &&
-               s->config.config_get(s->config.world, at->name, out, VALUE_TEXT_MAX);
+               s->config.config_get(s->config.host_ctx, at->name, out, VALUE_TEXT_MAX);
     }
     return true;
 }
@@ -98,7 +98,8 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < SETTINGS; i++) {
-        const char *const names[] = {settings[i].name, settings[i].redis, settings[i].old_name};
+        const char *const names[] = {settings[i].name, settings[i].redis_name,
+                                     settings[i].old_name};
         for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
             if (!is_asked(names[k], patterns, n_patterns)) continue;
@@ -132,7 +133,7 @@ static void refuse(struct reply *r, struct bytes name, const char *why)
 static bool is_fit(const struct server *s, const struct setting *at, struct bytes name,
                    struct bytes value, struct reply *r)
 {
-    char now[VALUE_TEXT_MAX], wanted[SETTING_WANTED_MAX], why[SETTING_WANTED_MAX + 32];
+    char now[VALUE_TEXT_MAX], wanted[SETTING_DESCRIPTION_MAX], why[SETTING_DESCRIPTION_MAX + 32];
     uint64_t v;
 
     /* Setting the current value always succeeds, even for a read-only setting, because
@@ -149,12 +150,12 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     if (at->reloads != RELOAD_NONE && !setting_is_number(at)) return true;
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
         struct output_limits unused = {0};
-        const char *error = output_limits_read(value, &unused);
+        const char *error = output_limits_parse(value, &unused);
         if (error != NULL) refuse(r, name, error);
         return error == NULL;
     }
-    if (setting_read(at, value, &v)) return true;
-    setting_wanted(at, wanted);
+    if (setting_parse(at, value, &v)) return true;
+    setting_describe_valid_values(at, wanted);
     snprintf(why, sizeof why, "argument must be %s", wanted);
     refuse(r, name, why);
     return false;
@@ -176,17 +177,17 @@ static void apply(struct server *s, const struct setting *at, struct bytes value
     uint64_t v;
 
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
-        check(output_limits_read(value, limits) == NULL);
-        output_limits_text(limits, text);
-    } else if (at->may_set && setting_read(at, value, &v)) {
+        check(output_limits_parse(value, limits) == NULL);
+        output_limits_format(limits, text);
+    } else if (at->may_set && setting_parse(at, value, &v)) {
         if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0) number_set(s, at, v);
-        setting_plain(at, v, text);
+        setting_format_with_unit(at, v, text);
     } else if (at->reloads != RELOAD_NONE && may_be_saved(at, value)) {
         snprintf(text, sizeof text, "%.*s", (int)value.len, (const char *)value.at);
     } else {
         return;
     }
-    if (s->config.config_set != NULL) s->config.config_set(s->config.world, at->name, text);
+    if (s->config.config_set != NULL) s->config.config_set(s->config.host_ctx, at->name, text);
 }
 
 /* Returns whether CONFIG SET accepts all its arguments. If not, writes the error to `r`. */
@@ -223,7 +224,8 @@ static void set(struct server *s, const struct bytes *args, uint32_t n_args, str
 /* Returns whether the host has replied. If not, schedules the task's next step. */
 static bool has_replied(struct server *s, const char *text)
 {
-    if (text == NULL) task_pause(s, (struct instant){s->now.ns + HOST_POLL_MS * NS_PER_MS});
+    if (text == NULL)
+        task_schedule_wakeup(s, (struct instant){s->now.ns + HOST_POLL_MS * NS_PER_MS});
     return text != NULL;
 }
 
@@ -244,14 +246,14 @@ static void set_task_finish(struct server *s, struct task *t)
 {
     const struct set_task *st = (struct set_task *)(void *)t;
 
-    set(s, (const void *)st->args.at, count_args(st), &(struct reply){&t->answer->bytes, t->resp});
+    set(s, (const void *)st->args.at, count_args(st), &(struct reply){&t->reply->bytes, t->resp});
 }
 
 static void set_task_end(struct server *s, struct task *t)
 {
     struct set_task *st = (struct set_task *)(void *)t;
 
-    propagation_close(s, &st->propagation);
+    propagation_cancel(s, &st->propagation);
     buf_free(&st->texts);
     buf_free(&st->args);
 }
@@ -280,14 +282,14 @@ static bool reload_step(struct server *s, struct task *t)
 {
     struct set_task *st = (struct set_task *)(void *)t;
     const struct bytes *args = (const void *)st->args.at;
-    const char *text = s->config.config_reload(s->config.world, args + 2, count_args(st) - 2,
+    const char *text = s->config.config_reload(s->config.host_ctx, args + 2, count_args(st) - 2,
                                                &st->request);
 
     if (!has_replied(s, text)) return false;
     if (strcmp(text, "OK") == 0)
         set_task_finish(s, t);
     else
-        reply_error(&(struct reply){&t->answer->bytes, t->resp}, text);
+        reply_error(&(struct reply){&t->reply->bytes, t->resp}, text);
     return true;
 }
 
@@ -297,10 +299,11 @@ static bool policy_step(struct server *s, struct task *t)
 {
     struct set_task *st = (struct set_task *)(void *)t;
 
-    if (t->last.outcome != ERROR_NONE || !bytes_equal(t->last.bytes, BYTES_OF("+OK\r\n")))
-        return task_pass(t);
-    t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.index.v) return false;
+    if (t->last_result.outcome != ERROR_NONE ||
+        !bytes_equal(t->last_result.bytes, BYTES_OF("+OK\r\n")))
+        return task_reply_with_last_result(t);
+    t->deadline = t->last_result.deadline;
+    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
     if (!propagation_is_done(s, &st->propagation)) return false;
     set_task_finish(s, t);
     return true;
@@ -321,7 +324,7 @@ static struct set_needs needs_of(const struct server *s, const struct bytes *arg
         const struct setting *at = setting_find(args[i]);
         if (at == NULL) continue;
         needs.reload |= at->reloads != RELOAD_NONE && s->config.config_reload != NULL;
-        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_read(at, args[i + 1], &v))
+        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_parse(at, args[i + 1], &v))
             continue;
         needs.policy = (enum evict_policy)v;
         needs.new_policy = needs.policy != admin_maxmemory_policy(s) ||
@@ -354,14 +357,14 @@ bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struc
                              uint32_t n_args)
 {
     static const struct task_kind reload = {.size = sizeof(struct set_task),
-                                            .outlives = true,
+                                            .outlives_client = true,
                                             .step = reload_step,
-                                            .end = set_task_end};
+                                            .cleanup = set_task_end};
     static const struct task_kind policy = {.size = sizeof(struct set_task),
-                                            .outlives = true,
+                                            .outlives_client = true,
                                             .step = policy_step,
-                                            .too_late = set_task_finish,
-                                            .end = set_task_end};
+                                            .on_timeout = set_task_finish,
+                                            .cleanup = set_task_end};
     const struct set_needs needs = needs_of(s, args, n_args);
     struct buf error = buf_new(s->mem);
     struct reply unused = {&error, 2};
@@ -375,7 +378,7 @@ bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struc
     struct task *t = set_task_new(s, c, needs.reload ? &reload : &policy, args, n_args);
     if (needs.new_policy) {
         const struct meta_command command = {.kind = META_COMMAND_EVICT, .evict = needs.policy};
-        task_call(s, t, request_meta_command(s, c->resp, &command));
+        task_submit_request(s, t, request_new_meta_command(s, c->resp, &command));
     }
     task_start(s, t);
     return true;
@@ -391,10 +394,10 @@ struct rewrite {
 static bool rewrite_step(struct server *s, struct task *t)
 {
     struct rewrite *rewrite = (struct rewrite *)(void *)t;
-    struct reply r = {&t->answer->bytes, t->resp};
+    struct reply r = {&t->reply->bytes, t->resp};
     const char *text = s->config.config_rewrite == NULL
                            ? "ERR The server is running without a config file"
-                           : s->config.config_rewrite(s->config.world, &rewrite->request);
+                           : s->config.config_rewrite(s->config.host_ctx, &rewrite->request);
 
     if (!has_replied(s, text)) return false;
     if (bytes_equal((struct bytes){(const uint8_t *)text, 2}, BYTES_OF("OK")))
@@ -407,7 +410,7 @@ static bool rewrite_step(struct server *s, struct task *t)
 void admin_config_rewrite(struct server *s, struct client_ctx *c)
 {
     static const struct task_kind kind = {
-        .size = sizeof(struct rewrite), .outlives = true, .step = rewrite_step};
+        .size = sizeof(struct rewrite), .outlives_client = true, .step = rewrite_step};
 
     task_start(s, task_new(s, c, &kind));
 }

@@ -92,8 +92,8 @@ static uint32_t first_after(const struct event_log *log, uint64_t id)
 static void send_events(struct server *s, struct server_id to, struct member *m,
                         struct bytes profile)
 {
-    const struct event_log *log = event_log_of(s);
-    const struct conn_id connection = peer_way(s, to);
+    const struct event_log *log = event_log_ensure(s);
+    const struct conn_id connection = peer_send_conn_id(s, to);
     const bool is_new = connection.v != m->sent_on.v;
     uint64_t sent_id = is_new ? 0 : m->sent_id;
     struct buf records = buf_new(s->mem);
@@ -116,7 +116,7 @@ static void send_events(struct server *s, struct server_id to, struct member *m,
 
 static bool can_exchange(const struct server *s, struct server_id id)
 {
-    return id.v != s->identity.server.v && peer_feature(s, id) >= REPORT_STATUS_FEATURE;
+    return id.v != s->identity.server.v && peer_feature_level(s, id) >= REPORT_STATUS_FEATURE;
 }
 
 /* Asks for the history. Each attempt goes to the next server, in case one hangs. */
@@ -148,7 +148,7 @@ void event_exchange_tick(struct server *s)
 
 static void send_history(struct server *s, struct server_id to)
 {
-    const struct event_log *log = event_log_of(s);
+    const struct event_log *log = event_log_ensure(s);
     struct buf records = buf_new(s->mem);
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
@@ -188,7 +188,7 @@ static bool is_duplicate(const struct event_log *log, const struct status_event 
 
 static bool is_wanted(struct server *s, const struct status_event *e, bool is_history)
 {
-    const struct event_log *log = event_log_of(s);
+    const struct event_log *log = event_log_ensure(s);
 
     if (e->kind == 0 || e->kind >= CLUSTER_EVENT_END || e->origin == 0 ||
         e->server.len > META_NAME_MAX || e->keyspace.len > META_NAME_MAX ||
@@ -204,17 +204,17 @@ static bool is_wanted(struct server *s, const struct status_event *e, bool is_hi
 
 static void take_event(struct server *s, const struct status_event *e)
 {
-    event_log_put(s, &(struct cluster_event){
-                         .kind = (enum cluster_event_kind)e->kind,
-                         .origin = {e->origin},
-                         .origin_id = e->origin_id,
-                         .time = {(int64_t)e->time_ms},
-                         .merged = e->merged,
-                         .until = {(int64_t)e->until_ms},
-                         .server = e->server,
-                         .keyspace = e->keyspace,
-                         .text = e->text,
-                     });
+    event_log_add_copy(s, &(struct cluster_event){
+                              .kind = (enum cluster_event_kind)e->kind,
+                              .origin = {e->origin},
+                              .origin_id = e->origin_id,
+                              .time = {(int64_t)e->time_ms},
+                              .merged = e->merged,
+                              .until = {(int64_t)e->until_ms},
+                              .server = e->server,
+                              .keyspace = e->keyspace,
+                              .text = e->text,
+                          });
     status_check_soon(s);
 }
 

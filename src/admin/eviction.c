@@ -12,8 +12,8 @@ static const struct report_row *best_row(const struct gather *g, struct group_id
 {
     const struct report_row *best = NULL;
 
-    for (uint32_t i = 0; (i = gather_next_holder(g, group, i)) < g->n_parts; i++) {
-        const struct report_row *row = gather_row(&g->parts[i], group);
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, group, i)) < g->n_parts; i++) {
+        const struct report_row *row = gather_find_row(&g->parts[i], group);
         if (!row->has_usage) continue;
         if (best == NULL || (row->role == REPORT_LEADER && row->term.v >= best->term.v)) best = row;
     }
@@ -27,7 +27,7 @@ static uint64_t evicted_by(const struct server *s, const struct gather_part *par
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
-        const struct report_row *row = gather_row(part, shard->group);
+        const struct report_row *row = gather_find_row(part, shard->group);
         if (row != NULL && row->has_usage) return row->usage.evicted;
     }
     return 0;
@@ -81,7 +81,7 @@ bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct byt
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
 
     if (k == NULL || (!policy_has_memory_options(&k->policy) && !k->policy.mirror)) return false;
-    gather_ask(s, c, REPORT_GET_REPLICAS, k->id, reply_info);
+    gather_start_for_client(s, c, REPORT_GET_REPLICAS, k->id, reply_info);
     return true;
 }
 

@@ -74,17 +74,17 @@ static struct bytes obstacle_of(const struct report_row *row)
 
 static const struct report_row *row_at(const struct shard_view *a, struct server_id id)
 {
-    const struct gather_part *part = gather_part(a->gather, id);
+    const struct gather_part *part = gather_find_part(a->gather, id);
 
-    if (part == NULL || part->state != PART_ANSWERED) return NULL;
-    return gather_row(part, a->shard->group);
+    if (part == NULL || part->state != PART_RECEIVED) return NULL;
+    return gather_find_row(part, a->shard->group);
 }
 
 static bool has_answered(const struct shard_view *a, struct server_id id)
 {
-    const struct gather_part *part = gather_part(a->gather, id);
+    const struct gather_part *part = gather_find_part(a->gather, id);
 
-    return part != NULL && part->state == PART_ANSWERED;
+    return part != NULL && part->state == PART_RECEIVED;
 }
 
 /* Returns whether the replica that reported `row` should represent the shard (a->lead)
@@ -102,7 +102,8 @@ static void find_leader(struct shard_view *a)
 {
     const struct gather *g = a->gather;
 
-    for (uint32_t i = 0; (i = gather_next_holder(g, a->shard->group, i)) < g->n_parts; i++) {
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, a->shard->group, i)) < g->n_parts;
+         i++) {
         const struct server_id id = g->parts[i].server;
         const struct report_row *row = row_at(a, id);
         if (row == NULL) continue;
@@ -223,7 +224,7 @@ static const char *names_of(const struct shard_view *a, const struct server_set 
 static bool reaches_no_server(const struct gather *g)
 {
     for (uint32_t i = 1; i < g->n_parts; i++)
-        if (g->parts[i].state == PART_ANSWERED) return false;
+        if (g->parts[i].state == PART_RECEIVED) return false;
     return g->n_parts > 1;
 }
 
@@ -331,7 +332,7 @@ static void say_leaderless(const struct shard_view *a, struct health *h)
 {
     if (is_unrepairable(a->impairment)) {
         say(h->why, "%.*s", (int)a->impairment.len, (const char *)a->impairment.at);
-        say(h->help, "%s", refusal_help(a->impairment));
+        say(h->help, "%s", refusal_advice(a->impairment));
     } else if (able(a) >= a->need) {
         say(h->why, "enough replicas are reachable, but none is the leader");
         say(h->help, "an election should finish within seconds; if it does not, check "
@@ -355,7 +356,7 @@ static void say_refused(const struct shard_view *a, struct health *h)
     say(h->why, "%s%s reports: %.*s%s%s", meta_server_name(&a->server->meta, a->leader),
         a->has_sites ? "" : " (the leader)", (int)problem.len, (const char *)problem.at,
         a->unreachable.n > 0 ? "; " : "", missing.why);
-    say(h->help, "%s", refusal_help(problem));
+    say(h->help, "%s", refusal_advice(problem));
 }
 
 static void say_removal_waits(const struct shard_view *a, struct health *h)
@@ -463,7 +464,7 @@ static bool reads_without_leader(const struct shard_view *a)
     if (a->keyspace == NULL || a->keyspace->policy.read != READ_ANY ||
         a->keyspace->policy.maxlag_ms > 0)
         return false;
-    return gather_next_holder(a->gather, a->shard->group, 0) < a->gather->n_parts;
+    return gather_next_part_with_group(a->gather, a->shard->group, 0) < a->gather->n_parts;
 }
 
 /* Returns how many servers can reach both `x` and `y` directly. */
@@ -473,7 +474,7 @@ static int32_t count_relays(const struct shard_view *a, struct server_id x, stru
 
     for (uint32_t i = 0; i < a->gather->n_parts; i++) {
         const struct server_id id = a->gather->parts[i].server;
-        n += a->gather->parts[i].state == PART_ANSWERED && quorum_may_relay(a->server, id, x, y);
+        n += a->gather->parts[i].state == PART_RECEIVED && quorum_may_relay(a->server, id, x, y);
     }
     return n;
 }
@@ -494,7 +495,7 @@ static int32_t tolerance_of_links(const struct shard_view *a, int32_t left,
     for (uint32_t i = 0; i < a->voters.n && left > 0; i++) {
         for (uint32_t k = i + 1; k < a->voters.n; k++) {
             const struct server_id x = a->voters.all[i], y = a->voters.all[k];
-            const struct server_id relay = links_relay(a->server, x, y);
+            const struct server_id relay = links_relay_between(a->server, x, y);
             if (relay.v == 0) continue;
             const int32_t relays = count_relays(a, x, y), spare = relays > 0 ? relays - 1 : 0;
             if (spare >= left) continue;
@@ -619,10 +620,10 @@ static void advise_on_spare_server(struct server *s, const struct gather *g, str
     for (uint32_t i = 1; i < g->n_parts; i++) {
         const struct meta_server *server = meta_server(&s->meta, g->parts[i].server);
         if (server == NULL || server->state != SERVER_ACTIVE ||
-            g->parts[i].state == PART_ANSWERED ||
+            g->parts[i].state == PART_RECEIVED ||
             meta_count_server_replicas(&s->meta, server->id) > 0)
             continue;
-        const struct instant heard = peer_heard(s, server->id);
+        const struct instant heard = peer_last_contact(s, server->id);
         const bool is_gone = s->now.ns >= (heard.ns != 0 ? heard.ns : s->started.ns) +
                                               s->config.limits.replace_after_ns;
         h->remedy = (struct remedy){is_gone ? REMEDY_REMOVE : REMEDY_START, {{server->id}, 1}};

@@ -79,7 +79,7 @@ static bool is_past_startup(const struct server *s, const struct gather *g)
     bool all = true;
 
     for (uint32_t i = 0; i < g->n_parts; i++)
-        all = all && g->parts[i].state == PART_ANSWERED;
+        all = all && g->parts[i].state == PART_RECEIVED;
     return all || s->now.ns >= s->admin->status->awake.ns + STATUS_STARTUP_MS * NS_PER_MS;
 }
 
@@ -108,12 +108,12 @@ static void log_health(struct server *s, const struct health_row *worst, const c
         return;
     }
     if (h->has_logged || !is_normal)
-        event_log_put(s, &(struct cluster_event){
-                             .kind = now.level == HEALTH_WELL   ? CLUSTER_EVENT_HEALTHY
-                                     : now.level == HEALTH_WEAK ? CLUSTER_EVENT_AT_RISK
-                                                                : CLUSTER_EVENT_UNAVAILABLE,
-                             .time = h->seen_since,
-                             .text = bytes_of_str(summary)});
+        event_log_add_copy(s, &(struct cluster_event){
+                                  .kind = now.level == HEALTH_WELL   ? CLUSTER_EVENT_HEALTHY
+                                          : now.level == HEALTH_WEAK ? CLUSTER_EVENT_AT_RISK
+                                                                     : CLUSTER_EVENT_UNAVAILABLE,
+                                  .time = h->seen_since,
+                                  .text = bytes_of_str(summary)});
     h->logged = now;
     h->has_logged = true;
 }
@@ -126,7 +126,7 @@ static void check_begin(struct server *s, enum report_kind ask)
 
     health_check_stop(s);
     c->step = CHECK_GATHER;
-    c->gather = gather_open(s, ask, REPORT_ALL);
+    c->gather = gather_start(s, ask, REPORT_ALL);
     c->began = s->now;
     c->began_wall = s->wall;
     c->changed = false;
@@ -136,7 +136,7 @@ void health_check_stop(struct server *s)
 {
     struct health_check *c = &s->admin->status->check;
 
-    if (c->gather != NULL) gather_close(s, c->gather);
+    if (c->gather != NULL) gather_release(s, c->gather);
     c->gather = NULL;
     c->step = CHECK_IDLE;
     c->next = c->lists.n_keyspaces = c->lists.n_shards = 0;
@@ -228,14 +228,14 @@ static void finish(struct server *s, struct health_check *c)
     const struct health_row *rows = rows_of(&c->rows, &n);
 
     if (!summarize(s, c, &health)) {
-        check_begin(s, c->gather->ask);
+        check_begin(s, c->gather->kind);
         return;
     }
     c->problem = false;
     for (uint32_t i = 0; i < n; i++)
         c->problem |= rows[i].level != HEALTH_WELL && !health_is_by_choice(&rows[i]);
     log_health(s, &rows[0], health.summary);
-    if (c->gather->ask == REPORT_GET_STATUS) {
+    if (c->gather->kind == REPORT_GET_STATUS) {
         status->document.len = 0;
         status_document_put(s, c, &health, &status->document);
         status->document_at = s->now;
@@ -286,15 +286,15 @@ bool health_check_step(struct server *s)
 {
     const struct status *status = s->admin->status;
     struct health_check *c = &s->admin->status->check;
-    const bool has_figures = c->step != CHECK_IDLE && c->gather->ask == REPORT_GET_STATUS;
+    const bool has_figures = c->step != CHECK_IDLE && c->gather->kind == REPORT_GET_STATUS;
 
     if (status->is_requested && !has_figures) check_begin(s, REPORT_GET_STATUS);
     if (c->step == CHECK_IDLE && is_due(s, c)) check_unrequested(s, c);
     switch (c->step) {
     case CHECK_IDLE: return false;
     case CHECK_GATHER:
-        if (!gather_ended(s, c->gather)) return false;
-        gather_add_own(s, c->gather);
+        if (!gather_is_complete(s, c->gather)) return false;
+        gather_add_local_report(s, c->gather);
         c->step = CHECK_FIGURES;
         break;
     case CHECK_FIGURES:

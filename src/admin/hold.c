@@ -30,14 +30,14 @@ static enum backup_hold_state held(const struct server *s, const struct backup *
 {
     const struct shard *shard = shard_of(s, &b->parts[i]);
 
-    return shard == NULL ? HOLD_NONE : shard_backup_hold_state(shard, b->client_ctx->number);
+    return shard == NULL ? HOLD_NONE : shard_backup_hold_state(shard, b->client_ctx->id);
 }
 
 void backup_let_go(struct server *s, struct backup *b)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        if (held(s, b, i) != HOLD_NONE) shard_backup_release(shard_of(s, p), b->client_ctx->number);
+        if (held(s, b, i) != HOLD_NONE) shard_backup_release(shard_of(s, p), b->client_ctx->id);
         if (p->copy != NULL) store_export_close(p->copy);
         p->copy = NULL;
     }
@@ -61,8 +61,8 @@ void backup_hold_on_iteration(struct server *s, struct backup *b)
 
 static bool hold_step(struct server *s, struct task *t)
 {
-    const struct backup *b = t->answer->client_ctx->backup;
-    struct reply r = {&t->answer->bytes, t->resp};
+    const struct backup *b = t->reply->client_ctx->backup;
+    struct reply r = {&t->reply->bytes, t->resp};
 
     if (b->held_until.ns == 0) {
         reply_error(&r, "TXNABORT cannot hold the shards: cross-shard transactions did "
@@ -87,12 +87,13 @@ static void hold_all(struct server *s, struct backup *b, const struct bytes *arg
 {
     for (uint32_t i = 0; i < n_args; i++) {
         struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
-        if (!group_state_leads(gs) || gs->group.v == META_GROUP || shard_is_leaderless(gs->shard) ||
+        if (!group_state_is_leader(gs) || gs->group.v == META_GROUP ||
+            shard_is_leaderless(gs->shard) ||
             !backup_part_of(s, gs->group, &b->parts[b->n_parts]) ||
-            !shard_backup_hold(gs->shard, b->client_ctx->number))
+            !shard_backup_hold(gs->shard, b->client_ctx->id))
             continue;
         b->n_parts++;
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
 }
 
@@ -116,7 +117,7 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        p->copy = shard_backup_take_export(shard_of(s, p), b->client_ctx->number);
+        p->copy = shard_backup_take_export(shard_of(s, p), b->client_ctx->id);
         if (p->copy != NULL) continue;
         backup_reply_no_export(shard_of(s, p), r);
         backup_let_go(s, b);
@@ -129,12 +130,12 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
 static bool fix_step(struct server *s, struct task *t)
 {
     struct fix *f = (struct fix *)(void *)t;
-    struct backup *b = t->answer->client_ctx->backup;
+    struct backup *b = t->reply->client_ctx->backup;
     uint32_t n_written = 0;
 
-    if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
+    if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
     if (f->n_asked < b->n_parts) {
-        task_call(s, t, backup_round(s, b->parts[f->n_asked++].group));
+        task_submit_request(s, t, backup_round(s, b->parts[f->n_asked++].group));
         return false;
     }
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
@@ -144,13 +145,13 @@ static bool fix_step(struct server *s, struct task *t)
         n_written += state == HOLD_WRITTEN;
     }
     if (n_written < b->n_parts) return false;
-    take_copies(s, b, &(struct reply){&t->answer->bytes, t->resp});
+    take_copies(s, b, &(struct reply){&t->reply->bytes, t->resp});
     return true;
 }
 
 static void fix_too_late(struct server *s, struct task *t)
 {
-    struct reply r = {&t->answer->bytes, t->resp};
+    struct reply r = {&t->reply->bytes, t->resp};
 
     (void)s;
     reply_error(&r, "NOQUORUM backup timed out: the checkpoints were not written within "
@@ -159,15 +160,17 @@ static void fix_too_late(struct server *s, struct task *t)
 
 static void fix_end(struct server *s, struct task *t)
 {
-    const struct client_ctx *c = t->answer->client_ctx;
+    const struct client_ctx *c = t->reply->client_ctx;
 
     if (c != NULL && c->backup != NULL && c->backup->used.ns == 0) backup_let_go(s, c->backup);
 }
 
 void backup_fix(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct fix), .step = fix_step, .too_late = fix_too_late, .end = fix_end};
+    static const struct task_kind kind = {.size = sizeof(struct fix),
+                                          .step = fix_step,
+                                          .on_timeout = fix_too_late,
+                                          .cleanup = fix_end};
     struct backup *b = c->backup;
     bool good = b != NULL && b->held_until.ns != 0 && b->n_parts > 0;
 
@@ -176,25 +179,25 @@ void backup_fix(struct server *s, struct client_ctx *c)
          * so that this server keeps the backup open while the client reads another
          * server's shards. */
         b->used = s->now;
-        client_ctx_simple(s, c, "OK");
+        client_reply_simple(s, c, "OK");
         return;
     }
     for (uint32_t i = 0; good && i < b->n_parts; i++) {
         good = held(s, b, i) == HOLD_DRAINED;
         if (!good) break;
-        shard_backup_set_index(shard_of(s, &b->parts[i]), c->number);
-        group_state_touch(s, server_group_state_find(s, b->parts[i].group));
+        shard_backup_set_index(shard_of(s, &b->parts[i]), c->id);
+        group_state_mark_dirty(s, server_group_state_find(s, b->parts[i].group));
     }
     if (!good) {
         if (b != NULL) backup_let_go(s, b);
-        client_ctx_error(s, c,
-                         "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
-                         "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
+        client_reply_error(s, c,
+                           "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
+                           "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
         return;
     }
     struct fix *f = task_new(s, c, &kind);
     f->n_asked = 1;
-    task_call(s, &f->task, backup_round(s, b->parts[0].group));
+    task_submit_request(s, &f->task, backup_round(s, b->parts[0].group));
     task_start(s, &f->task);
 }
 

@@ -106,14 +106,14 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
     totals->locks += shard_count_locks(gs->shard);
     totals->led += leads && !shard_is_leaderless(gs->shard);
     totals->followed += !leads;
-    doubts_add(s, gs, &totals->doubts);
+    txn_add_in_doubt_stats(s, gs, &totals->doubts);
 }
 
 static uint64_t history_total_bytes(const struct server *s)
 {
     uint64_t bytes = 0;
 
-    for (uint32_t at = 0; at < s->n_slots; at++) {
+    for (uint32_t at = 0; at < s->n_groups; at++) {
         const struct shard *replica = s->all_groups[at]->shard;
         if (replica != NULL && shard_access_history(replica) != NULL)
             bytes += history_bytes(shard_access_history(replica));
@@ -126,7 +126,7 @@ static void count_shards(struct info *i)
 {
     if (i->counted) return;
     i->counted = true;
-    for (uint32_t at = 0; at < i->s->n_slots; at++) {
+    for (uint32_t at = 0; at < i->s->n_groups; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL) continue;
         info_add_shard(i->s, gs, &i->totals);
@@ -188,7 +188,7 @@ static void look_at_sites(struct info *i)
     struct server *s = i->s;
 
     i->sites = mem_alloc_zeroed(s->mem, s->meta.n_servers * sizeof *i->sites);
-    for (uint32_t at = 0; at < s->n_slots; at++) {
+    for (uint32_t at = 0; at < s->n_groups; at++) {
         struct shard *shard = s->all_groups[at]->shard;
         struct causal_peer_status other;
         if (shard == NULL || !shard_is_leaderless(shard) || shard_is_acceptor(shard)) continue;
@@ -205,10 +205,10 @@ static void look_at_sites(struct info *i)
 
 static void look_at_acceptors(struct info *i)
 {
-    for (uint32_t at = 0; at < i->s->n_slots; at++) {
+    for (uint32_t at = 0; at < i->s->n_groups; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
-        const struct report_acceptor one = report_agreement(i->s, gs);
+        const struct report_acceptor one = report_paxos_stats(i->s, gs);
         i->n_acceptors++;
         i->buckets += one.slots_owned;
         i->ballot_conflicts_recent += one.ballot_conflicts_recent;
@@ -269,7 +269,7 @@ bool info_host_value(const struct server *s, struct buf *out, const char *name)
     char v[4096];
 
     return s->config.config_get != NULL &&
-           s->config.config_get(s->config.world, name, v, sizeof v) && text(out, v);
+           s->config.config_get(s->config.host_ctx, name, v, sizeof v) && text(out, v);
 }
 
 static bool fingerprint(const struct server *s, struct bytes secret, struct buf *out)
@@ -294,7 +294,7 @@ static bool fragmentation(const struct info *i, struct buf *out)
  * have been compared. The INFO command prints 0 then, because programs expect the fields. */
 static bool has_clock_offset(const struct info *i)
 {
-    return i->format == FORMAT_INFO || clocks_own(i->s)->state != CLOCK_UNKNOWN;
+    return i->format == FORMAT_INFO || clock_sync_local_clock(i->s)->state != CLOCK_UNKNOWN;
 }
 
 static uint64_t since_s(const struct server *s, struct instant then)
@@ -398,8 +398,10 @@ static void put_keys(const struct info *i, struct buf *out)
     }
 }
 
-static const char *const clock_states[] = {
-    [CLOCK_UNKNOWN] = "unknown", [CLOCK_GOOD] = "ok", [CLOCK_OFF] = "off", [CLOCK_APART] = "apart"};
+static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
+                                           [CLOCK_GOOD] = "ok",
+                                           [CLOCK_SKEWED] = "off",
+                                           [CLOCK_DIVERGED] = "apart"};
 
 /* ---- the rows of stat.def ---- */
 
@@ -461,7 +463,7 @@ static void info_begin(struct info *i, struct server *s, enum info_format format
         .used = used,
         .peak = peak > used ? peak : used,
     };
-    i->rated = calls_rates(s, &i->rates);
+    i->rated = calls_compute_rates(s, &i->rates);
     if (format != FORMAT_INFO) return;
     counters_add(&i->stats, &s->admin->reset_stats, sizeof i->stats, -1);
     counters_add(&i->counts, &s->admin->reset_counts, sizeof i->counts, -1);

@@ -11,7 +11,7 @@ struct prometheus;
 struct shard_totals {
     uint64_t table_bytes, locks;
     uint32_t led, followed;
-    struct doubts doubts; /* Prepared and in-doubt cross-shard transactions. */
+    struct in_doubt_stats doubts; /* Prepared and in-doubt cross-shard transactions. */
 };
 /* Adds the local replica of a group, if there is one, to `totals`. */
 void info_add_shard(const struct server *s, const struct group_state *gs,

@@ -93,7 +93,7 @@ static void reply_spread(struct reply *r, const struct call_stats *c)
     buf_free(&text);
 }
 
-static void histogram(const struct calls *calls, const struct bytes *words, uint32_t n,
+static void histogram(const struct command_stats *calls, const struct bytes *words, uint32_t n,
                       struct reply *r)
 {
     uint32_t called = 0;
@@ -102,11 +102,11 @@ static void histogram(const struct calls *calls, const struct bytes *words, uint
         if (pass == 1) reply_map(r, called);
         for (uint32_t i = 1; i < COMMAND_END; i++) {
             const char *name = command_by_id((enum command_id)i)->name;
-            if (calls->of[i].calls == 0 || !is_named(name, words, n)) continue;
+            if (calls->by_command[i].calls == 0 || !is_named(name, words, n)) continue;
             called += pass == 0;
             if (pass == 0) continue;
             reply_bulk_str(r, name);
-            reply_spread(r, &calls->of[i]);
+            reply_spread(r, &calls->by_command[i]);
         }
     }
 }
@@ -114,7 +114,7 @@ static void histogram(const struct calls *calls, const struct bytes *words, uint
 static void doctor(const struct server *s, struct reply *r)
 {
     struct buf text = buf_new(s->mem);
-    const unsigned long long most_ms = s->config.limits.latency_ns / NS_PER_MS;
+    const unsigned long long most_ms = s->config.limits.latency_threshold_ns / NS_PER_MS;
 
     if (most_ms == 0)
         buf_putf(&text, "Latency monitoring is disabled. To enable it, use CONFIG SET "

@@ -122,7 +122,7 @@ static void collect_multi_lag(const struct scrape *m, struct series *series,
 
     for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns); i++) {
         if (!is_up(m, lag.from)) {
-            const uint64_t heard_ns = peer_heard(s, lag.from).ns;
+            const uint64_t heard_ns = peer_last_contact(s, lag.from).ns;
             const uint64_t away_ns = s->now.ns - (heard_ns != 0 ? heard_ns : s->started.ns);
             if (away_ns > lag.ns) lag.ns = away_ns;
         }
@@ -226,16 +226,16 @@ static void copy_counters(struct scrape *m)
     for (uint32_t i = 0; i < m->n_visits; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
         const struct keyspace_stats *stats = keyspace_stats_of(s, k->id);
-        if (!keyspace_is_other(table, k->id)) {
+        if (!keyspace_has_other_label(table, k->id)) {
             series_add(m, k->name.at, stats);
         } else {
-            if (!has_other) series_add(m, "(other)", &table->left_other);
+            if (!has_other) series_add(m, "(other)", &table->former_other);
             has_other = true;
             counters_add(&m->series[m->n_series - 1].stats, stats, sizeof *stats, 1);
         }
         m->visits[i] = (struct visit){k->id, m->n_series - 1};
     }
-    series_add(m, "(none)", &table->none);
+    series_add(m, "(none)", &table->unattributed);
 }
 
 /* Visits some more shards. Returns true when all have been visited. */
@@ -244,7 +244,7 @@ static bool collect(struct scrape *m)
     struct server *s = m->s;
     uint32_t shards = 0;
 
-    for (; m->next_group < s->n_slots; m->next_group++, shards++) {
+    for (; m->next_group < s->n_groups; m->next_group++, shards++) {
         if (shards >= STEP_SHARDS) return false;
         info_add_shard(s, s->all_groups[m->next_group], &m->totals);
     }
@@ -327,7 +327,7 @@ static void put_location(const struct scrape *m)
 static void put_commands(const struct scrape *m)
 {
     for (uint32_t id = 1; id < COMMAND_END; id++) {
-        const uint64_t n = calls_since_start(m->s, (enum command_id)id);
+        const uint64_t n = calls_count_since_start(m->s, (enum command_id)id);
         if (n > 0) labelled_integer(m->p, "command", command_by_id((enum command_id)id)->name, n);
     }
 }
@@ -336,7 +336,7 @@ static void put_build(const struct scrape *m)
 {
     char level[16];
 
-    snprintf(level, sizeof level, "%u", m->s->config.feature);
+    snprintf(level, sizeof level, "%u", m->s->config.feature_level);
     prometheus_label(m->p, "version", bytes_of_str(m->s->config.version));
     labelled_integer(m->p, "level", level, 1);
 }

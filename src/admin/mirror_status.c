@@ -26,8 +26,8 @@ static const struct report_row *newest_row(const struct gather *g, struct group_
 {
     const struct report_row *newest = NULL;
 
-    for (uint32_t i = 0; (i = gather_next_holder(g, group, i)) < g->n_parts; i++) {
-        const struct report_row *row = gather_row(&g->parts[i], group);
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, group, i)) < g->n_parts; i++) {
+        const struct report_row *row = gather_find_row(&g->parts[i], group);
         if (newest == NULL || row->applied.v > newest->applied.v) newest = row;
     }
     return newest;

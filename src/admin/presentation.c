@@ -26,8 +26,8 @@ static enum server_present presented(const struct server *s, const struct client
 {
     if (is_ours(c)) return PRESENT_CLUSTER;
     if (s->config.present != PRESENT_AUTO) return s->config.present;
-    if (c->shown == SHOWN_TRIES) return PRESENT_SINGLE;
-    return c->shown == SHOWN_CLUSTER ? PRESENT_CLUSTER : PRESENT_AUTO;
+    if (c->expectation == EXPECTS_PROBED_SENTINEL) return PRESENT_SINGLE;
+    return c->expectation == EXPECTS_CLUSTER ? PRESENT_CLUSTER : PRESENT_AUTO;
 }
 
 /* Returns whether SENTINEL reports this server as the master of any keyspace. */
@@ -60,7 +60,7 @@ struct present present_to(const struct server *s, const struct client_ctx *c)
         p.replica = p.deals ? steer_away_from(s, shard) : p.master.v != s->identity.server.v;
         break;
     case PRESENT_SENTINEL:
-        if (c->shown == SHOWN_SENTINEL) p.mode = "sentinel";
+        if (c->expectation == EXPECTS_SENTINEL) p.mode = "sentinel";
         p.replica = p.master.v != s->identity.server.v && !is_a_master(s);
         break;
     }
@@ -79,15 +79,16 @@ static bool is_of(const struct command *command, const char *container)
     return strncmp(command->name, container, len) == 0 && command->name[len] == '|';
 }
 
-static enum client_shown shows(enum client_shown before, const struct command *command)
+static enum client_expectation shows(enum client_expectation before, const struct command *command)
 {
-    if (before == SHOWN_TRIES) return before;
-    if (is_of(command, "cluster")) return SHOWN_CLUSTER;
-    if (before == SHOWN_CLUSTER) return before;
-    if (before == SHOWN_LOOKS && command->id == COMMAND_SENTINEL_MASTERS) return SHOWN_TRIES;
-    if (is_of(command, "sentinel")) return SHOWN_SENTINEL;
+    if (before == EXPECTS_PROBED_SENTINEL) return before;
+    if (is_of(command, "cluster")) return EXPECTS_CLUSTER;
+    if (before == EXPECTS_CLUSTER) return before;
+    if (before == EXPECTS_INSPECTED && command->id == COMMAND_SENTINEL_MASTERS)
+        return EXPECTS_PROBED_SENTINEL;
+    if (is_of(command, "sentinel")) return EXPECTS_SENTINEL;
     const bool looks = command->id == COMMAND_INFO || command->id == COMMAND_CONFIG_GET;
-    return before == SHOWN_NOTHING && looks ? SHOWN_LOOKS : before;
+    return before == EXPECTS_UNKNOWN && looks ? EXPECTS_INSPECTED : before;
 }
 
 const char *present_refusal(const struct server *s, struct client_ctx *c,
@@ -95,7 +96,7 @@ const char *present_refusal(const struct server *s, struct client_ctx *c,
 {
     const enum server_present set = s->config.present;
 
-    c->shown = shows(c->shown, command);
+    c->expectation = shows(c->expectation, command);
     if (is_of(command, "cluster")) {
         const enum server_present as = presented(s, c);
         return as == PRESENT_SINGLE || as == PRESENT_SENTINEL
@@ -106,7 +107,7 @@ const char *present_refusal(const struct server *s, struct client_ctx *c,
     if (set == PRESENT_SINGLE || set == PRESENT_CLUSTER)
         return "ERR unknown command 'SENTINEL': this server does not present itself as a "
                "Sentinel; see --present";
-    return c->shown == SHOWN_TRIES
+    return c->expectation == EXPECTS_PROBED_SENTINEL
                ? "ERR unknown command 'SENTINEL' on a connection that has already sent "
                  "INFO or CONFIG GET; use a new connection, or send RESET first"
                : NULL;

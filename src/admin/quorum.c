@@ -7,6 +7,6 @@
 bool quorum_may_relay(const struct server *s, struct server_id via, struct server_id x,
                       struct server_id y)
 {
-    return via.v != x.v && via.v != y.v && links_relay(s, via, x).v == 0 &&
-           links_relay(s, via, y).v == 0;
+    return via.v != x.v && via.v != y.v && links_relay_between(s, via, x).v == 0 &&
+           links_relay_between(s, via, y).v == 0;
 }

@@ -103,7 +103,7 @@ static bool put_start(struct server *s, const struct gather *g, struct server_id
 {
     struct bytes arguments = status_profile_of(s, id).launch;
     const struct launcher *launcher = take_launcher(&arguments);
-    const struct gather_part *part = gather_part(g, id);
+    const struct gather_part *part = gather_find_part(g, id);
 
     /* A busy server is executing a long command, and recovers by itself. */
     if (launcher == NULL || part == NULL || part->state == PART_BUSY) return false;

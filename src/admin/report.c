@@ -40,12 +40,12 @@ static const char *missing_row_reason(const struct gather_part *part, const char
 {
     if (part == NULL) return "did not answer: the server has just joined";
     switch (part->state) {
-    case PART_ANSWERED: return none;
+    case PART_RECEIVED: return none;
     case PART_LOST: return "did not answer: the server is not reachable from here";
-    case PART_ASKED:
-    case PART_SILENT: return "did not answer";
+    case PART_REQUESTED:
+    case PART_TIMED_OUT: return "did not answer";
     case PART_BUSY: return "did not answer: the server is busy with a long command";
-    case PART_TAKEN: break;
+    case PART_ACKNOWLEDGED: break;
     }
     return "did not answer: the server is still preparing its reply";
 }
@@ -75,7 +75,7 @@ static void holders_of(const struct server *s, const struct gather *g,
         add_holder(out, target.voters[i]);
     for (uint32_t i = 0; i < target.n_learners; i++)
         add_holder(out, target.learners[i]);
-    for (uint32_t i = 0; (i = gather_next_holder(g, shard->group, i)) < g->n_parts; i++)
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, shard->group, i)) < g->n_parts; i++)
         add_holder(out, g->parts[i].server);
 }
 
@@ -115,8 +115,8 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
     holders_of(s, g, shard, &h);
 
     for (uint32_t i = 0; i < h.n; i++) {
-        const struct gather_part *part = gather_part(g, h.all[i]);
-        const struct report_row *row = gather_row(part, shard->group);
+        const struct gather_part *part = gather_find_part(g, h.all[i]);
+        const struct report_row *row = gather_find_row(part, shard->group);
         char hex[20] = "";
         if (row != NULL) snprintf(hex, sizeof hex, "%016llx", (unsigned long long)row->digest);
         reply_map(r, 8);
@@ -143,9 +143,9 @@ void admin_digest(struct server *s, struct client_ctx *c, struct bytes name)
     const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL)
-        client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
+        client_reply_error_code(s, c, ERROR_NOKEYSPACE);
     else
-        gather_ask(s, c, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
+        gather_start_for_client(s, c, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
 }
 
 /* ---- SHARD LIST: replication rules in effect ---- */
@@ -199,7 +199,7 @@ static struct in_force rules_asked(const struct server *s, const struct meta_sha
 {
     const struct raft_members asked = {
         .n_voters = shard->n_voters,
-        .rules = meta_raft_rules(reconcile_policy(s, shard), shard->n_voters)};
+        .rules = meta_raft_rules(reconcile_shard_policy(s, shard), shard->n_voters)};
 
     if (shard->settled) return rules_of(&asked);
     return (struct in_force){.durability = "", .copies = -1};
@@ -238,8 +238,8 @@ static void look_around(struct server *s, const struct gather *g, const struct m
     const struct group_state *gs = server_group_state_find(s, shard->group);
 
     *out = (struct shard_view){.shard = shard, .gather = g};
-    for (uint32_t i = 0; (i = gather_next_holder(g, shard->group, i)) < g->n_parts; i++) {
-        const struct report_row *row = gather_row(&g->parts[i], shard->group);
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, shard->group, i)) < g->n_parts; i++) {
+        const struct report_row *row = gather_find_row(&g->parts[i], shard->group);
         if (row->commit.v > out->commit) out->commit = row->commit.v;
         if (row->role == REPORT_LEADER && row->term.v > out->lead.v) out->lead = row->term;
     }
@@ -303,8 +303,8 @@ static void fill_from_row(const struct shard_view *a, const struct report_row *r
  * only if the local leader knows that the replica is behind. */
 static void fill_without_row(const struct shard_view *a, struct replica *out)
 {
-    const struct gather_part *part = gather_part(a->gather, out->server);
-    const bool replied = part != NULL && part->state == PART_ANSWERED;
+    const struct gather_part *part = gather_find_part(a->gather, out->server);
+    const bool replied = part != NULL && part->state == PART_RECEIVED;
     struct raft_peer_status p;
 
     *out = (struct replica){.server = out->server,
@@ -370,7 +370,7 @@ static int64_t lag_of(const struct gather *g, struct group_id group, struct serv
     int64_t most = -1;
 
     for (uint32_t i = 0; i < g->n_parts; i++) {
-        const struct report_row *row = gather_row(&g->parts[i], group);
+        const struct report_row *row = gather_find_row(&g->parts[i], group);
         if (row == NULL || !report_decode_site(row->mode_stats, &site)) continue;
         while (report_next_peer_progress(&site, &send))
             if (send.to.v == id.v && (int64_t)send.missing_writes > most)
@@ -402,8 +402,8 @@ static void reply_site(const struct server *s, const struct gather *g,
                        const struct meta_shard *shard, struct server_id id, struct reply *r)
 {
     const struct meta_keyspace *keyspace = meta_keyspace(&s->meta, shard->keyspace);
-    const struct gather_part *part = gather_part(g, id);
-    const struct report_row *row = gather_row(part, shard->group);
+    const struct gather_part *part = gather_find_part(g, id);
+    const struct report_row *row = gather_find_row(part, shard->group);
     struct report_site site = {.peers = cursor_of(BYTES_OF(""))};
     const bool told = row != NULL && report_decode_site(row->mode_stats, &site);
     const int64_t lag = lag_of(g, shard->group, id);
@@ -449,8 +449,8 @@ static void reply_reaches(const struct server *s, struct report_acceptor a, stru
 static void reply_acceptor(const struct server *s, const struct gather *g,
                            const struct meta_shard *shard, struct server_id id, struct reply *r)
 {
-    const struct gather_part *part = gather_part(g, id);
-    const struct report_row *row = gather_row(part, shard->group);
+    const struct gather_part *part = gather_find_part(g, id);
+    const struct report_row *row = gather_find_row(part, shard->group);
     struct report_acceptor a = {.reachable = cursor_of(BYTES_OF(""))};
     const bool told = row != NULL && report_decode_acceptor(row->mode_stats, &a);
     const struct figure {
@@ -512,8 +512,8 @@ static uint32_t shard_rows(struct server *s, const struct gather *g, const struc
     }
     look_around(s, g, shard, &around);
     for (uint32_t i = 0; i < h.n; i++) {
-        const struct gather_part *part = gather_part(g, h.all[i]);
-        const struct report_row *row = gather_row(part, shard->group);
+        const struct gather_part *part = gather_find_part(g, h.all[i]);
+        const struct report_row *row = gather_find_row(part, shard->group);
         struct replica p = {.server = h.all[i]};
         if (row != NULL)
             fill_from_row(&around, row, &p);
@@ -536,11 +536,12 @@ void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct byt
                                                    : NULL;
 
     if (n_args > 3)
-        client_ctx_error_code(s, c, ERROR_SYNTAX);
+        client_reply_error_code(s, c, ERROR_SYNTAX);
     else if (n_args == 3 && only == NULL)
-        client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
+        client_reply_error_code(s, c, ERROR_NOKEYSPACE);
     else
-        gather_ask(s, c, REPORT_GET_REPLICAS, only == NULL ? REPORT_ALL : only->id, reply);
+        gather_start_for_client(s, c, REPORT_GET_REPLICAS, only == NULL ? REPORT_ALL : only->id,
+                                reply);
 }
 
 void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,

@@ -15,7 +15,7 @@ void reshard_status_put(const struct server *s, struct buf *out)
         json_add_str(out, "resharding", NULL);
         return;
     }
-    const struct reshard_progress progress = reshard_progress(s);
+    const struct reshard_progress progress = reshard_get_progress(s);
     json_open(out, "resharding", '{');
     json_add_str(out, "keyspace", s->meta.planned.name.at);
     json_add_str(out, "source", source->name.at);
@@ -34,7 +34,7 @@ void reshard_metric_put(const struct server *s, struct prometheus *p, enum resha
 {
     if (s->meta.reshard.phase == RESHARD_IDLE) return;
 
-    const struct reshard_progress progress = reshard_progress(s);
+    const struct reshard_progress progress = reshard_get_progress(s);
     const uint64_t values[] = {[RESHARD_METRIC_PERCENT] = progress.percent,
                                [RESHARD_METRIC_LAG_BYTES] = progress.lag_bytes,
                                [RESHARD_METRIC_ATTEMPT] = s->meta.reshard.attempt};

@@ -67,10 +67,10 @@ void scrub_add_checksums(struct server *s)
 
 void scrub_report(struct server *s, struct bytes ekey)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), ekey)) continue;
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         return;
     }
     /* Items and pieces without an owner are obsolete, and wait for the sweep. */
@@ -143,7 +143,7 @@ uint64_t scrub_corrupt_records(const struct server *s)
 {
     uint64_t n = 0;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         if (s->all_groups[i]->shard == NULL) continue;
         const struct store_corruption c = store_corruption_status(
             shard_store(s->all_groups[i]->shard));
@@ -220,7 +220,7 @@ static void start_job(struct server *s, bool writes)
 {
     s->scrub->job = (struct kv_job){
         .run = run_job, .writes = writes, .ops = s->config.kv.ops, .id = ++s->next_job};
-    server_act(s, SERVER_JOB)->job = &s->scrub->job;
+    server_add_action(s, SERVER_JOB)->job = &s->scrub->job;
     s->n_jobs++;
 }
 
@@ -323,7 +323,7 @@ bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
     }
     if (scrub->step.is_last) {
         scrub->passes++;
-        integrity_compare_all(s);
+        integrity_compare_all_shards(s);
     } else if (scrub->progress.steps * STEP_MS * NS_PER_MS >
                s->config.limits.scrub_interval_ns / 2) {
         scrub_on_sweep(s);

@@ -101,7 +101,7 @@ static void masters(struct server *s, struct reply *r)
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_shard *first = first_shard(s, s->meta.keyspaces[i]);
         if (first == NULL) continue;
-        if (i < ASKED_MAX) request_ask_leader(s, first->group);
+        if (i < ASKED_MAX) request_discover_leader(s, first->group);
         master(s, s->meta.keyspaces[i], r);
     }
 }
@@ -176,7 +176,7 @@ void admin_sentinel(struct server *s, const struct command *command, const struc
                        "names; KEYSPACE LIST shows them");
         return;
     }
-    request_ask_leader(s, first_shard(s, k)->group);
+    request_discover_leader(s, first_shard(s, k)->group);
     switch ((int)command->id) {
     case COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME: master_address(s, k, r); return;
     case COMMAND_SENTINEL_MASTER: master(s, k, r); return;

@@ -49,11 +49,11 @@ static void pair_broken_links(const struct server *s, struct server_id id, struc
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < m->n_servers; i++)
-        n += links_relay(s, id, m->servers[i]->id).v != 0;
+        n += links_relay_between(s, id, m->servers[i]->id).v != 0;
     reply_bulk_str(r, "broken-links");
     reply_array(r, n);
     for (uint32_t i = 0; i < m->n_servers; i++) {
-        const struct server_id relay = links_relay(s, id, m->servers[i]->id);
+        const struct server_id relay = links_relay_between(s, id, m->servers[i]->id);
         if (relay.v == 0) continue;
         reply_map(r, 2);
         pair_text(r, "to", &m->servers[i]->name);
@@ -69,7 +69,7 @@ void admin_servers(struct server *s, struct reply *r)
         const uint32_t held = meta_count_server_replicas(&s->meta, server->id);
         const struct holds h = holds_of(s, server->id);
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
-        char problem[CLOCKS_PROBLEM_MAX];
+        char problem[CLOCK_PROBLEM_TEXT_MAX];
 
         reply_map(r, 18);
         reply_map_field_int(r, "id", server->id.v);
@@ -87,11 +87,11 @@ void admin_servers(struct server *s, struct reply *r)
         reply_map_field_int(r, "to-go", remaining);
         /* The highest feature level that the server supports, or 0 if the server is
          * unreachable. */
-        reply_map_field_int(r, "level", peer_feature(s, server->id));
+        reply_map_field_int(r, "level", peer_feature_level(s, server->id));
         /* The id of the server that replaces this one. The server's own id means the next
          * server that joins with the same name, and 0 means any suitable server. */
         reply_map_field_int(r, "successor", server->successor.v);
-        clocks_problem(s, server->id, problem);
+        clock_sync_describe_problem(s, server->id, problem);
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
         pair_broken_links(s, server->id, r);

@@ -84,7 +84,7 @@ bool slot_map_own_slots(struct server *s, const struct client_ctx *c, struct slo
     *out = (struct slot_set){0};
     for (uint32_t i = 0; slot_map_range(&map, i, &range); i++) {
         if (range.master.v == s->identity.server.v)
-            slot_set_add(out, range.slots);
+            slot_set_add_range(out, range.slots);
         else
             has_all = false;
     }

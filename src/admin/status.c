@@ -30,7 +30,7 @@ bool status_is_member(const struct server *s)
 bool status_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
 {
     return s->config.config_get != NULL &&
-           s->config.config_get(s->config.world, name, out, out_bytes);
+           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
 }
 
 struct member *status_member(struct server *s, struct server_id id)
@@ -95,7 +95,7 @@ bool status_write(struct server *s, struct status_request *r, struct buf *out)
 {
     const struct status *status = s->admin->status;
 
-    if (!status_is_member(s) || s->waits_for != NULL) {
+    if (!status_is_member(s) || s->bootstrap_wait_reason != NULL) {
         status_document_put_alone(s, out);
         return true;
     }
@@ -112,7 +112,7 @@ void status_close(struct server *s, struct status_request *r)
 
 /* ---- messages ---- */
 
-static bool on_report(struct server *s, const struct heard *heard)
+static bool on_report(struct server *s, const struct peer_message *heard)
 {
     struct buf figures = buf_new(s->mem);
     struct report r;
@@ -123,12 +123,12 @@ static bool on_report(struct server *s, const struct heard *heard)
         return true;
     }
     if (r.kind == REPORT_GET_SPACE || r.kind == REPORT_SPACE) {
-        space_check_message(s, heard->from, &r);
+        space_check_handle_message(s, heard->from, &r);
         return true;
     }
     if (r.kind == REPORT_GET_STATUS) status_figures_put(s, &figures);
-    if (r.kind == REPORT_GET_ACTIVITY) warnings_put_activity(s, &r, &figures);
-    report_handle(s, heard->from, &r, buf_bytes(&figures));
+    if (r.kind == REPORT_GET_ACTIVITY) warnings_encode_activity(s, &r, &figures);
+    report_on_message(s, heard->from, &r, buf_bytes(&figures));
     buf_free(&figures);
     return true;
 }
@@ -147,7 +147,7 @@ void status_begin(struct server *s)
     status->members = hmap_new(s->mem);
     status->timeline.keyspaces = hmap_new(s->mem);
     s->admin->status = status;
-    peers_listen(s, MESSAGE_REPORT, on_report);
+    peers_register_handler(s, MESSAGE_REPORT, on_report);
 }
 
 static void tick(struct server *s)
@@ -171,7 +171,8 @@ bool status_on_iteration(struct server *s)
 
     if (s->config.without_timeline || !status_is_member(s)) return false;
     if (s->meta.version_non_shard != status->timeline.meta_version) timeline_follow_metadata(s);
-    const bool is_tick = s->now.ns >= status->ticked.ns + scan_pause_ms(s, TICK_MS) * NS_PER_MS;
+    const bool is_tick = s->now.ns >=
+                         status->ticked.ns + peer_scan_interval_ms(s, TICK_MS) * NS_PER_MS;
     if (is_tick) tick(s);
     if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE)) return false;
     return health_check_step(s);

@@ -74,8 +74,8 @@ static void put_figures(struct bytes records, struct buf *out)
 static void put_server(struct server *s, const struct meta_server *server,
                        const struct gather_part *part, struct buf *out)
 {
-    const bool reachable = part == NULL ? admin_is_up(s, server->id) : part->state == PART_ANSWERED;
-    const struct instant seen = reachable ? s->now : peer_heard(s, server->id);
+    const bool reachable = part == NULL ? admin_is_up(s, server->id) : part->state == PART_RECEIVED;
+    const struct instant seen = reachable ? s->now : peer_last_contact(s, server->id);
     const uint32_t held = server->state == SERVER_DRAINING
                               ? meta_count_server_replicas(&s->meta, server->id)
                               : 0;
@@ -92,7 +92,7 @@ static void put_server(struct server *s, const struct meta_server *server,
     json_add_text_or_null(out, "http", status_http_address(s, server->id));
     json_open(out, "broken_links", '[');
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        if (links_relay(s, server->id, s->meta.servers[i]->id).v != 0)
+        if (links_relay_between(s, server->id, s->meta.servers[i]->id).v != 0)
             json_add_str(out, NULL, s->meta.servers[i]->name.at);
     json_close(out, ']');
     const struct peer *p = peer_find(s, server->id);
@@ -255,19 +255,19 @@ void status_document_put(struct server *s, const struct health_check *c,
 {
     put_head(s, c->gather, c->began_wall, health, out);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        put_server(s, s->meta.servers[i], gather_part(c->gather, s->meta.servers[i]->id), out);
+        put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);
     put_tail(s, c->gather, &c->lists, out);
 }
 
 /* Explains why a server is not a running member yet. */
 static void explain_alone(const struct server *s, const char *name, struct cluster_health *out)
 {
-    const char *state = s->waits_for != NULL        ? s->waits_for
-                        : s->phase == PHASE_JOINING ? "joining a cluster"
-                                                    : "reading its data from disk";
+    const char *state = s->bootstrap_wait_reason != NULL ? s->bootstrap_wait_reason
+                        : s->phase == PHASE_JOINING      ? "joining a cluster"
+                                                         : "reading its data from disk";
     int len = 0;
 
-    /* The first clause of `waits_for` is the state, and the rest explains the state. */
+    /* The first clause of `bootstrap_wait_reason` is the state, and the rest explains the state. */
     while (state[len] != 0 && state[len] != ':' && state[len] != ';')
         len++;
     snprintf(out->summary, sizeof out->summary, "%s serves no requests yet: it is %.*s",
@@ -275,7 +275,8 @@ static void explain_alone(const struct server *s, const char *name, struct clust
     snprintf(out->advice.help, sizeof out->advice.help, "%s",
              state[len] != 0 ? state + len + 1 + (state[len + 1] == ' ')
                              : "wait; if this persists, the server log shows why");
-    if (s->waits_for != NULL && s->identity.server.v == 0 && probes_of(s)->member.len == 0)
+    if (s->bootstrap_wait_reason != NULL && s->identity.server.v == 0 &&
+        probes_get(s)->member_address.len == 0)
         out->advice.remedy.kind = REMEDY_INIT;
 }
 
@@ -283,7 +284,7 @@ void status_document_put_alone(struct server *s, struct buf *out)
 {
     struct cluster_health health = {.level = HEALTH_REFUSES, .since = s->started_wall};
     struct meta_server self = {.id = s->identity.server, .state = SERVER_ACTIVE};
-    struct gather_part part = {.state = PART_ANSWERED, .records = buf_new(s->mem)};
+    struct gather_part part = {.state = PART_RECEIVED, .records = buf_new(s->mem)};
     const struct gather none = {.n_parts = 0};
 
     meta_text_set(&self.name,

@@ -38,11 +38,12 @@ static uint32_t put_keyspaces(struct server *s, struct buf *out)
         const uint32_t id = k == NULL ? 0 : k->id;
         if (n == KEYSPACE_RECORDS_MAX) return id;
         const struct keyspace_stats *stats = keyspace_stats_of(s, id);
-        struct status_record r = {.kind = STATUS_RECORD_KEYSPACE,
-                                  .as.keyspace = {.id = id,
-                                                  .lag_ms = availability_of(s, k).replica_lag_ms,
-                                                  .errors = keyspace_stats_errors(stats),
-                                                  .conflicts = keyspace_stats_conflicts(stats)}};
+        struct status_record r = {
+            .kind = STATUS_RECORD_KEYSPACE,
+            .as.keyspace = {.id = id,
+                            .lag_ms = availability_of(s, k).replica_lag_ms,
+                            .errors = keyspace_stats_total_errors(stats),
+                            .conflicts = keyspace_stats_total_conflicts(stats)}};
         memcpy(r.as.keyspace.reads, stats->reads.buckets, sizeof r.as.keyspace.reads);
         memcpy(r.as.keyspace.writes, stats->writes.buckets, sizeof r.as.keyspace.writes);
         if (is_zero(&r.as.keyspace)) continue;
@@ -69,11 +70,11 @@ static void put_words(struct bytes words, struct buf *out)
 static void put_slow_commands(struct server *s, struct buf *out)
 {
     struct buf words = buf_new(s->mem);
-    struct slow_entry entry;
+    struct slowlog_entry_view entry;
 
-    for (uint32_t i = 0; i < STATUS_RECENT_MAX && slowlog_at(s, i, &entry); i++) {
+    for (uint32_t i = 0; i < STATUS_RECENT_MAX && slowlog_get_entry(s, i, &entry); i++) {
         words.len = 0;
-        put_words(entry.words, &words);
+        put_words(entry.encoded_args, &words);
         status_record_put(out,
                           &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
                                                   .as.slow = {.time_ms = (uint64_t)entry.time.ms,

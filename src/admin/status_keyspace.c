@@ -158,7 +158,7 @@ static enum role role_of(const struct meta_shard *shard, const struct gather_par
     if (shard->group.v != META_GROUP && !meta_shard_has_member(shard, part->server))
         return ROLE_NONE;
     /* A server that replied without this replica is about to create it. */
-    return part->state == PART_ANSWERED ? ROLE_LEARNER : ROLE_LOST;
+    return part->state == PART_RECEIVED ? ROLE_LEARNER : ROLE_LOST;
 }
 
 /* Adds what a MODE multi replica reports about the writes that the others lack. Returns
@@ -170,7 +170,7 @@ static uint64_t add_backlog(struct keyspace_view *v, const struct report_row *ro
 
     if (row->role != REPORT_SITE || !report_decode_site(row->mode_stats, &site)) return 0;
     while (report_next_peer_progress(&site, &send)) {
-        const struct gather_part *to = gather_part(v->g, send.to);
+        const struct gather_part *to = gather_find_part(v->g, send.to);
         if (to == NULL || send.missing_writes == REPORT_UNKNOWN) continue;
         struct holder *h = &v->holders[to - v->g->parts];
         if (send.missing_writes > h->lag) h->lag = send.missing_writes;
@@ -192,7 +192,7 @@ static bool add_shard(struct keyspace_view *v, const struct meta_shard *shard)
     bool healthy = true, serves = false, reported = false;
 
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        const struct report_row *row = gather_row(&v->g->parts[i], shard->group);
+        const struct report_row *row = gather_find_row(&v->g->parts[i], shard->group);
         v->holders[i].row = row;
         v->holders[i].lag = 0;
         if (row == NULL) continue;

@@ -19,12 +19,12 @@ bool steer_away(const struct server *s, const struct meta_keyspace *k)
      * enough, because the majority side probably serves more of the keyspace. MODE multi
      * is exempt, because its clients may be unable to reach the majority side. */
     const bool one_is_enough = k->policy.mode != MODE_MULTI &&
-                               outage_is_cut_off(s, (struct group_id){META_GROUP});
+                               outage_is_partitioned(s, (struct group_id){META_GROUP});
     const struct meta_shard *shard;
     uint32_t i = 0;
 
     for (; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++)
-        if (outage_is_cut_off(s, shard->group) == one_is_enough) return one_is_enough;
+        if (outage_is_partitioned(s, shard->group) == one_is_enough) return one_is_enough;
     return i > 0 && !one_is_enough;
 }
 

@@ -190,14 +190,14 @@ static void see_down(struct server *s, const struct peer *p, struct member *m)
     if (m->missing_since.ns < awake.ns) m->missing_since = s->now;
     if (m->logged == MEMBER_DOWN || s->now.ns < m->missing_since.ns + wait_ms * NS_PER_MS) return;
     /* A hung server is noticed seconds after its last message. */
-    const bool knows_start = p != NULL && p->responded.ns > awake.ns &&
-                             p->responded.ns + DOWN_AFTER_MS * NS_PER_MS < m->missing_since.ns;
+    const bool knows_start = p != NULL && p->last_reply_at.ns > awake.ns &&
+                             p->last_reply_at.ns + DOWN_AFTER_MS * NS_PER_MS < m->missing_since.ns;
     snprintf(text, sizeof text, "%s is unreachable from %s", m->name, s->identity.name);
-    event_log_put(s, &(struct cluster_event){
-                         .kind = CLUSTER_EVENT_SERVER_DOWN,
-                         .time = wall_at(s, knows_start ? p->responded : m->missing_since),
-                         .server = bytes_of_str(m->name),
-                         .text = bytes_of_str(text)});
+    event_log_add_copy(s, &(struct cluster_event){
+                              .kind = CLUSTER_EVENT_SERVER_DOWN,
+                              .time = wall_at(s, knows_start ? p->last_reply_at : m->missing_since),
+                              .server = bytes_of_str(m->name),
+                              .text = bytes_of_str(text)});
     m->logged = MEMBER_DOWN;
 }
 
@@ -212,11 +212,11 @@ static uint64_t see_servers(struct server *s)
         struct member *m = status_member(s, id);
         const struct peer *p = peer_find(s, id);
         const bool up = p != NULL && admin_is_up(s, id);
-        conditions = conditions * 31 + up + 2u * clocks_off(s, id);
+        conditions = conditions * 31 + up + 2u * clock_sync_is_skewed(s, id);
         if (id.v == s->identity.server.v) continue;
         if (up) {
-            conditions = conditions * 31 + p->links.len + p->incarnation.v +
-                         links_relay(s, s->identity.server, id).v;
+            conditions = conditions * 31 + p->broken_links.len + p->incarnation.v +
+                         links_relay_between(s, s->identity.server, id).v;
             see_up(s, p, m);
         } else {
             see_down(s, p, m);
@@ -280,7 +280,7 @@ void status_leader_elected(struct server *s, struct group_id group, struct serve
     if (shard == NULL) return;
     /* A current server reports its own elections, also to servers without a replica. */
     if (leader.v != s->identity.server.v &&
-        (!is_logging(s) || peer_feature(s, leader) >= REPORT_STATUS_FEATURE))
+        (!is_logging(s) || peer_feature_level(s, leader) >= REPORT_STATUS_FEATURE))
         return;
     if (t->elections.len == 0) {
         t->elected_at = s->wall;
@@ -333,13 +333,13 @@ static void log_elections(struct server *s, const struct elections *e)
         put_separator(&text, n_parts - 1, n_parts);
         buf_putf(&text, "the cluster metadata");
     }
-    event_log_put(s, &(struct cluster_event){.kind = e->leader.v == s->identity.server.v
-                                                         ? CLUSTER_EVENT_ELECTED
-                                                         : CLUSTER_EVENT_ELECTION_SEEN,
-                                             .time = s->admin->status->timeline.elected_at,
-                                             .server = bytes_of_str(leader),
-                                             .keyspace = e->n_keyspaces > 1 ? none : keyspace,
-                                             .text = buf_bytes(&text)});
+    event_log_add_copy(s, &(struct cluster_event){.kind = e->leader.v == s->identity.server.v
+                                                              ? CLUSTER_EVENT_ELECTED
+                                                              : CLUSTER_EVENT_ELECTION_SEEN,
+                                                  .time = s->admin->status->timeline.elected_at,
+                                                  .server = bytes_of_str(leader),
+                                                  .keyspace = e->n_keyspaces > 1 ? none : keyspace,
+                                                  .text = buf_bytes(&text)});
     buf_free(&text);
 }
 
@@ -353,7 +353,7 @@ void timeline_tick(struct server *s)
     if (!is_logging(s)) begin_logging(s);
     see_memory(s);
     const uint64_t conditions = see_servers(s) * 31 + s->meta.version + t->memory_full +
-                                (uint64_t)s->wal_full + (uint64_t)s->store_lacks;
+                                (uint64_t)s->wal_errno + (uint64_t)s->store_errno;
     if (conditions != t->conditions) status_check_soon(s);
     t->conditions = conditions;
     if (s->now.ns < t->elections_due.ns && s->phase != PHASE_STOPPING) return;
@@ -406,7 +406,7 @@ static void put_event(struct server *s, const struct cluster_event *e, struct bu
 
 void events_write(struct server *s, uint64_t after_id, struct buf *out)
 {
-    const struct event_log *log = event_log_of(s);
+    const struct event_log *log = event_log_ensure(s);
 
     buf_putf(out, "{\"run_id\":\"%016llx%016llx%08x\"", (unsigned long long)s->identity.cluster.v,
              (unsigned long long)s->incarnation.v, s->identity.server.v);

@@ -145,8 +145,9 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
         reply_error_about(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_by_code(ERROR_ARITY)->text, c->name);
-    } else if (reads_feed(s, c, call, n_call) ? acl_check_feed(user, c, call, n_call, &denial)
-                                              : users_check(s, user, c, call, n_call, &denial)) {
+    } else if (reads_feed(s, c, call, n_call)
+                   ? acl_check_feed(user, c, call, n_call, &denial)
+                   : users_check_permission(s, user, c, call, n_call, &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);
@@ -167,7 +168,7 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
     case COMMAND_ACL_LOG: acl_log_command(s, c, args, n_args); return;
     }
 
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     switch ((int)command->id) {
     case COMMAND_ACL_GETUSER: getuser(s, &r, args[2]); break;
     case COMMAND_ACL_LIST: list(s, &r, true); break;
@@ -185,5 +186,5 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
         break;
     default: check(false);
     }
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }

@@ -20,8 +20,8 @@ void audit_client_connection(struct server *s, const struct client *c)
 {
     struct buf fields = buf_new(s->mem);
 
-    if (!audit_wants(s, AUDIT_CONNECTION)) return;
-    audit_put_actor(&fields, c->client_ctx.gone ? "disconnect" : "connect", user_of(c),
+    if (!audit_class_is_on(s, AUDIT_CONNECTION)) return;
+    audit_put_actor(&fields, c->client_ctx.is_disconnected ? "disconnect" : "connect", user_of(c),
                     c->client_ctx.address);
     if (c->dropped) json_add_str(&fields, "reason", c->why);
     audit_write(s, buf_bytes(&fields), "ok", BYTES_OF(""));
@@ -101,7 +101,7 @@ static void put_list(struct buf *fields, const struct command *command, const st
 struct description {
     struct buf lines;
     uint8_t database;
-    int64_t element; /* See audit_results_add(). */
+    int64_t element; /* See audit_results_add_line(). */
 };
 
 static void describe(struct server *s, const struct client *c, struct description *d,
@@ -119,8 +119,8 @@ static void describe(struct server *s, const struct client *c, struct descriptio
     json_add_str(&fields, "command", command->name);
     if (session_wants_keys(command)) json_add_uint(&fields, "db", d->database);
     if (command_arity_ok(command, n_args)) put_list(&fields, command, args, n_args);
-    if (d->element != AUDIT_WHOLE_REPLY) json_add_bool(&fields, "transaction", true);
-    audit_results_add(&d->lines, d->element, buf_bytes(&fields));
+    if (d->element != AUDIT_ENTIRE_REPLY) json_add_bool(&fields, "transaction", true);
+    audit_results_add_line(&d->lines, d->element, buf_bytes(&fields));
     buf_free(&fields);
 }
 
@@ -155,7 +155,7 @@ void audit_client_command(struct server *s, struct client *c, const struct comma
                           const struct bytes *args, uint32_t n_args)
 {
     struct client_ctx *ctx = &c->client_ctx;
-    struct description d = {buf_new(s->mem), ctx->database, AUDIT_WHOLE_REPLY};
+    struct description d = {buf_new(s->mem), ctx->database, AUDIT_ENTIRE_REPLY};
     struct buf discarded = buf_new(s->mem);
     const uint32_t n_queued = c->n_queued;
 
@@ -171,7 +171,7 @@ void audit_client_command(struct server *s, struct client *c, const struct comma
     ctx->discarded_reply = NULL;
     /* After a metadata lookup, the command is parsed again. */
     if (d.lines.len > 0 && c->lookup != LOOKUP_RUNS && c->n_queued <= n_queued)
-        audit_results_await(s, ctx, buf_bytes(&d.lines), buf_bytes(&discarded));
+        audit_results_write_or_defer(s, ctx, buf_bytes(&d.lines), buf_bytes(&discarded));
     buf_free(&discarded);
     buf_free(&d.lines);
 }

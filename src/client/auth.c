@@ -20,7 +20,7 @@ enum { HASH_PREFIX_BYTES = 4 };
 static void set_user(struct server *s, struct client *c, const struct acl_user *user)
 {
     c->client_ctx.user = user;
-    c->client_ctx.restricted = !user->unrestricted;
+    c->client_ctx.is_restricted = !user->unrestricted;
     permission_user_changed(s, c);
 }
 
@@ -42,12 +42,12 @@ static bool is_trusted(const struct server *s, const struct client *c)
 void auth_begin(struct server *s, struct client *c)
 {
     const struct bytes name = buf_bytes(&c->login.certificate_user);
-    const struct user_entry *certified = name.len > 0 ? users_entry(s, name) : NULL;
+    const struct user_entry *certified = name.len > 0 ? users_find_entry(s, name) : NULL;
 
     if (certified != NULL && certified->user->enabled)
         log_in(s, c, certified, LOGIN_CERTIFICATE);
     else
-        log_in(s, c, users_entry(s, META_USER_DEFAULT),
+        log_in(s, c, users_find_entry(s, META_USER_DEFAULT),
                !users_require_login(s) && is_trusted(s, c) ? LOGIN_NOPASS : LOGIN_NONE);
 }
 
@@ -67,7 +67,7 @@ static void close_deleted(struct server *s, struct client *c)
 {
     if (c->login.changes_users) {
         c->closing = true;
-        client_ctx_touch(s, &c->client_ctx);
+        client_schedule_flush(s, &c->client_ctx);
     } else {
         client_drop(s, c, "its user was deleted");
     }
@@ -78,7 +78,7 @@ void auth_update_clients(struct server *s)
 {
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (c->local || c->client_ctx.user == s->users->nobody) continue;
-        const struct user_entry *entry = users_entry(s, c->client_ctx.user->name);
+        const struct user_entry *entry = users_find_entry(s, c->client_ctx.user->name);
         if (!s->users->are_known)
             repeat_login(s, c, entry);
         else if (c->login.method == LOGIN_NONE)
@@ -116,9 +116,9 @@ static void report_failure(struct server *s, struct client *c, struct bytes name
                            const char *command, const char *why)
 {
     s->stats.auth_failures++;
-    notice_event(s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
-                 "authentication failed for client %llu at %s: %s",
-                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
+    notice_log_event(s, NOTICE_WRONG_PASSWORD, notice_subject_of_address(c->client_ctx.address, ""),
+                     LOG_WARNING, "authentication failed for client %llu at %s: %s",
+                     (unsigned long long)c->client_ctx.id, c->client_ctx.address, why);
     acl_log_add(s, &c->client_ctx, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, bytes_of_str(command), name);
 }
 
@@ -147,16 +147,16 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
     const struct user_entry *entry = password_check(s, name, password, is_trusted(s, c), hash);
 
     if (!s->users->are_known && !bytes_equal(name, META_USER_DEFAULT)) {
-        client_ctx_error(s, &c->client_ctx,
-                         "LOADING this server has not received the users yet; try again, "
-                         "or log in as the user default");
+        client_reply_error(s, &c->client_ctx,
+                           "LOADING this server has not received the users yet; try again, "
+                           "or log in as the user default");
         return false;
     }
     audit_login(s, name, c->client_ctx.address, "password", entry != NULL);
     if (entry == NULL) {
         report_failure(s, c, name, command, password_failure_text(s, name));
-        client_ctx_error(s, &c->client_ctx,
-                         "WRONGPASS invalid username-password pair or user is disabled.");
+        client_reply_error(s, &c->client_ctx,
+                           "WRONGPASS invalid username-password pair or user is disabled.");
         return false;
     }
     memcpy(c->login.password_hash, hash, sizeof hash);
@@ -167,18 +167,18 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
 void auth_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     if (n_args > 3) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (n_args == 2 && users_default(s)->nopass) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR AUTH <password> called without any password configured for "
-                         "the default user. Are you sure your configuration is correct?");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR AUTH <password> called without any password configured for "
+                           "the default user. Are you sure your configuration is correct?");
         return;
     }
     const struct bytes name = n_args == 3 ? args[1] : META_USER_DEFAULT;
     if (authenticate(s, c, name, args[n_args - 1], "AUTH"))
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 struct hello_options {
@@ -219,33 +219,33 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
     const char *wrong = hello_read(args, n_args, &o);
 
     if (wrong != NULL) {
-        client_ctx_error(s, &c->client_ctx, wrong);
+        client_reply_error(s, &c->client_ctx, wrong);
         return;
     }
     if (o.auth && !authenticate(s, c, o.user, o.password, "HELLO")) return;
     if (!c->client_ctx.authenticated) {
-        client_ctx_error(s, &c->client_ctx,
-                         "NOAUTH HELLO must be called with the client already "
-                         "authenticated, otherwise the HELLO <proto> AUTH <user> <pass> "
-                         "option can be used to authenticate the client and select the "
-                         "RESP protocol version at the same time");
+        client_reply_error(s, &c->client_ctx,
+                           "NOAUTH HELLO must be called with the client already "
+                           "authenticated, otherwise the HELLO <proto> AUTH <user> <pass> "
+                           "option can be used to authenticate the client and select the "
+                           "RESP protocol version at the same time");
         return;
     }
     if (o.named && !session_name_set(s, c, o.name)) return;
     c->client_ctx.resp = (uint8_t)o.version;
 
     const struct present as = present_to(s, &c->client_ctx);
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_map(&r, 7);
     reply_map_field_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
     reply_map_field_str(&r, "version", present_version(s));
     reply_bulk_str(&r, "proto");
     reply_int(&r, c->client_ctx.resp);
     reply_bulk_str(&r, "id");
-    reply_int(&r, (int64_t)c->client_ctx.number);
+    reply_int(&r, (int64_t)c->client_ctx.id);
     reply_map_field_str(&r, "mode", as.mode);
     reply_map_field_str(&r, "role", as.replica ? "replica" : "master");
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }

@@ -32,21 +32,21 @@ static const char above_bytes_max[] =
 /* Returns the memory of the client's unfinished requests, apart from their commands. */
 static uint64_t request_bytes(const struct client *c)
 {
-    return c->client_ctx.n_filling * (sizeof(struct request) + sizeof(struct pending_reply));
+    return c->client_ctx.n_empty_replies * (sizeof(struct request) + sizeof(struct pending_reply));
 }
 
 static void input_set(struct client_memory *m, struct client *c, uint64_t bytes)
 {
-    m->input += bytes - c->buffers.input_bytes;
-    m->bytes += bytes - c->buffers.input_bytes;
+    m->input_bytes += bytes - c->buffers.input_bytes;
+    m->total_bytes += bytes - c->buffers.input_bytes;
     c->buffers.input_bytes = bytes;
 }
 
 static void input_count(struct server *s, struct client *c)
 {
     input_set(&s->route->memory, c,
-              c->in.cap + c->queue.cap + c->watches.cap + c->client_ctx.deferred.cap +
-                  c->client_ctx.asked_bytes + request_bytes(c));
+              c->in.cap + c->queue.cap + c->watches.cap + c->client_ctx.deferred_publishes.cap +
+                  c->client_ctx.pending_command_bytes + request_bytes(c));
     c->client_ctx.has_input = c->in.len > c->in_at;
 }
 
@@ -55,7 +55,7 @@ void buffers_leave(struct server *s, struct client *c)
     struct client_memory *m = &s->route->memory;
 
     input_set(m, c, 0);
-    if (m->largest == &c->client_ctx) m->largest = NULL;
+    if (m->largest_client == &c->client_ctx) m->largest_client = NULL;
     if (s->client->buffers.multi_turn == c) s->client->buffers.multi_turn = NULL;
 }
 
@@ -67,11 +67,12 @@ static const char *output_excess(const struct server *s, struct client *c)
     const struct server_limits *limits = &s->config.limits;
     const struct output_limit *limit =
         &limits->client_output_limits
-             .of[c->client_ctx.listeners != NULL ? CLIENT_CLASS_PUBSUB : CLIENT_CLASS_NORMAL];
+             .by_class[c->client_ctx.subscriptions != NULL ? CLIENT_CLASS_PUBSUB
+                                                           : CLIENT_CLASS_NORMAL];
     struct instant *since = &c->buffers.above_soft_since;
 
     if (c->client_ctx.overrun == OVERRUN_OWN_LIMIT) return above_hard_limit;
-    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max) return above_bytes_max;
+    if (c->client_ctx.pending_reply_bytes > limits->client_output_bytes_max) return above_bytes_max;
     if (limit->hard_bytes != 0 && client_unsent_bytes(&c->client_ctx) >= limit->hard_bytes)
         return above_hard_limit;
     if (limit->soft_bytes == 0 || client_unsent_bytes(&c->client_ctx) < limit->soft_bytes) {
@@ -102,7 +103,7 @@ void buffers_check(struct server *s, struct client *c)
 
 static bool has_large_multi(const struct client_memory *m, const struct client *c)
 {
-    return c->multi && c->queue.len > m->share;
+    return c->multi && c->queue.len > m->share_bytes;
 }
 
 /* Returns whether a client must stop queueing commands. A paused MULTI releases no
@@ -112,7 +113,7 @@ static bool multi_must_wait(struct server *s, struct client *c)
     const struct client_memory *m = &s->route->memory;
     struct buffers *all = &s->client->buffers;
 
-    if (m->input <= m->limit / 2 || !has_large_multi(m, c)) return false;
+    if (m->input_bytes <= m->limit_bytes / 2 || !has_large_multi(m, c)) return false;
     if (all->multi_turn == NULL || !has_large_multi(m, all->multi_turn)) all->multi_turn = c;
     all->multi_waits |= all->multi_turn != c;
     return all->multi_turn != c;
@@ -123,17 +124,18 @@ bool buffers_pause_parsing(struct server *s, struct client *c)
     const struct client_memory *m = &s->route->memory;
     struct client_ctx *ctx = &c->client_ctx;
 
-    if (ctx->n_filling == 0) ctx->awaits_space = false;
+    if (ctx->n_empty_replies == 0) ctx->awaits_space = false;
     if (ctx->awaits_space || multi_must_wait(s, c)) return true;
-    return client_output_bytes(ctx) + request_bytes(c) > m->share &&
-           client_memory_usage(m) > m->limit / 2;
+    return client_output_bytes(ctx) + request_bytes(c) > m->share_bytes &&
+           client_memory_usage(m) > m->limit_bytes / 2;
 }
 
 bool buffers_admit_input(const struct server *s, const struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
 
-    return m->input - c->buffers.input_bytes <= m->limit / 2 || m->input <= m->limit;
+    return m->input_bytes - c->buffers.input_bytes <= m->limit_bytes / 2 ||
+           m->input_bytes <= m->limit_bytes;
 }
 
 /* ---- eviction ---- */
@@ -141,8 +143,9 @@ bool buffers_admit_input(const struct server *s, const struct client *c)
 /* Returns whether only the client can end the wait: it is its turn to read or to send. */
 static bool is_stalled(const struct server *s, const struct client *c)
 {
-    return c->client_ctx.send_blocked || (c->client_ctx.answers == NULL && client_awaits_input(c) &&
-                                          c->active.ns < s->client->buffers.checked_at.ns);
+    return c->client_ctx.send_blocked ||
+           (c->client_ctx.first_reply == NULL && client_awaits_input(c) &&
+            c->active.ns < s->client->buffers.checked_at.ns);
 }
 
 /* Checks one client's limits and progress, and frees its empty buffers. */
@@ -150,15 +153,15 @@ static void inspect(struct server *s, struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
 
-    if (m->bytes > m->limit / 4) {
+    if (m->total_bytes > m->limit_bytes / 4) {
         if (c->in.len == 0) buf_free(&c->in);
         if (c->queue.len == 0) buf_free(&c->queue);
         if (c->watches.len == 0) buf_free(&c->watches);
     }
     if (c->steps == NULL) buffers_check(s, c);
     c->buffers.stalled_checks = is_stalled(s, c) ? c->buffers.stalled_checks + 1 : 0;
-    client_memory_rank(&s->route->memory, &c->client_ctx);
-    if (c->client_ctx.choked) client_ctx_touch(s, &c->client_ctx);
+    client_memory_update_largest(&s->route->memory, &c->client_ctx);
+    if (c->client_ctx.is_backpressured) client_schedule_flush(s, &c->client_ctx);
 }
 
 /* The kinds of memory that clients are waiting for. */
@@ -176,16 +179,16 @@ static bool is_evictable(const struct server *s, const struct client *c, struct 
         return false;
     const uint64_t usage = client_memory_usage(m);
     if (c->client_ctx.send_blocked) {
-        if (usage > 2 * m->limit) return true;
+        if (usage > 2 * m->limit_bytes) return true;
         if (checks >= CHECKS_NEEDED &&
-            (usage > m->limit || (need.output && m->bytes > m->limit / 4)))
+            (usage > m->limit_bytes || (need.output && m->total_bytes > m->limit_bytes / 4)))
             return true;
     }
-    if (checks >= CHECKS_NEEDED && need.input && m->input > m->limit / 2 &&
-        c->buffers.input_bytes > m->share)
+    if (checks >= CHECKS_NEEDED && need.input && m->input_bytes > m->limit_bytes / 2 &&
+        c->buffers.input_bytes > m->share_bytes)
         return true;
     /* A client that is still sending may read its replies afterwards. */
-    return checks >= CHECKS_UNNEEDED && m->bytes > m->limit &&
+    return checks >= CHECKS_UNNEEDED && m->total_bytes > m->limit_bytes &&
            s->now.ns >= c->active.ns + UNNEEDED_IDLE_MS * NS_PER_MS;
 }
 
@@ -194,7 +197,7 @@ static bool is_evictable(const struct server *s, const struct client *c, struct 
  * clients share. `most` is the size of the largest stalled client. */
 static void evict(struct server *s, struct need need, uint64_t most)
 {
-    const uint64_t share = s->route->memory.share;
+    const uint64_t share = s->route->memory.share_bytes;
 
     while (most > share) {
         most = most / 2 > share ? most / 2 : share;
@@ -210,7 +213,7 @@ static void evict(struct server *s, struct need need, uint64_t most)
 
 static bool has_soft_limit(const struct server *s)
 {
-    const struct output_limit *of = s->config.limits.client_output_limits.of;
+    const struct output_limit *of = s->config.limits.client_output_limits.by_class;
 
     return of[CLIENT_CLASS_NORMAL].soft_bytes != 0 || of[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
 }
@@ -219,13 +222,13 @@ void buffers_sweep(struct server *s)
 {
     struct client_memory *m = &s->route->memory;
     struct buffers *all = &s->client->buffers;
-    const struct need need = {.output = m->refused,
-                              .input = all->multi_waits || m->refused ||
-                                       !mem_has_space(s->mem, m->limit / 4)};
+    const struct need need = {.output = m->has_refused_reply,
+                              .input = all->multi_waits || m->has_refused_reply ||
+                                       !mem_has_space(s->mem, m->limit_bytes / 4)};
     uint64_t most = 0;
 
-    if (m->bytes <= m->limit / 4 && !all->multi_waits && !has_soft_limit(s)) return;
-    m->refused = all->multi_waits = false;
+    if (m->total_bytes <= m->limit_bytes / 4 && !all->multi_waits && !has_soft_limit(s)) return;
+    m->has_refused_reply = all->multi_waits = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         inspect(s, c);
         if (c->buffers.stalled_checks >= CHECKS_OVERFULL && client_buffer_bytes(c) > most)

@@ -8,7 +8,7 @@
  * client has replies to read, because many clients send a whole pipeline before they read
  * anything.
  *
- * Extra connections: the server accepts CLIENTS_EXTRA_MAX connections beyond maxclients,
+ * Extra connections: the server accepts CLIENTS_OVER_LIMIT_MAX connections beyond maxclients,
  * so that an operator can still connect. An extra connection may run administrative
  * commands. Its first data command (PING counts as one) gets the error "max number of
  * clients reached", unless another client has left meanwhile. An extra connection that
@@ -57,18 +57,18 @@ enum {
 struct client *client_find(const struct server *s, struct conn_id conn)
 {
     struct client *c = hmap_find(&s->client->by_conn, conn.v);
-    return c == NULL || c->client_ctx.gone ? NULL : c;
+    return c == NULL || c->client_ctx.is_disconnected ? NULL : c;
 }
 
 static void answers_of_client_free(struct server *s, struct client *c)
 {
-    while (c->client_ctx.answers != NULL) {
-        struct pending_reply *a = c->client_ctx.answers;
-        c->client_ctx.answers = a->next;
+    while (c->client_ctx.first_reply != NULL) {
+        struct pending_reply *a = c->client_ctx.first_reply;
+        c->client_ctx.first_reply = a->next;
         a->client_ctx = NULL;
         pending_reply_free(s, a);
     }
-    c->client_ctx.last_answer = NULL;
+    c->client_ctx.last_reply = NULL;
 }
 
 static void client_free(struct server *s, struct client *c)
@@ -80,7 +80,8 @@ static void client_free(struct server *s, struct client *c)
 
 void client_release(struct server *s, struct client *c)
 {
-    if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty && !c->client_ctx.going_on)
+    if (c->client_ctx.is_disconnected && !c->send_busy && !c->client_ctx.needs_flush &&
+        !c->client_ctx.needs_parse)
         client_free(s, c);
 }
 
@@ -88,20 +89,20 @@ void client_release(struct server *s, struct client *c)
  * their pending replies, which are marked as orphans. */
 static void answers_leave(struct server *s, struct client *c)
 {
-    struct pending_reply *a = c->client_ctx.answers;
+    struct pending_reply *a = c->client_ctx.first_reply;
 
-    c->client_ctx.answers = NULL;
-    c->client_ctx.last_answer = NULL;
-    c->client_ctx.n_filling = 0;
-    c->client_ctx.n_open = 0;
+    c->client_ctx.first_reply = NULL;
+    c->client_ctx.last_reply = NULL;
+    c->client_ctx.n_empty_replies = 0;
+    c->client_ctx.n_unready_replies = 0;
     while (a != NULL) {
         struct pending_reply *next = a->next;
         a->next = NULL;
-        if (a->in_flight && c->send_busy) {
-            c->client_ctx.answers = a;
+        if (a->is_being_sent && c->send_busy) {
+            c->client_ctx.first_reply = a;
         } else {
             a->client_ctx = NULL;
-            a->orphan = true;
+            a->is_orphaned = true;
             if (a->state == PENDING_REPLY_READY) pending_reply_free(s, a);
         }
         a = next;
@@ -121,9 +122,9 @@ static void extra_end(struct server *s, struct client *c)
 
 static void client_remove(struct server *s, struct client *c)
 {
-    check(!c->client_ctx.gone);
+    check(!c->client_ctx.is_disconnected);
 
-    c->client_ctx.gone = true;
+    c->client_ctx.is_disconnected = true;
     if (audit_is_on(s)) audit_client_connection(s, c);
     if (c->prev != NULL)
         c->prev->next = c->next;
@@ -138,12 +139,12 @@ static void client_remove(struct server *s, struct client *c)
     if (s->client->receiving == c) s->client->receiving = NULL;
 
     if (c->steps != NULL) exec_steps_free(s, c);
-    blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
-    feed_unblock(s, &c->client_ctx, UNBLOCK_GONE);
+    blocked_unblock_client(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
+    feed_unblock(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     answers_leave(s, c);
-    pubsub_leave(s, &c->client_ctx);
+    pubsub_remove_client(s, &c->client_ctx);
     backup_end(s, &c->client_ctx);
-    request_queues_client_gone(&c->client_ctx);
+    request_queues_on_disconnect(&c->client_ctx);
     buffers_leave(s, c);
     pacing_leave(s, c);
     input_turn_end(s, c);
@@ -154,7 +155,7 @@ static void client_remove(struct server *s, struct client *c)
     buf_free(&c->watches);
     buf_free(&c->watched_in);
     buf_free(&c->login.certificate_user);
-    if (c->client_ctx.deferred.cap > 0) buf_free(&c->client_ctx.deferred);
+    if (c->client_ctx.deferred_publishes.cap > 0) buf_free(&c->client_ctx.deferred_publishes);
     mem_free(s->mem, c->client_ctx.positions,
              c->client_ctx.positions_cap * sizeof *c->client_ctx.positions);
     client_release(s, c);
@@ -166,8 +167,8 @@ static void orphans_free(struct server *s)
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
         struct request *r = (struct request *)(void *)((char *)s->route->timers.nodes[i] -
                                                        offsetof(struct request, timer));
-        if (r->answer != NULL && r->answer->client_ctx == NULL) pending_reply_free(s, r->answer);
-        r->answer = NULL;
+        if (r->reply != NULL && r->reply->client_ctx == NULL) pending_reply_free(s, r->reply);
+        r->reply = NULL;
     }
 }
 
@@ -180,7 +181,8 @@ static void awaiting_free(struct server *s, struct group_state *gs)
         struct pending_reply *a = gs->route->awaiting;
         gs->route->awaiting = a->condition_next;
         a->condition_next = NULL;
-        if (a->request != NULL) heap_set(&s->route->timers, &a->request->timer, s->now.ns);
+        if (a->owner_request != NULL)
+            heap_set(&s->route->timers, &a->owner_request->timer, s->now.ns);
         if (a->client_ctx == NULL) pending_reply_free(s, a);
     }
     gs->route->awaiting_end = &gs->route->awaiting;
@@ -190,7 +192,7 @@ void clients_prepare(struct server *s)
 {
     s->client = mem_alloc_zeroed(s->mem, sizeof *s->client);
     s->client->by_conn = hmap_new(s->mem);
-    s->acl_log.describe = session_client_describe;
+    s->acl_log.describe_client = session_client_describe;
     client_memory_configure(s, 0);
 }
 
@@ -205,10 +207,12 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
         .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / NS_PER_MS : 0,
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
-        out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
+        out->blocked += c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
+                        c->postponed;
         out->awaiting_space += c->client_ctx.awaits_space || c->wide.waits;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
-        if (c->client_ctx.owed_bytes > out->out_most) out->out_most = c->client_ctx.owed_bytes;
+        if (c->client_ctx.pending_reply_bytes > out->out_most)
+            out->out_most = c->client_ctx.pending_reply_bytes;
     }
 }
 
@@ -218,24 +222,24 @@ void clients_free(struct server *s)
     void *value;
 
     /* Ending a lock wait passes a result to a task, so the tasks must still exist. */
-    for (uint32_t i = 0; i < s->n_slots; i++)
-        lines_end(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        wait_lists_fail_all(s, s->all_groups[i]);
     tasks_free(s);
     blocked_free(s);
     reports_free(s);
     backups_free(s);
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         awaiting_free(s, s->all_groups[i]);
     orphans_free(s);
-    s->route->dirty = NULL;
-    s->route->going_on = NULL;
+    s->route->clients_to_flush = NULL;
+    s->route->clients_to_parse = NULL;
     while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
         struct client *c = value;
-        c->send_busy = c->client_ctx.dirty = c->client_ctx.going_on = false;
+        c->send_busy = c->client_ctx.needs_flush = c->client_ctx.needs_parse = false;
         /* The waiting requests must not be finished, because their replies are freed. */
         c->client_ctx.has_rerouted_transaction = false;
         answers_of_client_free(s, c);
-        if (c->client_ctx.gone)
+        if (c->client_ctx.is_disconnected)
             client_release(s, c);
         else
             client_remove(s, c);
@@ -243,7 +247,7 @@ void clients_free(struct server *s)
         at = 0;
     }
     if (s->client->receive != NULL) mem_free(s->mem, s->client->receive, RECEIVE_BYTES);
-    pending_replies_free(s);
+    pending_reply_pool_free(s);
     calls_free(s);
     hmap_free(&s->client->by_conn);
     mem_free(s->mem, s->client, sizeof *s->client);
@@ -251,16 +255,16 @@ void clients_free(struct server *s)
 
 static void drop(struct server *s, struct client *c, enum server_log_level level, const char *why)
 {
-    if (c->dropped || c->client_ctx.gone) return;
+    if (c->dropped || c->client_ctx.is_disconnected) return;
     c->dropped = true;
     c->why = why;
-    blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
-    feed_unblock(s, &c->client_ctx, UNBLOCK_GONE);
-    notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, why), level,
-                 "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
-                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why,
-                 c->client_ctx.name, (unsigned long long)client_buffer_bytes(c));
-    client_ctx_touch(s, &c->client_ctx);
+    blocked_unblock_client(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
+    feed_unblock(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
+    notice_log_event(s, NOTICE_CLIENT_CLOSED, notice_subject_of_address(c->client_ctx.address, why),
+                     level, "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
+                     (unsigned long long)c->client_ctx.id, c->client_ctx.address, why,
+                     c->client_ctx.name, (unsigned long long)client_buffer_bytes(c));
+    client_schedule_flush(s, &c->client_ctx);
 }
 
 void client_drop(struct server *s, struct client *c, const char *why)
@@ -272,11 +276,11 @@ void client_drop(struct server *s, struct client *c, const char *why)
  * for closing. */
 static void fail_and_close(struct server *s, struct client *c, const char *error)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
     reply_error(&r, error);
-    pending_reply_now_done(s, &c->client_ctx);
-    calls_failed(s, error, 1);
+    immediate_reply_end(s, &c->client_ctx);
+    calls_count_errors(s, error, 1);
     c->closing = true;
 }
 
@@ -292,7 +296,7 @@ static void extra_refuse(struct server *s, struct client *c)
 
 static void extra_begin(struct server *s, struct client *c)
 {
-    if (s->client->n_extra == CLIENTS_EXTRA_MAX) {
+    if (s->client->n_extra == CLIENTS_OVER_LIMIT_MAX) {
         struct client *silent = s->client->extra[0];
         for (uint32_t i = 1; i < s->client->n_extra; i++)
             if (s->client->extra[i]->active.ns < silent->active.ns) silent = s->client->extra[i];
@@ -365,7 +369,7 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
                            : sizeof c->client_ctx.address - 1;
 
     c->client_ctx.conn = conn;
-    c->client_ctx.number = ++s->client->next_number;
+    c->client_ctx.id = ++s->client->next_number;
     c->client_ctx.server = s;
     c->in = buf_new(s->mem);
     c->queue = buf_new(s->mem);
@@ -393,7 +397,7 @@ void server_client_closed(struct server *s, struct conn_id conn)
 
     if (c == NULL) return;
     c->send_busy = false;
-    if (c->client_ctx.gone)
+    if (c->client_ctx.is_disconnected)
         client_release(s, c);
     else if (c->steps != NULL)
         c->disconnected = true;
@@ -410,9 +414,9 @@ static size_t unread(const struct client *c)
 
 static bool may_parse(const struct client *c)
 {
-    return !(c->client_ctx.held || c->client_ctx.draining || c->early || c->postponed ||
-             c->client_ctx.choked || c->closing || c->dropped || c->client_ctx.gone ||
-             c->throttled || c->wide.waits || c->steps != NULL);
+    return !(c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->early ||
+             c->postponed || c->client_ctx.is_backpressured || c->closing || c->dropped ||
+             c->client_ctx.is_disconnected || c->throttled || c->wide.waits || c->steps != NULL);
 }
 
 static bool has_many_unsent(const struct server *s, const struct client *c, uint32_t halves)
@@ -421,7 +425,7 @@ static bool has_many_unsent(const struct server *s, const struct client *c, uint
                               ? s->config.limits.client_output_pause_bytes
                               : UNAUTHENTICATED_BUFFER_BYTES;
 
-    return c->client_ctx.owed_bytes > most / 2 * halves;
+    return c->client_ctx.pending_reply_bytes > most / 2 * halves;
 }
 
 /* Returns whether the client waits for memory, so that more input would only pile up. */
@@ -429,14 +433,14 @@ static bool awaits_memory(const struct server *s, const struct client *c)
 {
     return c->turn.waits || c->throttled ||
            (!c->client_ctx.authenticated && unread(c) >= UNAUTHENTICATED_BUFFER_BYTES &&
-            (!may_parse(c) || c->client_ctx.going_on)) ||
-           (c->client_ctx.choked && unread(c) > 0 && !c->client_ctx.send_blocked &&
+            (!may_parse(c) || c->client_ctx.needs_parse)) ||
+           (c->client_ctx.is_backpressured && unread(c) > 0 && !c->client_ctx.send_blocked &&
             !has_many_unsent(s, c, 1) && throttle_is_backed_up(s, 1));
 }
 
 bool client_awaits_input(const struct client *c)
 {
-    return may_parse(c) && !c->paused && !c->client_ctx.going_on;
+    return may_parse(c) && !c->paused && !c->client_ctx.needs_parse;
 }
 
 /* Returns how many bytes to reserve for the next read. For a large value, the reservation
@@ -480,7 +484,7 @@ static void protocol_error(struct server *s, struct client *c, const char *error
     char text[128];
 
     server_log(s, LOG_DEBUG, "protocol error from client %llu at %s: %s",
-               (unsigned long long)c->client_ctx.number, c->client_ctx.address, error);
+               (unsigned long long)c->client_ctx.id, c->client_ctx.address, error);
     snprintf(text, sizeof text, "ERR %s", error);
     fail_and_close(s, c, text);
 }
@@ -511,19 +515,20 @@ static bool is_writer(const struct client *c)
 static bool exceeds_limits(const struct server *s, const struct client *c, uint32_t halves)
 {
     return has_many_unsent(s, c, halves) ||
-           (c->client_ctx.n_filling >= PIPELINE_BASE / 2 &&
+           (c->client_ctx.n_empty_replies >= PIPELINE_WINDOW_MIN / 2 &&
             pipeline_is_full(s, &c->client_ctx, halves)) ||
-           c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
-           (c->client_ctx.asked_bytes > 0 && throttle_is_backed_up(s, halves) && is_writer(c));
+           c->client_ctx.pending_command_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
+           (c->client_ctx.pending_command_bytes > 0 && throttle_is_backed_up(s, halves) &&
+            is_writer(c));
 }
 
 static void note_asked(struct client *c, size_t len)
 {
-    struct pending_reply *a = c->client_ctx.last_answer;
+    struct pending_reply *a = c->client_ctx.last_reply;
 
-    if (a == NULL || a->state != PENDING_REPLY_FILLING || a->asked > 0) return;
-    a->asked = len;
-    c->client_ctx.asked_bytes += len;
+    if (a == NULL || a->state != PENDING_REPLY_FILLING || a->command_bytes > 0) return;
+    a->command_bytes = len;
+    c->client_ctx.pending_command_bytes += len;
 }
 
 /* Prefetches the keys of the next commands in `run`. Returns the number of bytes
@@ -538,7 +543,7 @@ static size_t look_ahead(const struct server *s, struct bytes run)
         used = resp_peek_command((struct bytes){run.at + at, run.len - at}, &keys[n]);
         if (used == 0) break;
     }
-    if (n > 1) request_expect(s, keys, n);
+    if (n > 1) request_prefetch_keys(s, keys, n);
     return at;
 }
 
@@ -550,7 +555,7 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
     for (uint32_t i = 0; i < n; i++) {
         found += resp_peek_command(runs[i], &keys[found]) > 0;
         if (found < STORE_PREFETCH_BATCH && i + 1 < n) continue;
-        request_expect(s, keys, found);
+        request_prefetch_keys(s, keys, found);
         found = 0;
     }
 }
@@ -559,13 +564,13 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
 static bool waits_for_service(const struct server *s, const struct command *command)
 {
     if (command == NULL || session_wants_keys(command)) return command != NULL;
-    if (s->waits_for != NULL) return false;
+    if (s->bootstrap_wait_reason != NULL) return false;
     /* A subscription is confirmed without the servers that are not connected yet. */
     if (s->route->awaits_subscriptions &&
         (command->id == COMMAND_SUBSCRIBE || command->id == COMMAND_PSUBSCRIBE ||
          command->id == COMMAND_SSUBSCRIBE))
         return true;
-    return route_holds_commands(s) &&
+    return route_postpones_commands(s) &&
            (command->id == COMMAND_EXEC || command->id == COMMAND_PUBLISH ||
             command->id == COMMAND_SPUBLISH);
 }
@@ -575,17 +580,18 @@ static bool waits_for_service(const struct server *s, const struct command *comm
 static inline bool must_wait(struct server *s, struct client *c, const struct command *command,
                              const struct bytes *args, uint32_t n_args)
 {
-    if ((UNLIKELY(c->client_ctx.deferred.len > 0) && publish_blocks(s, &c->client_ctx, command)) ||
+    if ((UNLIKELY(c->client_ctx.deferred_publishes.len > 0) &&
+         publish_delays_command(s, &c->client_ctx, command)) ||
         reroute_blocks_parsing(s, &c->client_ctx) ||
-        (c->client_ctx.n_open > 0 &&
+        (c->client_ctx.n_unready_replies > 0 &&
          (session_waits_for_all(c, command) || (command != NULL && (command->flags & CF_KEYLESS) &&
                                                 match_queue_is_needed(s, command, args, n_args)))))
-        c->client_ctx.draining = true;
-    else if (UNLIKELY(s->keys_at.ns != 0) && waits_for_service(s, command))
+        c->client_ctx.awaits_all_replies = true;
+    else if (UNLIKELY(s->serve_keys_at.ns != 0) && waits_for_service(s, command))
         c->early = true;
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) && pause_postpones(s, c, command, n_args))
         c->postponed = true;
-    else if (UNLIKELY(s->route->throttle.holds_any || c->throttled_at.ns != 0) &&
+    else if (UNLIKELY(s->route->throttle.any_server_holds_writes || c->throttled_at.ns != 0) &&
              cross_shard_waits(s, c, command, args, n_args))
         c->throttled = true;
     else
@@ -605,7 +611,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
         if (n == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
             (n > 0 && scripts_must_yield(s->scripts))) {
-            client_ctx_resume(s, &c->client_ctx);
+            client_schedule_parse(s, &c->client_ctx);
             break;
         }
         const struct resp_limits limits = limits_of(s, c);
@@ -620,9 +626,9 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args, &container);
-        if (UNLIKELY(s->waits_for != NULL) && waiting_refuses(s, c, command)) {
+        if (UNLIKELY(s->bootstrap_wait_reason != NULL) && waiting_refuses(s, c, command)) {
             at += parsed.used;
-            c->client_ctx.choked = exceeds_limits(s, c, 2);
+            c->client_ctx.is_backpressured = exceeds_limits(s, c, 2);
             continue;
         }
         if (must_wait(s, c, command, parsed.args, parsed.n_args) ||
@@ -633,8 +639,8 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         }
         at += parsed.used;
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
-        if (s->route->lent != NULL)
-            s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
+        if (s->route->borrowed_block != NULL)
+            s->route->borrowed_offset = (size_t)(rest.at - s->route->borrowed_block->bytes.at);
         /* Stays NULL if the command is unknown. Otherwise session_command() stores the
          * command here. */
         c->client_ctx.last_command = NULL;
@@ -644,13 +650,14 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
             session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
         c->lookup = LOOKUP_NONE;
-        calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
+        calls_record_command(s, &c->client_ctx, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
-        if (UNLIKELY(c->client_ctx.held)) wide_read_started(s, c);
+        if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_started(s, c);
         if (UNLIKELY(memory->pushed_bytes > 0)) pacing_published(s, c);
         if (UNLIKELY(exceeds_limits(s, c, 2)) ||
-            (UNLIKELY(memory->bytes > memory->limit / 2) && buffers_pause_parsing(s, c)))
-            c->client_ctx.choked = true;
+            (UNLIKELY(memory->total_bytes > memory->limit_bytes / 2) &&
+             buffers_pause_parsing(s, c)))
+            c->client_ctx.is_backpressured = true;
     }
     return at;
 }
@@ -670,9 +677,9 @@ static void in_run_lent(struct server *s, struct client *c)
     struct block *lent = block_from_buf(&c->in);
     const struct buf *in = &lent->bytes;
 
-    s->route->lent = lent;
+    s->route->borrowed_block = lent;
     c->in_at += commands_run(s, c, (struct bytes){in->at + c->in_at, in->len - c->in_at});
-    s->route->lent = NULL;
+    s->route->borrowed_block = NULL;
     if (block_try_into_buf(lent, &c->in)) return;
     buf_put(&c->in, in->at + c->in_at, in->len - c->in_at);
     c->in_at = 0;
@@ -707,17 +714,18 @@ static void admit_input(struct server *s, struct client *c)
  * report the cause, which it cannot if the connection is only closed. */
 static void refuse_tls(struct server *s, struct client *c)
 {
-    notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, "tls"), LOG_WARNING,
-                 "disconnected client %llu at %s: the client sent a TLS handshake, but "
-                 "tls-clients is off",
-                 (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+    notice_log_event(s, NOTICE_CLIENT_CLOSED,
+                     notice_subject_of_address(c->client_ctx.address, "tls"), LOG_WARNING,
+                     "disconnected client %llu at %s: the client sent a TLS handshake, but "
+                     "tls-clients is off",
+                     (unsigned long long)c->client_ctx.id, c->client_ctx.address);
     fail_and_close(s, c, "ERR this server does not use TLS");
 }
 
 static void received(struct server *s, struct client *c, struct bytes run)
 {
     if (UNLIKELY(c->client_ctx.commands_total == 0 && tls_is_hello(run))) {
-        if (!c->closing && !c->dropped && !c->client_ctx.gone) refuse_tls(s, c);
+        if (!c->closing && !c->dropped && !c->client_ctx.is_disconnected) refuse_tls(s, c);
         return;
     }
     const size_t used = may_parse(c) ? commands_run(s, c, run) : 0;
@@ -745,14 +753,14 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
     admit_input(s, c);
     if (unread(c) > s->config.limits.client_input_bytes_max)
         client_drop(s, c, "a command is longer than client-query-buffer-limit");
-    if (!may_parse(c)) client_ctx_touch(s, &c->client_ctx);
+    if (!may_parse(c)) client_schedule_flush(s, &c->client_ctx);
 }
 
 /* ---- the end of an event loop iteration ---- */
 
 void client_disconnect(struct server *s, struct client *c, const char *why)
 {
-    struct server_action *close = server_act(s, SERVER_CLOSE);
+    struct server_action *close = server_add_action(s, SERVER_CLOSE);
 
     close->conn = c->client_ctx.conn;
     close->text = why;
@@ -777,15 +785,15 @@ static bool may_keep(struct server *s, const struct client *c)
  * may be sending a whole pipeline before it reads, so a pause would deadlock. */
 static void reading_adjust(struct server *s, struct client *c)
 {
-    const bool waits = !may_parse(c) || c->client_ctx.going_on;
-    const bool reads = c->client_ctx.choked &&
+    const bool waits = !may_parse(c) || c->client_ctx.needs_parse;
+    const bool reads = c->client_ctx.is_backpressured &&
                        (c->client_ctx.send_blocked || has_many_unsent(s, c, 1));
     const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
     const bool pause = c->closing || full || awaits_memory(s, c);
 
     if (pause == c->paused) return;
     c->paused = pause;
-    server_act(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
+    server_add_action(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
 }
 
 /* A client whose reading was paused for lack of memory causes no event when memory
@@ -795,22 +803,23 @@ void clients_sweep(struct server *s)
     extra_sweep(s);
     unauthenticated_sweep(s);
     cut_off_sweep(s);
-    calls_sweep(s);
+    calls_sample_rates(s);
     buffers_sweep(s);
     wide_reads_sweep(s);
     if (!s->client->want_memory) return;
     s->client->want_memory = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next)
-        if (c->paused) client_ctx_touch(s, &c->client_ctx);
+        if (c->paused) client_schedule_flush(s, &c->client_ctx);
 }
 
 static void client_end_iteration(struct server *s, struct client *c)
 {
-    if (UNLIKELY(c->client_ctx.deferred.len > 0)) publish_deferred(s, &c->client_ctx);
+    if (UNLIKELY(c->client_ctx.deferred_publishes.len > 0))
+        publish_flush_deferred(s, &c->client_ctx);
     /* An EXEC that runs in several steps (exec_steps.c) must run to its end, so the
      * connection is not closed here. */
     if (UNLIKELY(c->steps != NULL)) {
-        if (exec_steps_may_continue(c)) client_ctx_resume(s, &c->client_ctx);
+        if (exec_steps_may_continue(c)) client_schedule_parse(s, &c->client_ctx);
         if (c->disconnected) return;
         client_flush(s, c);
         reading_adjust(s, c);
@@ -822,15 +831,16 @@ static void client_end_iteration(struct server *s, struct client *c)
         return;
     }
     client_flush(s, c);
-    if (client_must_hang_up(c) || (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
+    if (client_must_hang_up(c) ||
+        (c->closing && c->client_ctx.first_reply == NULL && !c->send_busy)) {
         client_disconnect(s, c, "closed on request or after an error");
         return;
     }
     if (UNLIKELY(c->client_ctx.awaits_space)) reply_flow_retry_client(s, &c->client_ctx);
-    if (c->client_ctx.choked && !exceeds_limits(s, c, 1) && !pacing_pauses(c) &&
+    if (c->client_ctx.is_backpressured && !exceeds_limits(s, c, 1) && !pacing_pauses(c) &&
         !buffers_pause_parsing(s, c)) {
-        c->client_ctx.choked = false;
-        client_ctx_resume(s, &c->client_ctx);
+        c->client_ctx.is_backpressured = false;
+        client_schedule_parse(s, &c->client_ctx);
     }
     reading_adjust(s, c);
 }
@@ -839,47 +849,48 @@ static void client_end_iteration(struct server *s, struct client *c)
  * this call is handled by the next call. */
 void clients_go_on(struct server *s)
 {
-    struct client *c = client_of(s->route->going_on);
+    struct client *c = client_of(s->route->clients_to_parse);
 
-    s->route->going_on = NULL;
+    s->route->clients_to_parse = NULL;
     while (c != NULL) {
-        struct client *next = client_of(c->client_ctx.going_next);
-        c->client_ctx.going_on = false;
-        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.held) wide_read_ended(s, c);
+        struct client *next = client_of(c->client_ctx.parse_next);
+        c->client_ctx.needs_parse = false;
+        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.awaits_command)
+            wide_read_ended(s, c);
         if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
-        if (c->client_ctx.gone) {
+        if (c->client_ctx.is_disconnected) {
             client_release(s, c);
         } else if (UNLIKELY(c->disconnected) && c->steps == NULL) {
             client_remove(s, c);
         } else {
             in_run(s, c);
             admit_input(s, c);
-            client_ctx_touch(s, &c->client_ctx);
+            client_schedule_flush(s, &c->client_ctx);
         }
         c = next;
     }
 }
 
 /* Returns whether a newly started server may begin to serve keys. A server that has just
- * founded a cluster waits until `keys_at`, in case it is really a member of another
+ * founded a cluster waits until `serve_keys_at`, in case it is really a member of another
  * cluster that lost its disk. The wait ends early when a second server joins. */
 static bool serves_keys(struct server *s)
 {
-    if (s->identity.state == IDENTITY_CLAIMED || s->waits_for != NULL) return false;
-    if (s->now.ns < s->keys_at.ns && s->meta.n_servers <= 1) return false;
+    if (s->identity.state == IDENTITY_CLAIMED || s->bootstrap_wait_reason != NULL) return false;
+    if (s->now.ns < s->serve_keys_at.ns && s->meta.n_servers <= 1) return false;
     /* Without the cluster's time, the server cannot tell which keys have expired. */
-    if (clocks_wait(s) || route_holds_commands(s)) return false;
-    s->keys_at.ns = 0;
+    if (clock_sync_is_waiting(s) || route_postpones_commands(s)) return false;
+    s->serve_keys_at.ns = 0;
     return true;
 }
 
 static void clients_early(struct server *s)
 {
-    if (s->keys_at.ns == 0 || !serves_keys(s)) return;
+    if (s->serve_keys_at.ns == 0 || !serves_keys(s)) return;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (!c->early) continue;
         c->early = false;
-        client_ctx_resume(s, &c->client_ctx);
+        client_schedule_parse(s, &c->client_ctx);
     }
 }
 
@@ -900,16 +911,16 @@ bool clients_end_iteration(struct server *s)
     calls_end_iteration(s);
     tracking_end_iteration(s);
     pacing_begin_sends(s);
-    while (s->route->dirty != NULL) {
-        struct client *c = client_of(s->route->dirty);
-        s->route->dirty = c->client_ctx.dirty_next;
-        c->client_ctx.dirty = false;
-        if (c->client_ctx.gone)
+    while (s->route->clients_to_flush != NULL) {
+        struct client *c = client_of(s->route->clients_to_flush);
+        s->route->clients_to_flush = c->client_ctx.flush_next;
+        c->client_ctx.needs_flush = false;
+        if (c->client_ctx.is_disconnected)
             client_release(s, c);
         else
             client_end_iteration(s, c);
     }
     reply_flow_end_iteration(s);
-    return pacing_end_sends(s) || s->route->going_on != NULL || s->route->tasks.due.first != NULL ||
-           s->n_dirty > n_dirty;
+    return pacing_end_sends(s) || s->route->clients_to_parse != NULL ||
+           s->route->tasks.runnable.first != NULL || s->n_dirty > n_dirty;
 }

@@ -102,7 +102,7 @@ struct client {
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
      * several steps (exec_steps.c). */
     bool queue_has_steps;
-    /* A command queued after MULTI has keys. client_ctx.queue_group is the shard of those
+    /* A command queued after MULTI has keys. client_ctx.multi_group is the shard of those
      * keys. */
     bool queue_keys;
     bool queue_apart; /* The commands queued after MULTI use more than one shard. */
@@ -111,7 +111,7 @@ struct client {
     uint64_t queue_routed;
     struct buf watches;    /* The watched keys, encoded by forward_put_watch(). */
     struct buf watched_in; /* One byte for each watched key: its database number. */
-    /* The shard of the watched keys (client_ctx.queue_group) at the time when MULTI was
+    /* The shard of the watched keys (client_ctx.multi_group) at the time when MULTI was
      * received. */
     struct group_id watch_group;
     /* The state of an EXEC that is running in several steps (exec_steps.c), or NULL. */
@@ -142,7 +142,7 @@ static inline struct client *client_of(struct client_ctx *a)
 /* Returns the size of the client's input and output buffers. */
 static inline uint64_t client_buffer_bytes(const struct client *c)
 {
-    return c->buffers.input_bytes + c->client_ctx.owed_bytes;
+    return c->buffers.input_bytes + c->client_ctx.pending_reply_bytes;
 }
 
 /* The modes are ordered from lenient to strict. */
@@ -169,7 +169,7 @@ struct clients {
     struct client *first, *last;
     uint32_t n;
     /* The connections that exceed maxclients. See client.c. */
-    struct client *extra[CLIENTS_EXTRA_MAX];
+    struct client *extra[CLIENTS_OVER_LIMIT_MAX];
     uint32_t n_extra;
     uint32_t n_unauthenticated; /* As of the last sweep (unauthenticated.h). */
     uint64_t next_number;
@@ -216,7 +216,7 @@ struct client *client_find(const struct server *s, struct conn_id conn);
 /* Frees a disconnected client once no send is in progress and no list refers to the
  * client (invariant C2 in client.h). */
 void client_release(struct server *s, struct client *c);
-/* Continues parsing for the clients that were resumed with client_ctx_resume(). */
+/* Continues parsing for the clients that were resumed with client_schedule_parse(). */
 void clients_go_on(struct server *s);
 /* Continues parsing for resumed clients, advances cluster-wide queries, multi-step
  * commands (tasks) and backups, and then sends replies. Returns true if more work is

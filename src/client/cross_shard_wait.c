@@ -25,7 +25,8 @@ static bool spans_shards(struct server *s, const struct client *c, const struct 
         return command->id == COMMAND_EXEC && c->queue_grows && multi_sole_group(c).v == 0;
     return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
            command_may_add_data(command, args, n_args) &&
-           !request_route(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace, &o) &&
+           !request_find_shard(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
+                               &o) &&
            o == ERROR_CROSSSLOT;
 }
 
@@ -47,12 +48,12 @@ bool cross_shard_waits(struct server *s, struct client *c, const struct command 
 
 void cross_shard_resume(struct server *s)
 {
-    if (s->client->throttle_changes == s->route->throttle.changes) return;
-    s->client->throttle_changes = s->route->throttle.changes;
+    if (s->client->throttle_changes == s->route->throttle.n_changes) return;
+    s->client->throttle_changes = s->route->throttle.n_changes;
     s->client->any_throttled = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (!c->throttled) continue;
         c->throttled = false;
-        client_ctx_resume(s, &c->client_ctx);
+        client_schedule_parse(s, &c->client_ctx);
     }
 }

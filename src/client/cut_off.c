@@ -23,7 +23,7 @@ enum { REPEAT_MS = 5000 };
  * are invalidated (TR3 in pubsub/tracking.h), and their next read fails. */
 static bool is_subscriber(const struct client_ctx *c)
 {
-    return c->listeners != NULL ||
+    return c->subscriptions != NULL ||
            (c->tracker != NULL && (c->tracker->flags & TRACKING_BCAST) != 0);
 }
 
@@ -34,21 +34,21 @@ static void disconnect_subscribers(struct server *s)
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (c->closing || !is_subscriber(&c->client_ctx)) continue;
         c->closing = true;
-        client_ctx_touch(s, &c->client_ctx);
+        client_schedule_flush(s, &c->client_ctx);
         n++;
     }
     if (n > 0)
-        notice_event(s, NOTICE_CUT_OFF, 0, LOG_WARNING,
-                     "disconnected %u subscriber%s: this server cannot reach a majority "
-                     "of the cluster",
-                     n, n == 1 ? "" : "s");
+        notice_log_event(s, NOTICE_SUBSCRIBERS_DROPPED, 0, LOG_WARNING,
+                         "disconnected %u subscriber%s: this server cannot reach a majority "
+                         "of the cluster",
+                         n, n == 1 ? "" : "s");
 }
 
 void cut_off_sweep(struct server *s)
 {
     struct instant *last = &s->client->cut_off_at;
 
-    if (!outage_is_cut_off(s, (struct group_id){META_GROUP})) {
+    if (!outage_is_partitioned(s, (struct group_id){META_GROUP})) {
         last->ns = 0;
         return;
     }

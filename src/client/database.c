@@ -29,11 +29,11 @@ void database_select(struct server *s, struct client *c, struct bytes number)
 
     if (database != 0 && has_old_servers(s)) o = ERROR_DB_VERSION;
     if (o != ERROR_NONE) {
-        client_ctx_error_code(s, &c->client_ctx, o);
+        client_reply_error_code(s, &c->client_ctx, o);
         return;
     }
     c->client_ctx.database = database;
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 void database_swap(struct server *s, struct client *c, const struct bytes *args)
@@ -43,38 +43,38 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
     const enum error_code second = database_parse_number(args[2], &databases[1]);
 
     if (first != ERROR_NONE && first != ERROR_DB_INDEX)
-        client_ctx_error(s, &c->client_ctx, "ERR invalid first DB index");
+        client_reply_error(s, &c->client_ctx, "ERR invalid first DB index");
     else if (second != ERROR_NONE && second != ERROR_DB_INDEX)
-        client_ctx_error(s, &c->client_ctx, "ERR invalid second DB index");
+        client_reply_error(s, &c->client_ctx, "ERR invalid second DB index");
     else if (first != ERROR_NONE || second != ERROR_NONE)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
     else if (databases[0] == databases[1])
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
     else if (s->meta.cluster.feature_level < META_FEATURE_DATABASES)
-        client_ctx_error_code(s, &c->client_ctx,
-                              s->meta.has_cluster ? ERROR_DB_VERSION : ERROR_NOLEADER);
+        client_reply_error_code(s, &c->client_ctx,
+                                s->meta.has_cluster ? ERROR_DB_VERSION : ERROR_NOLEADER);
     else
-        keyspace_swap(s, &c->client_ctx,
-                      &(struct meta_command){.kind = META_COMMAND_SWAP,
-                                             .databases = {databases[0], databases[1]}});
+        keyspace_run_swapdb(s, &c->client_ctx,
+                            &(struct meta_command){.kind = META_COMMAND_SWAP,
+                                                   .databases = {databases[0], databases[1]}});
 }
 
 void database_swap_mirror(struct server *s, struct client *c, const struct bytes *args)
 {
     uint8_t first, second;
 
-    if (!c->client_ctx.imports)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOT_IMPORT);
+    if (!c->client_ctx.is_importing)
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOT_IMPORT);
     else if (database_parse_number(args[2], &first) != ERROR_NONE ||
              database_parse_number(args[3], &second) != ERROR_NONE)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
     else if (meta_keyspace_by_name(&s->meta, args[4]) == NULL)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOKEYSPACE);
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOKEYSPACE);
     else
-        keyspace_swap(s, &c->client_ctx,
-                      &(struct meta_command){.kind = META_COMMAND_SWAP_MIRROR,
-                                             .databases = {first, second},
-                                             .name = args[4]});
+        keyspace_run_swapdb(s, &c->client_ctx,
+                            &(struct meta_command){.kind = META_COMMAND_SWAP_MIRROR,
+                                                   .databases = {first, second},
+                                                   .name = args[4]});
 }
 
 /* ---- the lookup, which is a task with an empty reply ---- */
@@ -88,7 +88,7 @@ struct lookup {
 
 static bool lookup_end(struct task *t, enum error_code failure)
 {
-    struct client *c = client_of(t->answer->client_ctx);
+    struct client *c = client_of(t->reply->client_ctx);
 
     c->lookup = LOOKUP_DONE;
     c->lookup_failure = failure;
@@ -98,7 +98,7 @@ static bool lookup_end(struct task *t, enum error_code failure)
 static struct request *ask_keyspace(struct server *s, uint32_t database)
 {
     const struct meta_command order = {.kind = META_COMMAND_DATABASE, .databases = {database}};
-    struct request *r = request_meta_command(s, 2, &order);
+    struct request *r = request_new_meta_command(s, 2, &order);
 
     /* Creating the database's keyspace is idempotent, so the request is retried like a
      * read if the leader is lost. */
@@ -126,20 +126,21 @@ static enum error_code failure_of(const struct task_result *last)
 static bool lookup_step(struct server *s, struct task *t)
 {
     struct lookup *l = (struct lookup *)(void *)t;
-    const enum error_code failure = failure_of(&t->last);
+    const enum error_code failure = failure_of(&t->last_result);
 
     if (failure != ERROR_NONE) return lookup_end(t, failure);
-    if (t->n_calls % 2 == 0) {
-        task_call(s, t, meta_position_request(s));
+    if (t->n_requests % 2 == 0) {
+        task_submit_request(s, t, meta_position_request(s));
         return false;
     }
-    t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.has_cluster) return false;
+    t->deadline = t->last_result.deadline;
+    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
+        return false;
     if (has_old_servers(s)) return lookup_end(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {
         if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
         l->wanted &= ~(1u << n);
-        task_call(s, t, ask_keyspace(s, n));
+        task_submit_request(s, t, ask_keyspace(s, n));
         return false;
     }
     return lookup_end(t, ERROR_NONE);
@@ -186,7 +187,7 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
                     const struct bytes *args, uint32_t n_args)
 {
     static const struct task_kind kind = {
-        .size = sizeof(struct lookup), .step = lookup_step, .too_late = lookup_too_late};
+        .size = sizeof(struct lookup), .step = lookup_step, .on_timeout = lookup_too_late};
 
     if (c->lookup == LOOKUP_DONE || !s->meta.has_cluster) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
@@ -205,7 +206,7 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     struct lookup *l = task_new(s, &c->client_ctx, &kind);
     l->wanted = makes ? 1u << from | 1u << to : 0;
     c->lookup = LOOKUP_RUNS;
-    task_start_late(s, &l->task);
+    task_start_deferred(s, &l->task);
     return true;
 }
 
@@ -213,7 +214,7 @@ static void answer_empty(struct server *s, struct client_ctx *c, const struct co
                          const struct bytes *args, uint32_t n_args)
 {
     struct scratch_store *w = scratch_store_new(s->mem, s->wall);
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
     const size_t start = r.out->len;
 
     /* For KEYS and SCAN, command_run() produces a shard's partial result, which has
@@ -228,7 +229,7 @@ static void answer_empty(struct server *s, struct client_ctx *c, const struct co
         reply_bulk_int(&r, 0);
         reply_array(&r, 0);
     }
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
     scratch_store_free(w);
 }
 
@@ -237,13 +238,13 @@ bool database_answers(struct server *s, struct client *c, const struct command *
 {
     if (c->lookup != LOOKUP_DONE) return false;
     if (c->lookup_failure != ERROR_NONE)
-        client_ctx_error_code(s, &c->client_ctx, c->lookup_failure);
+        client_reply_error_code(s, &c->client_ctx, c->lookup_failure);
     else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
     else if (needs_shard(c, command, args, n_args))
         /* The metadata lookup created a keyspace for this database, but a SWAPDB has
          * since moved the keyspace to another database. */
-        client_ctx_error_code(s, &c->client_ctx, ERROR_CLOSED);
+        client_reply_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
         answer_empty(s, &c->client_ctx, command, args, n_args);
     return true;

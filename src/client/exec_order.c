@@ -117,7 +117,8 @@ static bool may_inline(struct server *s, const struct client_ctx *c, const struc
     uint64_t place;
     const struct bytes *args = exec_command_args(e, &space, &n_args);
     const bool may = visits_only(&s->meta, c->database, id, glob_of(id, args, n_args), home) &&
-                     (id != COMMAND_SCAN || fanout_cursor_read(&s->meta, o->home, args[1], &place));
+                     (id != COMMAND_SCAN ||
+                      fanout_decode_cursor(&s->meta, o->home, args[1], &place));
     buf_free(&space);
     return may;
 }

@@ -72,10 +72,10 @@ struct exec_steps {
 
 static void guards_restore(struct client *c, const struct exec_steps *x)
 {
-    c->client_ctx.dedup_len = x->dedup_len;
+    c->client_ctx.request_id_len = x->dedup_len;
     c->client_ctx.n_watches = x->n_watches;
-    c->client_ctx.watches_apart = x->watches_apart;
-    c->client_ctx.queue_group = c->watch_group;
+    c->client_ctx.watches_cross_shard = x->watches_apart;
+    c->client_ctx.multi_group = c->watch_group;
     c->queue_routed = x->watches_routed;
     buf_put(&c->watches, x->watches.at, x->watches.len);
     buf_put(&c->watched_in, x->watched_in.at, x->watched_in.len);
@@ -92,7 +92,7 @@ static enum error_code batch_append(struct server *s, struct client *c,
 
     /* Decode the client's SCAN cursor: a shard expects a position in its key order. */
     if (e->command->id == COMMAND_SCAN) {
-        if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place)) return ERROR_CLOSED;
+        if (!fanout_decode_cursor(&s->meta, x->order.home, args[1], &place)) return ERROR_CLOSED;
         args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
     }
     if (x->sets_tracking) observe_reads(s, &c->client_ctx, e->command, args, n_args);
@@ -117,7 +117,7 @@ static void batch_start(struct server *s, struct client *c)
      * changed since the transaction was divided into steps. */
     if (o == ERROR_NONE && inlines) {
         if (!c->queue_keys && c->client_ctx.n_watches == 0)
-            c->client_ctx.queue_group = x->order.home;
+            c->client_ctx.multi_group = x->order.home;
         if (multi_sole_group(c).v != x->order.home.v ||
             x->adoption_round != cutover_adoption_round(&s->meta))
             o = ERROR_CLOSED;
@@ -128,7 +128,7 @@ static void batch_start(struct server *s, struct client *c)
         return;
     }
     multi_reset(c);
-    client_ctx_error_code(s, &c->client_ctx, o);
+    client_reply_error_code(s, &c->client_ctx, o);
 }
 
 /* WAIT and WAITAOF do not block inside MULTI, so this function changes their arguments to
@@ -150,7 +150,7 @@ static void command_start(struct server *s, struct client *c, const struct exec_
     x->sets_tracking |= exec_command_sets_tracking(e->command);
     if (command_is_wait(e->command)) wait_for_nothing(args, n_args);
     if (e->command->id == COMMAND_MONITOR)
-        client_ctx_error(s, &c->client_ctx, "ERR MONITOR isn't allowed for DENY BLOCKING client");
+        client_reply_error(s, &c->client_ctx, "ERR MONITOR isn't allowed for DENY BLOCKING client");
     else
         session_execute(s, c, e->command, args, n_args);
 }
@@ -329,7 +329,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         const bool is_whole = reply_read_any(&in, &reply);
         check(is_whole);
         if (e->command->id == COMMAND_SCAN &&
-            fanout_scan_reply(&s->meta, x->order.home, reply, &converted))
+            fanout_convert_scan_reply(&s->meta, x->order.home, reply, &converted))
             reply = buf_bytes(&converted);
         reply_keep(s, x, e, reply);
         buf_free(&converted);
@@ -365,10 +365,10 @@ static void answer_extract(struct server *s, struct client *c, struct buf *out)
     struct pending_reply *before = c->steps->answer, *a = before->next;
 
     pending_reply_copy(a, out);
-    c->steps->hangs_up |= a->hangs_up;
+    c->steps->hangs_up |= a->closes_connection;
     before->next = a->next;
-    if (a->next == NULL) c->client_ctx.last_answer = before;
-    c->client_ctx.owed_bytes -= a->counted;
+    if (a->next == NULL) c->client_ctx.last_reply = before;
+    c->client_ctx.pending_reply_bytes -= a->counted_bytes;
     a->client_ctx = NULL;
     pending_reply_free(s, a);
 }
@@ -427,16 +427,16 @@ static void finish(struct server *s, struct client *c)
     } else {
         put_replies(x, &(struct reply){&a->bytes, c->client_ctx.resp});
     }
-    if (c->client_ctx.tracker != NULL) c->client_ctx.tracker->caching = false;
-    pending_reply_ready(s, a);
-    a->hangs_up |= x->hangs_up;
+    if (c->client_ctx.tracker != NULL) c->client_ctx.tracker->has_caching_flag = false;
+    pending_reply_mark_ready(s, a);
+    a->closes_connection |= x->hangs_up;
 
-    const bool lacks_array = failed || a->mute;
+    const bool lacks_array = failed || a->is_muted;
     if (lacks_array || x->pushes.bytes.len > 0) {
-        struct pending_reply *after = pending_reply_push(&c->client_ctx);
+        struct pending_reply *after = push_message_begin(&c->client_ctx);
         if (lacks_array) put_confirmations(x, &after->bytes);
         buf_put(&after->bytes, x->pushes.bytes.at, x->pushes.bytes.len);
-        pending_reply_pushed(s, after);
+        push_message_end(s, after);
     }
     exec_steps_free(s, c);
 }
@@ -467,7 +467,7 @@ void exec_steps_begin(struct server *s, struct client *c)
     struct exec_steps *x = c->steps = mem_alloc(s->mem, sizeof *x);
 
     *x = (struct exec_steps){
-        .answer = pending_reply_open(&c->client_ctx),
+        .answer = pending_reply_reserve(&c->client_ctx),
         .pushes = {.state = PENDING_REPLY_READY,
                    .bytes = buf_new(s->mem),
                    .client_ctx = &c->client_ctx},
@@ -477,13 +477,13 @@ void exec_steps_begin(struct server *s, struct client *c)
         .failure = buf_new(s->mem),
         .order = {.home = multi_sole_group(c),
                   .has_watches = c->client_ctx.n_watches > 0,
-                  .has_request_id = c->client_ctx.dedup_len > 0},
+                  .has_request_id = c->client_ctx.request_id_len > 0},
         .database = c->client_ctx.database,
-        .dedup_len = c->client_ctx.dedup_len,
+        .dedup_len = c->client_ctx.request_id_len,
         .watches = c->watches,
         .watched_in = c->watched_in,
         .n_watches = c->client_ctx.n_watches,
-        .watches_apart = c->client_ctx.watches_apart,
+        .watches_apart = c->client_ctx.watches_cross_shard,
         .watches_routed = c->queue_routed,
     };
     commands_index(s, x, c->n_queued);
@@ -492,9 +492,9 @@ void exec_steps_begin(struct server *s, struct client *c)
     /* A preceding CLIENT REPLY SKIP has already been applied to the reply to EXEC, and
      * must not also suppress a reply inside the transaction. */
     c->client_ctx.reply_skip = false;
-    c->client_ctx.held_pushes = &x->pushes;
+    c->client_ctx.deferred_pushes = &x->pushes;
     order_make(s, c);
-    client_ctx_resume(s, &c->client_ctx);
+    client_schedule_parse(s, &c->client_ctx);
 }
 
 bool exec_steps_may_continue(const struct client *c)
@@ -509,8 +509,10 @@ bool exec_steps_may_continue(const struct client *c)
 static bool is_loading(struct server *s, struct client *c)
 {
     for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next) {
-        if (a->far.block == NULL || external_section_present_bytes(&a->far) == a->far.len) continue;
-        if (a->far.block->is_source_corrupt) client_drop(s, c, "a stored value is corrupt");
+        if (a->external.block == NULL ||
+            external_section_present_bytes(&a->external) == a->external.len)
+            continue;
+        if (a->external.block->is_source_corrupt) client_drop(s, c, "a stored value is corrupt");
         return true;
     }
     return false;
@@ -525,7 +527,7 @@ void exec_steps_continue(struct server *s, struct client *c)
         if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->running) step_collect(s, c);
         const bool has_step = step_choose(x);
-        if (has_step && c->client_ctx.restricted) step_authorize(s, c);
+        if (has_step && c->client_ctx.is_restricted) step_authorize(s, c);
         if (!has_step || x->stopped) {
             finish(s, c);
             return;
@@ -539,9 +541,9 @@ void exec_steps_free(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
 
     c->steps = NULL;
-    c->client_ctx.held_pushes = NULL;
-    c->client_ctx.owed_bytes -= x->pushes.counted;
-    client_memory_release(s, &x->pushes);
+    c->client_ctx.deferred_pushes = NULL;
+    c->client_ctx.pending_reply_bytes -= x->pushes.counted_bytes;
+    client_memory_release_reply(s, &x->pushes);
     buf_free(&x->pushes.bytes);
     buf_free(&x->queue);
     buf_free(&x->args);

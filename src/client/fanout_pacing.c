@@ -25,7 +25,7 @@ void pacing_published(struct server *s, struct client *c)
     if (!pacing_pauses(c)) return;
     if (all->publishers.first == NULL) all->paused_at = s->now;
     dlist_append(&all->publishers, &c->pacing.paused);
-    c->client_ctx.choked = true;
+    c->client_ctx.is_backpressured = true;
 }
 
 bool pacing_pauses(const struct client *c)
@@ -64,7 +64,7 @@ void pacing_host_reported(struct server *s, struct client *c)
     c->pacing.awaiting_bytes = 0;
     /* Touching a publisher causes another iteration, which may resume the publishers. */
     if (all->publishers.first != NULL)
-        client_ctx_touch(
+        client_schedule_flush(
             s, &CONTAINER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
 }
 
@@ -97,7 +97,7 @@ bool pacing_end_sends(struct server *s)
         struct client *c = CONTAINER_OF(all->publishers.first, struct client, pacing.paused);
         dlist_remove(&all->publishers, &c->pacing.paused);
         c->pacing.pushed_bytes = 0;
-        client_ctx_touch(s, &c->client_ctx);
+        client_schedule_flush(s, &c->client_ctx);
     }
     return true;
 }

@@ -18,7 +18,7 @@ struct lookup {
  * metadata is up to date and there is no such key. */
 static bool lookup_finish(struct task *t, enum error_code result)
 {
-    struct client *c = client_of(t->answer->client_ctx);
+    struct client *c = client_of(t->reply->client_ctx);
 
     c->lookup = LOOKUP_DONE;
     c->lookup_failure = result;
@@ -43,24 +43,25 @@ static bool lookup_step(struct server *s, struct task *t)
     const struct bytes key = buf_bytes(&((struct lookup *)(void *)t)->key);
     int64_t found;
 
-    if (t->last.outcome != ERROR_NONE) return lookup_finish(t, ERROR_NOLEADER);
-    if (t->n_calls == 0) {
-        task_call(s, t, meta_position_request(s));
+    if (t->last_result.outcome != ERROR_NONE) return lookup_finish(t, ERROR_NOLEADER);
+    if (t->n_requests == 0) {
+        task_submit_request(s, t, meta_position_request(s));
         return false;
     }
-    if (t->n_calls == 2) {
-        if (!reply_read_int(t->last.bytes, &found)) return lookup_finish(t, ERROR_NOLEADER);
+    if (t->n_requests == 2) {
+        if (!reply_read_int(t->last_result.bytes, &found)) return lookup_finish(t, ERROR_NOLEADER);
         return lookup_finish(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
     }
-    if (t->last.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
-    t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.has_cluster) return false;
+    if (t->last_result.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
+    t->deadline = t->last_result.deadline;
+    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
+        return false;
     const struct meta_shard *shard = key.len == 0 || feed_name_is_live(&s->meta, key)
                                          ? NULL
                                          : meta_shard_for_key(&s->meta,
-                                                              t->answer->client_ctx->database, key);
+                                                              t->reply->client_ctx->database, key);
     if (shard == NULL) return lookup_finish(t, ERROR_FEED_UNKNOWN);
-    task_call(s, t, exists_request(s, shard->group, key));
+    task_submit_request(s, t, exists_request(s, shard->group, key));
     return false;
 }
 
@@ -80,14 +81,14 @@ static enum feed_access lookup_start(struct server *s, struct client *c, struct 
 {
     static const struct task_kind kind = {.size = sizeof(struct lookup),
                                           .step = lookup_step,
-                                          .too_late = lookup_too_late,
-                                          .end = lookup_end};
+                                          .on_timeout = lookup_too_late,
+                                          .cleanup = lookup_end};
     struct lookup *l = task_new(s, &c->client_ctx, &kind);
 
     l->key = buf_new(s->mem);
     buf_put(&l->key, key.at, key.len);
     c->lookup = LOOKUP_RUNS;
-    task_start_late(s, &l->task);
+    task_start_deferred(s, &l->task);
     return FEED_ACCESS_WAITS;
 }
 
@@ -109,7 +110,7 @@ static bool lacks_command(const struct client *c, const struct command *command,
 {
     struct acl_denial denial;
 
-    return c->client_ctx.restricted &&
+    return c->client_ctx.is_restricted &&
            !acl_check_command(c->client_ctx.user, command, args, n_args, &denial) &&
            denial.reason == ACL_DENIED_COMMAND;
 }
@@ -146,11 +147,11 @@ void feed_access_execute(struct server *s, struct client *c, enum feed_access ac
                          const struct command *command, const struct bytes *args, uint32_t n_args)
 {
     if (access == FEED_ACCESS_MISUSES)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_FEED_ONLY_READ);
+        client_reply_error_code(s, &c->client_ctx, ERROR_FEED_ONLY_READ);
     else if (c->lookup == LOOKUP_DONE && c->lookup_failure == ERROR_NOLEADER)
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOLEADER);
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOLEADER);
     else if (command->id == COMMAND_KEYSPACE_FEED)
         feed_list_streams(s, &c->client_ctx, args[2]);
     else
-        feed_command(s, &c->client_ctx, command, args, n_args);
+        feed_execute_command(s, &c->client_ctx, command, args, n_args);
 }

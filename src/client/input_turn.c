@@ -36,7 +36,7 @@ static void set_waits(struct server *s, struct client *c, bool waits)
     c->turn.waits = waits;
     s->client->turns.n_waiting += waits ? 1 : (uint32_t)-1;
     if (s->client->turns.n_waiting == 0) s->route->throttle.wanted_bytes = 0;
-    client_ctx_touch(s, &c->client_ctx);
+    client_schedule_flush(s, &c->client_ctx);
 }
 
 /* Returns the size of the next grant. Grants grow geometrically, so that a command with
@@ -64,9 +64,10 @@ static bool try_share(struct server *s, struct client *c)
     const uint64_t bytes = next_grant(&c->turn);
     const uint64_t total = s->client->turns.shared - c->turn.shared + bytes;
 
-    if (c->turn.grows ? total > throttle_share(s, 4) || s->route->throttle.wanted_bytes > 0 ||
-                            throttle_delays_input(s, COPIES * total)
-                      : total > 3 * throttle_share(s, 8))
+    if (c->turn.grows
+            ? total > throttle_limit_fraction(s, 4) || s->route->throttle.wanted_bytes > 0 ||
+                  throttle_delays_input(s, COPIES * total)
+            : total > 3 * throttle_limit_fraction(s, 8))
         return false;
     grant(s, c, bytes);
     return true;
@@ -149,12 +150,12 @@ static void shrink_buffer(struct server *s, struct client *c)
 static void refuse(struct server *s, struct client *c)
 {
     const char *text = error_by_code(ERROR_FULL_MEMORY)->text;
-    struct reply reply = pending_reply_now(&c->client_ctx);
+    struct reply reply = immediate_reply_begin(&c->client_ctx);
 
     reply_error(&reply, text);
-    pending_reply_now_done(s, &c->client_ctx);
-    calls_failed(s, text, 1);
-    c->client_ctx.failed = true;
+    immediate_reply_end(s, &c->client_ctx);
+    calls_count_errors(s, text, 1);
+    c->client_ctx.command_failed = true;
 }
 
 bool input_turn_update(struct server *s, struct client *c)
@@ -175,7 +176,7 @@ bool input_turn_update(struct server *s, struct client *c)
     t->command = c->client_ctx.commands_total;
     if (bytes <= t->granted && bytes <= t->bytes) return true;
     const bool grows = input_grows(c);
-    if (!throttle_fits(s, bytes, grows) && c->want > 0 && c->parser.args_left > 0 &&
+    if (!throttle_input_can_fit(s, bytes, grows) && c->want > 0 && c->parser.args_left > 0 &&
         !c->parser.is_skipping) {
         if (!c->multi) input_turn_end(s, c);
         refuse(s, c);

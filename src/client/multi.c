@@ -15,16 +15,16 @@ void multi_unwatch(struct client *c)
 {
     c->watches.len = c->watched_in.len = 0;
     c->client_ctx.n_watches = 0;
-    c->client_ctx.watches_apart = false;
+    c->client_ctx.watches_cross_shard = false;
 }
 
 void multi_reset(struct client *c)
 {
-    c->multi = c->client_ctx.failed = false;
+    c->multi = c->client_ctx.command_failed = false;
     c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
     c->queue_has_steps = c->queue_grows = c->queue_asks_caller = false;
     c->n_queued = c->n_unrouted = 0;
-    c->client_ctx.dedup_len = 0;
+    c->client_ctx.request_id_len = 0;
     c->queue.len = 0;
     if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
     multi_unwatch(c);
@@ -33,7 +33,7 @@ void multi_reset(struct client *c)
 bool multi_joins_group(const struct client *c, struct group_id group)
 {
     return (!c->queue_keys && c->client_ctx.n_watches == 0) ||
-           c->client_ctx.queue_group.v == group.v;
+           c->client_ctx.multi_group.v == group.v;
 }
 
 const char *multi_size_error(const struct server *s, const struct client *c,
@@ -51,7 +51,7 @@ const char *multi_size_error(const struct server *s, const struct client *c,
     /* Queued commands wait for memory (input_turn.h). Watched keys cannot wait, because a
      * client may keep them for any time. */
     const bool grows = c->queue_grows || command_may_add_data(command, args, n_args);
-    const bool fits = c->multi ? throttle_fits(s, before + bytes, grows)
+    const bool fits = c->multi ? throttle_input_can_fit(s, before + bytes, grows)
                                : before + bytes <= FREE_BYTES || mem_has_space(s->mem, bytes);
     return fits ? NULL : error_by_code(ERROR_FULL_MEMORY)->text;
 }
@@ -62,7 +62,7 @@ const char *multi_size_error(const struct server *s, const struct client *c,
 static struct group_id keyless_group(const struct server *s, const struct client *c)
 {
     if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
-        return c->client_ctx.queue_group;
+        return c->client_ctx.multi_group;
     const struct meta_shard *shard = meta_shard_for_key(&s->meta, c->queue_database, BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
@@ -81,19 +81,20 @@ static enum error_code queue_route(struct server *s, struct client *c,
         *group = keyless_group(s, c);
         return group->v == 0 ? ERROR_NOLEADER : ERROR_NONE;
     }
-    const bool together = request_route(s, c->queue_database, command, args, n_args, &gs, &keyspace,
-                                        &o);
+    const bool together = request_find_shard(s, c->queue_database, command, args, n_args, &gs,
+                                             &keyspace, &o);
     if (together && multi_joins_group(c, gs->group)) {
         *group = gs->group;
         return ERROR_NONE;
     }
     /* The earlier keys may have moved to this shard since. EXEC routes all keys again. */
     if (together && c->queue_routed < s->meta.version_keyspaces) {
-        *group = c->client_ctx.queue_group;
+        *group = c->client_ctx.multi_group;
         return ERROR_NONE;
     }
     if (together) o = ERROR_CROSSSLOT;
-    if (o != ERROR_CROSSSLOT || !transact_is_allowed(s) || (!together && !plan_splits(command)))
+    if (o != ERROR_CROSSSLOT || !txn_cross_shard_is_allowed(s) ||
+        (!together && !txn_plan_can_split(command)))
         return o == ERROR_NONE ? ERROR_SYNTAX : o;
     /* The transaction now spans several shards. EXEC will divide its commands among
      * them. */
@@ -118,7 +119,7 @@ enum error_code multi_append(struct server *s, struct client *c, const struct co
         const enum error_code o = queue_route(s, c, command, args, n_args, &group);
         if (o != ERROR_NONE) return o;
         if (!c->queue_keys && c->client_ctx.n_watches == 0) c->queue_routed = s->meta.version;
-        c->client_ctx.queue_group = group;
+        c->client_ctx.multi_group = group;
         c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
     } else {
         c->n_unrouted++;
@@ -141,10 +142,10 @@ static void refuse_in_multi(struct server *s, struct client *c, const struct com
     snprintf(text, sizeof text,
              "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
              command->name);
-    client_ctx_error(s, &c->client_ctx,
-                     command->id == COMMAND_SHUTDOWN /* Same error text as Redis. */
-                         ? "ERR Command not allowed inside a transaction"
-                         : text);
+    client_reply_error(s, &c->client_ctx,
+                       command->id == COMMAND_SHUTDOWN /* Same error text as Redis. */
+                           ? "ERR Command not allowed inside a transaction"
+                           : text);
 }
 
 void multi_queue(struct server *s, struct client *c, const struct command *command,
@@ -158,28 +159,29 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
     if (c->n_queued == FORWARD_COMMANDS_MAX)
         why = "ERR too many commands are queued: at most 1048576; split the transaction";
     if (why != NULL) {
-        client_ctx_error(s, &c->client_ctx, why);
+        client_reply_error(s, &c->client_ctx, why);
         return;
     }
-    if (command_is_script(command)) cross_slot_count(s, c->queue_database, command, args, n_args);
+    if (command_is_script(command))
+        cross_slot_record_command(s, c->queue_database, command, args, n_args);
     const enum error_code o = multi_append(s, c, command, args, n_args);
     if (o == ERROR_NONE)
-        client_ctx_simple(s, &c->client_ctx, "QUEUED");
+        client_reply_simple(s, &c->client_ctx, "QUEUED");
     else
-        client_ctx_error_code(s, &c->client_ctx, o);
+        client_reply_error_code(s, &c->client_ctx, o);
 }
 
 void multi_begin(struct server *s, struct client *c)
 {
     if (c->multi) {
-        client_ctx_plain_error(s, &c->client_ctx, "ERR MULTI calls can not be nested");
+        client_reply_error_keep_multi(s, &c->client_ctx, "ERR MULTI calls can not be nested");
         return;
     }
     c->multi = true;
-    c->watch_group = c->client_ctx.queue_group;
+    c->watch_group = c->client_ctx.multi_group;
     c->queue_database = c->client_ctx.database;
-    c->client_ctx.failed = false;
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    c->client_ctx.command_failed = false;
+    client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 static enum policy_read read_of(const struct server *s, struct group_id group)
@@ -191,14 +193,15 @@ static enum policy_read read_of(const struct server *s, struct group_id group)
 
 static void exec_submit(struct server *s, struct client *c)
 {
-    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.queue_group, c->client_ctx.resp);
+    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.multi_group, c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
         .resp_version = c->client_ctx.resp,
-        .dedup_id = client_ctx_dedup(&c->client_ctx),
-        .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx) : (struct bytes){NULL, 0},
-        .is_import = c->client_ctx.imports,
-        .no_touch = client_ctx_no_touch(&c->client_ctx),
+        .dedup_id = client_request_id(&c->client_ctx),
+        .caller = c->queue_asks_caller ? caller_encode_permissions(s, &c->client_ctx)
+                                       : (struct bytes){NULL, 0},
+        .is_import = c->client_ctx.is_importing,
+        .no_touch = client_is_no_touch(&c->client_ctx),
         .adoption_round = c->queue_has_steps ? cutover_adoption_round(&s->meta) : 0,
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
@@ -211,60 +214,62 @@ static void exec_submit(struct server *s, struct client *c)
     r->client = c->client_ctx.conn;
     r->writes = c->queue_writes;
     r->reads_only = !c->queue_writes;
-    r->by_sha = true;
-    r->read = read_of(s, c->client_ctx.queue_group);
-    r->routed = c->queue_routed;
+    r->may_use_script_sha = true;
+    r->read = read_of(s, c->client_ctx.multi_group);
+    r->routed_meta_version = c->queue_routed;
     r->database = c->client_ctx.database;
-    if (c->client_ctx.n_watches > 0) r->position = client_ctx_must_see(&c->client_ctx, r->group);
-    r->answer = pending_reply_open(&c->client_ctx);
-    r->answer->pending = r;
-    if (r->routed < c->client_ctx.routed) c->client_ctx.routed = r->routed;
+    if (c->client_ctx.n_watches > 0)
+        r->position = client_required_position(&c->client_ctx, r->group);
+    r->reply = pending_reply_reserve(&c->client_ctx);
+    r->reply->source_request = r;
+    if (r->routed_meta_version < c->client_ctx.routed_meta_version)
+        c->client_ctx.routed_meta_version = r->routed_meta_version;
     multi_reset(c);
     request_submit(s, r);
 }
 
 static void exec_apart(struct server *s, struct client *c)
 {
-    struct plan *p = plan_new(s, &c->client_ctx, true);
+    struct txn_plan *p = txn_plan_new(s, &c->client_ctx, true);
 
     p->n_watches = c->client_ctx.n_watches;
     p->watches = c->watches;
-    buf_put(&p->watched_in, c->watched_in.at, c->watched_in.len);
+    buf_put(&p->watch_databases, c->watched_in.at, c->watched_in.len);
     p->n_commands = c->n_queued;
     p->commands = c->queue;
-    p->routed = c->queue_routed;
+    p->watch_meta_version = c->queue_routed;
     c->watches = buf_new(s->mem);
     c->queue = buf_new(s->mem);
-    const enum error_code o = transact_is_allowed(s) ? plan_make(p, &c->client_ctx)
-                                                     : ERROR_CROSSSLOT;
+    const enum error_code o = txn_cross_shard_is_allowed(s) ? txn_plan_build(p, &c->client_ctx)
+                                                            : ERROR_CROSSSLOT;
     multi_reset(c);
     if (o == ERROR_NONE) {
-        transact(s, &c->client_ctx, p);
+        txn_coordinate(s, &c->client_ctx, p);
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_ctx_error(s, &c->client_ctx, txn_error_text(p, o, text));
-    plan_free(p);
+    client_reply_error(s, &c->client_ctx, txn_error_text(p, o, text));
+    txn_plan_free(p);
 }
 
 void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
                          uint32_t n_args)
 {
-    if (!transact_is_allowed(s)) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
+    if (!txn_cross_shard_is_allowed(s)) {
+        client_reply_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
         return;
     }
-    struct plan *p = plan_new(s, &c->client_ctx, false);
+    struct txn_plan *p = txn_plan_new(s, &c->client_ctx, false);
     forward_put_command(&p->commands, args, n_args);
     p->n_commands = 1;
-    const enum error_code o = plan_make(p, &c->client_ctx);
+    const enum error_code o = txn_plan_build(p, &c->client_ctx);
     if (o == ERROR_NONE) {
-        transact(s, &c->client_ctx, p);
+        txn_coordinate(s, &c->client_ctx, p);
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_ctx_error(s, &c->client_ctx, txn_error_text(p, o, text));
-    plan_free(p);
+    client_reply_error(s, &c->client_ctx, txn_error_text(p, o, text));
+    txn_plan_free(p);
 }
 
 static bool watches_elsewhere(const struct client *c)
@@ -276,9 +281,9 @@ static bool watches_elsewhere(const struct client *c)
 
 struct group_id multi_sole_group(const struct client *c)
 {
-    const bool apart = c->queue_apart || c->client_ctx.watches_apart || watches_elsewhere(c);
+    const bool apart = c->queue_apart || c->client_ctx.watches_cross_shard || watches_elsewhere(c);
 
-    return apart ? (struct group_id){0} : c->client_ctx.queue_group;
+    return apart ? (struct group_id){0} : c->client_ctx.multi_group;
 }
 
 void multi_submit(struct server *s, struct client *c)
@@ -293,27 +298,28 @@ void multi_submit(struct server *s, struct client *c)
 static void exec_name_keyspace(struct server *s, const struct client *c)
 {
     if (c->n_queued == c->n_unrouted && c->client_ctx.n_watches == 0) return;
-    const struct meta_shard *shard = meta_shard(&s->meta, c->client_ctx.queue_group);
-    if (shard != NULL) calls_target(&s->route->calls, shard->keyspace, c->queue_writes, false);
+    const struct meta_shard *shard = meta_shard(&s->meta, c->client_ctx.multi_group);
+    if (shard != NULL)
+        calls_set_keyspace(&s->route->calls, shard->keyspace, c->queue_writes, false);
 }
 
 void multi_exec(struct server *s, struct client *c)
 {
     if (!c->multi) {
-        client_ctx_plain_error(s, &c->client_ctx, "ERR EXEC without MULTI");
+        client_reply_error_keep_multi(s, &c->client_ctx, "ERR EXEC without MULTI");
         return;
     }
     exec_name_keyspace(s, c);
-    if (c->client_ctx.failed) {
+    if (c->client_ctx.command_failed) {
         multi_reset(c);
-        client_ctx_plain_error(s, &c->client_ctx, error_by_code(ERROR_EXECABORT)->text);
+        client_reply_error_keep_multi(s, &c->client_ctx, error_by_code(ERROR_EXECABORT)->text);
         return;
     }
     if (c->n_queued == 0 && c->client_ctx.n_watches == 0) {
         multi_reset(c);
-        struct reply r = pending_reply_now(&c->client_ctx);
+        struct reply r = immediate_reply_begin(&c->client_ctx);
         reply_array(&r, 0);
-        pending_reply_now_done(s, &c->client_ctx);
+        immediate_reply_end(s, &c->client_ctx);
         return;
     }
     if (c->queue_has_steps)
@@ -325,9 +331,9 @@ void multi_exec(struct server *s, struct client *c)
 void multi_discard(struct server *s, struct client *c)
 {
     if (!c->multi) {
-        client_ctx_plain_error(s, &c->client_ctx, "ERR DISCARD without MULTI");
+        client_reply_error_keep_multi(s, &c->client_ctx, "ERR DISCARD without MULTI");
         return;
     }
     multi_reset(c);
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    client_reply_simple(s, &c->client_ctx, "OK");
 }

@@ -8,8 +8,8 @@ static bool is_cached(const struct tracker *t, const struct command *command)
 {
     if ((command->flags & CF_WRITE) != 0 && !command_is_script(command)) return false;
     if ((command->flags & CF_SHARD) == 0) return false;
-    if ((t->flags & TRACKING_OPTIN) != 0) return t->caching;
-    return (t->flags & TRACKING_OPTOUT) == 0 || !t->caching;
+    if ((t->flags & TRACKING_OPTIN) != 0) return t->has_caching_flag;
+    return (t->flags & TRACKING_OPTOUT) == 0 || !t->has_caching_flag;
 }
 
 void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
@@ -20,13 +20,13 @@ void observe_reads(struct server *s, struct client_ctx *c, const struct command 
     if (c->tracker == NULL || !is_cached(c->tracker, command)) return;
     c->tracker->last_read = c->commands_total;
     while ((at = command_next_key(command, at, args, n_args)) != 0)
-        tracking_read(s, c->tracker, args[at]);
+        tracking_record_read(s, c->tracker, args[at]);
 }
 
 static void observe(struct server *s, struct client_ctx *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args)
 {
-    if (s->channel->monitors.count > 0) monitor_show(s, c, command, args, n_args);
+    if (s->channel->monitors.count > 0) monitor_client_command(s, c, command, args, n_args);
     observe_reads(s, c, command, args, n_args);
 }
 
@@ -54,8 +54,8 @@ void observe_command(struct server *s, struct client *c, const struct command *c
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return;
     /* Send the invalidations of earlier writes first, so that they do not needlessly
      * invalidate the value that this command reads. */
-    if (t != NULL) feeds_flush(s);
-    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed) observe_queue(s, c);
+    if (t != NULL) changed_keys_flush(s);
+    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.command_failed) observe_queue(s, c);
     observe(s, &c->client_ctx, command, args, n_args);
 
     /* CLIENT CACHING applies to the next command other than CLIENT, or to a whole
@@ -63,5 +63,5 @@ void observe_command(struct server *s, struct client *c, const struct command *c
     const bool goes_on = c->multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
                                   : id == COMMAND_MULTI ||
                                         (id >= COMMAND_CLIENT && id < COMMAND_COMMAND);
-    if (t != NULL && !goes_on) t->caching = false;
+    if (t != NULL && !goes_on) t->has_caching_flag = false;
 }

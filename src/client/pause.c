@@ -42,7 +42,7 @@ void pause_end(struct server *s)
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
         if (!c->postponed) continue;
         c->postponed = false;
-        client_ctx_resume(s, &c->client_ctx);
+        client_schedule_parse(s, &c->client_ctx);
     }
 }
 
@@ -51,7 +51,7 @@ void pause_on_iteration(struct server *s)
     if (s->now.ns >= s->client->pause_until.ns)
         pause_end(s);
     else
-        task_pause(s, s->client->pause_until);
+        task_schedule_wakeup(s, s->client->pause_until);
 }
 
 /* ---- the reply to CLIENT PAUSE ---- */
@@ -69,7 +69,7 @@ static bool waits_on_purpose(const struct client *c)
 
 static bool has_running_command(const struct client *c)
 {
-    const uint64_t first = pending_replies_first_open(&c->client_ctx);
+    const uint64_t first = client_first_unready_command(&c->client_ctx);
 
     if (first > c->commands_before_pause) return false;
     return first < c->client_ctx.commands_total || !waits_on_purpose(c);
@@ -78,13 +78,13 @@ static bool has_running_command(const struct client *c)
 static void reply_paused(struct server *s, struct task *t)
 {
     (void)s;
-    reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+    reply_ok(&(struct reply){&t->reply->bytes, t->resp});
 }
 
 static bool drain_step(struct server *s, struct task *t)
 {
     for (const struct client *c = s->client->first; c != NULL; c = c->next)
-        if (s->client->pause != PAUSE_NONE && &c->client_ctx != t->answer->client_ctx &&
+        if (s->client->pause != PAUSE_NONE && &c->client_ctx != t->reply->client_ctx &&
             has_running_command(c))
             return false;
     reply_paused(s, t);
@@ -96,7 +96,7 @@ static bool drain_step(struct server *s, struct task *t)
 static void pause_begin(struct server *s, struct client *c, enum pause_mode mode, int64_t ms)
 {
     static const struct task_kind drain = {
-        .size = sizeof(struct task), .step = drain_step, .too_late = reply_paused};
+        .size = sizeof(struct task), .step = drain_step, .on_timeout = reply_paused};
     struct clients *all = s->client;
     const uint64_t until_ns = s->now.ns + (uint64_t)ms * NS_PER_MS;
 
@@ -127,7 +127,7 @@ void pause_command(struct server *s, struct client *c, const struct bytes *args,
     else if (ms > PAUSE_MS_MAX)
         error = "ERR timeout is out of range";
     if (error != NULL)
-        client_ctx_error(s, &c->client_ctx, error);
+        client_reply_error(s, &c->client_ctx, error);
     else
         pause_begin(s, c, writes ? PAUSE_WRITE : PAUSE_ALL, ms);
 }

@@ -13,7 +13,7 @@ void permission_refuse(struct server *s, struct client *c, const struct command 
                        const struct bytes *args, uint32_t n_args)
 {
     if (!c->client_ctx.authenticated) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
         return;
     }
     const bool ends_multi = c->multi && command->id == COMMAND_EXEC;
@@ -23,19 +23,19 @@ void permission_refuse(struct server *s, struct client *c, const struct command 
     check(!authorize_command(s, &c->client_ctx, c->multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
                              command, args, n_args, &text));
     buf_put_u8(&text, 0);
-    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
+    client_reply_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
-    c->client_ctx.denied = true;
+    c->client_ctx.command_denied = true;
     if (ends_multi) multi_reset(c);
     /* CLIENT CACHING applied to the denied command, and must not affect the next one. */
-    if (c->client_ctx.tracker != NULL && !c->multi) c->client_ctx.tracker->caching = false;
+    if (c->client_ctx.tracker != NULL && !c->multi) c->client_ctx.tracker->has_caching_flag = false;
 }
 
 /* ---- changes of the user ---- */
 
 static bool may_keep_subscriptions(const struct client_ctx *c)
 {
-    for (const struct listener *l = c->listeners; l != NULL; l = l->next)
+    for (const struct subscription *l = c->subscriptions; l != NULL; l = l->next)
         if (!acl_channel_allowed(c->user, channel_name(l->channel),
                                  l->channel->kind == CHANNEL_PATTERN))
             return false;
@@ -57,7 +57,7 @@ static bool may_monitor(struct server *s, const struct client_ctx *c)
 /* Returns whether the client receives data without sending further commands. */
 static bool awaits_data(const struct server *s, const struct client_ctx *c)
 {
-    return c->listeners != NULL || c->tracker != NULL || c->blocked != NULL ||
+    return c->subscriptions != NULL || c->tracker != NULL || c->blocked != NULL ||
            c->feed_read != NULL || is_monitor(s, c);
 }
 
@@ -67,16 +67,16 @@ void permission_user_changed(struct server *s, struct client *c)
 
     if (!ctx->authenticated && awaits_data(s, ctx))
         client_drop(s, c, "its login is no longer valid");
-    feed_authorize(s, ctx);
-    if (!ctx->restricted) return;
+    feed_recheck_permissions(s, ctx);
+    if (!ctx->is_restricted) return;
     /* An EXEC in steps checks each queued command again. Other transactions need no second
      * check, because their user is unchanged. */
     if (c->multi) c->queue_has_steps = true;
     /* The client may have cached keys whose changes are now hidden from it. */
-    if (ctx->tracker != NULL && !client_may_see_all(ctx, COMMAND_NONE))
-        tracking_invalidate_all(s, ctx->tracker);
-    blocked_authorize(s, ctx);
-    if (!authorize_pending(s, ctx))
+    if (ctx->tracker != NULL && !client_may_see_all_keys(ctx, COMMAND_NONE))
+        tracking_invalidate_client(s, ctx->tracker);
+    blocked_recheck_permissions(s, ctx);
+    if (!authorize_pending_requests(s, ctx))
         client_drop(s, c, "its user may no longer acquire the lock that it waits for");
     else if (!may_keep_subscriptions(ctx))
         client_drop(s, c, "its user may no longer access a subscribed channel");
@@ -95,16 +95,16 @@ void permission_set_request_id(struct server *s, struct client_ctx *c, struct by
     const bool has_marker = id.len >= marker.len && memcmp(id.at, marker.at, marker.len) == 0;
 
     if (!has_marker && bytes_equal(c->user->name, BYTES_OF("default"))) {
-        memcpy(c->dedup, id.at, id.len);
-        c->dedup_len = (uint8_t)id.len;
+        memcpy(c->request_id, id.at, id.len);
+        c->request_id_len = (uint8_t)id.len;
         return;
     }
     struct buf both = buf_new(s->mem);
     buf_put_blob(&both, c->user->name);
     buf_put(&both, id.at, id.len);
-    memcpy(c->dedup, marker.at, marker.len);
-    acl_password_hash(buf_bytes(&both), c->dedup + marker.len);
-    c->dedup_len = (uint8_t)(marker.len + ACL_HASH_BYTES);
+    memcpy(c->request_id, marker.at, marker.len);
+    acl_password_hash(buf_bytes(&both), c->request_id + marker.len);
+    c->request_id_len = (uint8_t)(marker.len + ACL_HASH_BYTES);
     buf_free(&both);
 }
 
@@ -117,11 +117,11 @@ static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e
     const struct bytes object = buf_bytes(&e->object);
 
     if (e->reason != ACL_LOG_KEY && e->reason != ACL_LOG_CHANNEL) return true;
-    if (client_may_see_all(c, COMMAND_ACL_LOG) ||
+    if (client_may_see_all_keys(c, COMMAND_ACL_LOG) ||
         bytes_equal(buf_bytes(&e->username), c->user->name))
         return true;
     if (object.len == ACL_LOG_TEXT_MAX) return false;
-    return e->reason == ACL_LOG_KEY ? client_may_see(c, COMMAND_ACL_LOG, object, EXPOSES_NAME)
+    return e->reason == ACL_LOG_KEY ? client_may_see_key(c, COMMAND_ACL_LOG, object, EXPOSES_NAME)
                                     : notify_is_visible(c, COMMAND_ACL_LOG, object, NULL);
 }
 
@@ -170,7 +170,7 @@ static void reply_entries(struct server *s, const struct client_ctx *c, int64_t 
 
 void acl_log_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     int64_t most = LOG_DEFAULT_COUNT;
 
     if (n_args > 3) {
@@ -186,5 +186,5 @@ void acl_log_command(struct server *s, struct client *c, const struct bytes *arg
     } else {
         reply_entries(s, &c->client_ctx, most, &r);
     }
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }

@@ -18,9 +18,9 @@ static inline bool permission_lacks(const struct server *s, const struct client 
 {
     struct acl_denial denial;
 
-    return UNLIKELY(c->client_ctx.restricted) && command != NULL &&
+    return UNLIKELY(c->client_ctx.is_restricted) && command != NULL &&
            command_arity_ok(command, n_args) &&
-           !users_check(s, c->client_ctx.user, command, args, n_args, &denial);
+           !users_check_permission(s, c->client_ctx.user, command, args, n_args, &denial);
 }
 
 /* Logs the denial of a command for which permission_lacks() is true, and replies. A client

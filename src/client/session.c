@@ -24,25 +24,25 @@ static void wrong_arity(struct server *s, struct client *c, const struct command
     char text[128];
 
     snprintf(text, sizeof text, error_by_code(ERROR_ARITY)->text, command->name);
-    client_ctx_error(s, &c->client_ctx, text);
+    client_reply_error(s, &c->client_ctx, text);
 }
 
 void session_reset(struct server *s, struct client *c)
 {
     multi_reset(c);
-    pubsub_leave(s, &c->client_ctx);
+    pubsub_remove_client(s, &c->client_ctx);
     backup_end(s, &c->client_ctx);
     c->client_ctx.resp = 2;
     c->client_ctx.database = 0;
     auth_begin(s, c);
     c->client_ctx.reply_off = c->reply_skip_next = false;
     c->client_ctx.no_evict = c->client_ctx.no_touch = false;
-    c->client_ctx.imports = false;
-    c->client_ctx.shown = SHOWN_NOTHING;
-    c->client_ctx.session = false;
-    source_positions_cancel(&c->client_ctx);
+    c->client_ctx.is_importing = false;
+    c->client_ctx.expectation = EXPECTS_UNKNOWN;
+    c->client_ctx.has_session = false;
+    source_positions_cancel_check(&c->client_ctx);
     c->client_ctx.n_positions = 0;
-    c->client_ctx.uncertain_at = 0;
+    c->client_ctx.last_uncertain_command = 0;
     c->client_ctx.name[0] = 0;
 }
 
@@ -53,13 +53,13 @@ static void keyspace_read(struct server *s, struct client *c, const struct bytes
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
     if (bytes_equal_nocase(args[1], "info"))
         keyspace_info_reply(s, args[2], 0, &r);
     else
         meta_eval_keyspace_command(&s->meta, NULL, args, n_args, &change, &r);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
     check(effects.len == 0);
     buf_free(&effects);
 }
@@ -70,7 +70,7 @@ static void keyspace_read(struct server *s, struct client *c, const struct bytes
  * ordinary reply for a message. */
 static bool reads_messages(const struct client *c)
 {
-    return c->client_ctx.listeners != NULL && c->client_ctx.resp == 2;
+    return c->client_ctx.subscriptions != NULL && c->client_ctx.resp == 2;
 }
 
 static void refuse_listener(struct server *s, struct client *c, const struct command *command)
@@ -81,17 +81,17 @@ static void refuse_listener(struct server *s, struct client *c, const struct com
              "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / "
              "QUIT / RESET are allowed in this context",
              command->name);
-    client_ctx_error(s, &c->client_ctx, text);
+    client_reply_error(s, &c->client_ctx, text);
 }
 
 static void pong(struct server *s, struct client *c, struct bytes text)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
     reply_array(&r, 2);
     reply_bulk_str(&r, "pong");
     reply_bulk(&r, text);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 static void keyless(struct server *s, struct client *c, const struct command *command,
@@ -104,14 +104,14 @@ static void keyless(struct server *s, struct client *c, const struct command *co
     /* A removed server reaches no subscriber of the cluster. */
     if (UNLIKELY(s->removed) &&
         (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_REMOVED);
+        client_reply_error_code(s, &c->client_ctx, ERROR_REMOVED);
         return;
     }
-    if (c->client_ctx.n_open == 0 && match_queue_is_needed(s, command, args, n_args)) {
-        match_queue_command(s, &c->client_ctx, command, args);
+    if (c->client_ctx.n_unready_replies == 0 && match_queue_is_needed(s, command, args, n_args)) {
+        match_queue_execute_publish(s, &c->client_ctx, command, args);
         return;
     }
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     const struct command_call call = {
         .command = command,
         .args = args,
@@ -120,31 +120,31 @@ static void keyless(struct server *s, struct client *c, const struct command *co
         .reply = &r,
         .reply_start = r.out->len,
         .scripts = s->scripts,
-        .outbox = route_outbox(s),
+        .outbox = route_reset_outbox(s),
     };
 
     if (command->id == COMMAND_UNWATCH) multi_unwatch(c);
     command_run(&call);
-    script_cache_command(s, command, args);
-    pending_reply_now_done(s, &c->client_ctx);
-    publish_in_order(s, &c->client_ctx);
+    script_cache_broadcast_command(s, command, args);
+    immediate_reply_end(s, &c->client_ctx);
+    publish_now_or_defer(s, &c->client_ctx);
 }
 
 static void admin(struct server *s, struct client *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     const size_t start = r.out->len;
 
     admin_command(s, &c->client_ctx, command, args, n_args, &r);
-    if (s->config.limits.events == s->channel->interests.events) {
-        pending_reply_now_done(s, &c->client_ctx);
+    if (s->config.limits.keyspace_events == s->channel->interests.events) {
+        immediate_reply_end(s, &c->client_ctx);
         return;
     }
     /* CONFIG SET has changed notify-keyspace-events. The OK waits until the other servers
      * know the new value. */
     r.out->len = start;
-    channel_confirm(s, &c->client_ctx);
+    pubsub_reply_after_peer_acks(s, &c->client_ctx);
 }
 
 static void other(struct server *s, struct client *c, const struct command *command,
@@ -167,16 +167,16 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_MONITOR: monitor_begin(s, &c->client_ctx); return;
     case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
     case COMMAND_READONLY:
-    case COMMAND_READWRITE: client_ctx_simple(s, &c->client_ctx, "OK"); return;
+    case COMMAND_READWRITE: client_reply_simple(s, &c->client_ctx, "OK"); return;
     case COMMAND_QUIT:
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
         c->closing = true;
         return;
     case COMMAND_RESET:
         session_reset(s, c);
-        client_ctx_simple(s, &c->client_ctx, "RESET");
+        client_reply_simple(s, &c->client_ctx, "RESET");
         return;
-    case COMMAND_FAILOVER: failover_begin(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_FAILOVER: failover_run_command(s, &c->client_ctx, args, n_args); return;
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
     case COMMAND_KEYSPACE_CANCEL:
@@ -184,7 +184,9 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SERVER_DRAIN:
     case COMMAND_SERVER_REMOVE:
     case COMMAND_SERVER_REPLACE:
-    case COMMAND_SERVER_ACTIVATE: keyspace_change(s, &c->client_ctx, command, args, n_args); return;
+    case COMMAND_SERVER_ACTIVATE:
+        keyspace_run_change_command(s, &c->client_ctx, command, args, n_args);
+        return;
     case COMMAND_KEYSPACE_LIST: keyspace_read(s, c, args, n_args); return;
     case COMMAND_KEYSPACE_INFO:
         if (!keyspace_info_with_usage(s, &c->client_ctx, args[2]))
@@ -202,7 +204,9 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_FUNCTION_LOAD:
     case COMMAND_FUNCTION_RESTORE:
     case COMMAND_FUNCTION_DELETE:
-    case COMMAND_FUNCTION_FLUSH: functions_change(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_FUNCTION_FLUSH:
+        functions_run_change_command(s, &c->client_ctx, args, n_args);
+        return;
     case COMMAND_SESSION_TOKEN: token_give(s, c); return;
     case COMMAND_SESSION_RESUME: token_resume(s, c, args[2]); return;
     case COMMAND_BACKUP_BEGIN:
@@ -217,7 +221,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     else if (is_acl_command(command))
         acl_command(s, c, command, args, n_args);
     else if (command->id >= COMMAND_SUBSCRIBE)
-        channel_command(s, &c->client_ctx, command, args, n_args);
+        pubsub_execute_command(s, &c->client_ctx, command, args, n_args);
     else
         admin(s, c, command, args, n_args);
 }
@@ -229,7 +233,7 @@ static NOT_INLINED void begin_fanout(struct server *s, struct client *c,
     struct slot_set slots;
     const bool is_limited = slot_map_own_slots(s, &c->client_ctx, &slots);
 
-    fanout_begin(s, &c->client_ctx, command, args, n_args, is_limited ? &slots : NULL);
+    fanout_start(s, &c->client_ctx, command, args, n_args, is_limited ? &slots : NULL);
 }
 
 void session_execute(struct server *s, struct client *c, const struct command *command,
@@ -320,7 +324,7 @@ bool session_wants_keys(const struct command *command)
  * command or, if that command is MULTI, to its EXEC. */
 static void dedup_step(struct client *c)
 {
-    if (!c->dedup_fresh && !c->multi) c->client_ctx.dedup_len = 0;
+    if (!c->dedup_fresh && !c->multi) c->client_ctx.request_id_len = 0;
     c->dedup_fresh = false;
 }
 
@@ -339,7 +343,7 @@ static void refuse_dedup(struct server *s, struct client *c, const struct comman
              "ERR CLIENT REQUEST applies only to commands on keys and to transactions; "
              "'%s' was not executed",
              command->name);
-    client_ctx_error(s, &c->client_ctx, text);
+    client_reply_error(s, &c->client_ctx, text);
 }
 
 /* Makes `command` the client's current command, whose reply is written next. */
@@ -375,14 +379,14 @@ void session_command(struct server *s, struct client *c, const struct command *c
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
         (!c->multi || runs_inside_multi(command)))
         observe_command(s, c, command, args, n_args);
-    calls_begin(s, command, n_args);
+    calls_start_timer(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
         wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
-    else if (UNLIKELY(reads_messages(c)) && !channel_allows(command))
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+    else if (UNLIKELY(reads_messages(c)) && !pubsub_allows_while_subscribed(command))
         refuse_listener(s, c, command);
-    else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && cannot_dedup(command))
+    else if (UNLIKELY(c->client_ctx.request_id_len > 0) && !c->multi && cannot_dedup(command))
         refuse_dedup(s, c, command);
     else if (UNLIKELY(feed != FEED_ACCESS_NONE))
         feed_access_execute(s, c, feed, command, args, n_args);
@@ -392,13 +396,13 @@ void session_command(struct server *s, struct client *c, const struct command *c
         multi_queue(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
         if (UNLIKELY(command->flags & CF_BLOCKING) &&
-            blocked_command(s, &c->client_ctx, command, args, n_args))
+            blocked_start_command(s, &c->client_ctx, command, args, n_args))
             return;
-        if (UNLIKELY(!request_command(s, &c->client_ctx, command, args, n_args)))
+        if (UNLIKELY(!request_start_command(s, &c->client_ctx, command, args, n_args)))
             multi_across_shards(s, c, args, n_args);
     } else {
         if ((command->flags & CF_FANOUT) || command->id == COMMAND_WATCH)
-            calls_target_first_key(s, &c->client_ctx, command, args, n_args);
+            calls_set_keyspace_by_first_key(s, &c->client_ctx, command, args, n_args);
         session_execute(s, c, command, args, n_args);
     }
 }

@@ -23,13 +23,13 @@ static void keep(char to[CLIENT_NAME_MAX + 1], struct bytes text)
 bool session_name_set(struct server *s, struct client *c, struct bytes name)
 {
     if (!is_plain(name)) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR Client names cannot contain spaces, newlines or special "
-                         "characters.");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR Client names cannot contain spaces, newlines or special "
+                           "characters.");
         return false;
     }
     if (name.len > CLIENT_NAME_MAX) {
-        client_ctx_error(s, &c->client_ctx, "ERR Client names cannot be longer than 64 bytes.");
+        client_reply_error(s, &c->client_ctx, "ERR Client names cannot be longer than 64 bytes.");
         return false;
     }
     keep(c->client_ctx.name, name);
@@ -41,22 +41,22 @@ static void setinfo(struct server *s, struct client *c, const struct bytes *args
     const bool is_name = bytes_equal_nocase(args[2], "lib-name");
 
     if (!is_name && !bytes_equal_nocase(args[2], "lib-ver")) {
-        struct reply r = pending_reply_now(&c->client_ctx);
+        struct reply r = immediate_reply_begin(&c->client_ctx);
         reply_errorf(&r, "ERR Unrecognized option '%.*s'",
                      (int)(args[2].len < 64 ? args[2].len : 64), (const char *)args[2].at);
-        pending_reply_now_done(s, &c->client_ctx);
+        immediate_reply_end(s, &c->client_ctx);
         return;
     }
     if (!is_plain(args[3]) || args[3].len > CLIENT_NAME_MAX) {
-        client_ctx_error(s, &c->client_ctx,
-                         is_name ? "ERR lib-name cannot contain spaces, newlines or special "
-                                   "characters, nor be longer than 64 bytes."
-                                 : "ERR lib-ver cannot contain spaces, newlines or special "
-                                   "characters, nor be longer than 64 bytes.");
+        client_reply_error(s, &c->client_ctx,
+                           is_name ? "ERR lib-name cannot contain spaces, newlines or special "
+                                     "characters, nor be longer than 64 bytes."
+                                   : "ERR lib-ver cannot contain spaces, newlines or special "
+                                     "characters, nor be longer than 64 bytes.");
         return;
     }
     keep(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 /* ---- LIST, INFO ---- */
@@ -65,7 +65,7 @@ static uint32_t answers_count(const struct client *c)
 {
     uint32_t n = 0;
 
-    for (const struct pending_reply *a = c->client_ctx.answers; a != NULL; a = a->next)
+    for (const struct pending_reply *a = c->client_ctx.first_reply; a != NULL; a = a->next)
         n++;
     return n;
 }
@@ -79,13 +79,13 @@ static void line(const struct server *s, const struct client *c, const struct cl
     const struct bytes laddr = s->config.advertise_client;
     char flags[4] = "N";
 
-    if (c->client_ctx.listeners != NULL)
+    if (c->client_ctx.subscriptions != NULL)
         flags[0] = 'P';
     else if (hmap_find(&s->channel->monitors, c->client_ctx.conn.v) != NULL)
         flags[0] = 'O';
     else if (c->multi)
         flags[0] = 'x';
-    else if (c->client_ctx.held || c->client_ctx.draining || c->postponed)
+    else if (c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->postponed)
         flags[0] = 'b';
     else if (c->closing)
         flags[0] = 'c';
@@ -94,17 +94,19 @@ static void line(const struct server *s, const struct client *c, const struct cl
     else if (c->local)
         flags[0] = 'U';
     buf_putf(out, "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
-             (unsigned long long)c->client_ctx.number, c->client_ctx.address, (int)laddr.len,
+             (unsigned long long)c->client_ctx.id, c->client_ctx.address, (int)laddr.len,
              laddr.len > 0 ? (const char *)laddr.at : "", (unsigned long long)c->client_ctx.conn.v,
              c->client_ctx.name, age, idle, flags);
     buf_putf(out,
              "db=%u sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
              "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
-             c->client_ctx.database, c->client_ctx.n_listens[CHANNEL_NAME],
-             c->client_ctx.n_listens[CHANNEL_PATTERN], c->client_ctx.n_listens[CHANNEL_SHARD],
-             c->multi ? (int)c->n_queued : -1, c->in.len - c->in_at, c->in.cap - c->in.len,
-             c->queue.len, answers_count(c), (unsigned long long)c->client_ctx.owed_bytes,
-             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap + c->client_ctx.owed_bytes);
+             c->client_ctx.database, c->client_ctx.n_subscriptions[CHANNEL_NAME],
+             c->client_ctx.n_subscriptions[CHANNEL_PATTERN],
+             c->client_ctx.n_subscriptions[CHANNEL_SHARD], c->multi ? (int)c->n_queued : -1,
+             c->in.len - c->in_at, c->in.cap - c->in.len, c->queue.len, answers_count(c),
+             (unsigned long long)c->client_ctx.pending_reply_bytes,
+             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
+                 c->client_ctx.pending_reply_bytes);
     buf_putf(out, "events=%s cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s ",
              c->send_busy ? "rw" : "r",
              c->client_ctx.last_command == NULL ? "NULL" : c->client_ctx.last_command->name,
@@ -130,7 +132,7 @@ static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t 
     if (n_ids == 0) return true;
     for (uint32_t i = 0; i < n_ids; i++) {
         int64_t id;
-        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->client_ctx.number) return true;
+        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->client_ctx.id) return true;
     }
     return false;
 }
@@ -141,9 +143,9 @@ static void reply_lines(struct server *s, struct client *c, const struct bytes *
 
     for (const struct client *o = s->client->first; o != NULL; o = o->next)
         if (is_listed(o, ids, n_ids)) line(s, o, c, &text);
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
     buf_free(&text);
 }
 
@@ -160,11 +162,11 @@ static bool type_is_normal(struct bytes type, bool *known)
 
 static void unknown_type(struct server *s, struct client *c, struct bytes type)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
     reply_errorf(&r, "ERR Unknown client type '%.*s'", (int)(type.len < 64 ? type.len : 64),
                  (const char *)type.at);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 static void list(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
@@ -184,12 +186,12 @@ static void list(struct server *s, struct client *c, const struct bytes *args, u
         for (uint32_t i = 3; i < n_args; i++) {
             int64_t id;
             if (parse_i64(args[i], &id) && id > 0) continue;
-            client_ctx_error(s, &c->client_ctx, "ERR Invalid client ID");
+            client_reply_error(s, &c->client_ctx, "ERR Invalid client ID");
             return;
         }
         reply_lines(s, c, args + 3, n_args - 3);
     } else {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
     }
 }
 
@@ -198,9 +200,9 @@ static void info(struct server *s, struct client *c)
     struct buf text = buf_new(s->mem);
 
     line(s, c, c, &text);
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
     buf_free(&text);
 }
 
@@ -252,7 +254,7 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
 static bool is_meant(const struct server *s, const struct kill *k, const struct client *c)
 {
     if (k->nobody || c->dropped) return false;
-    if (k->by_id && (uint64_t)k->id != c->client_ctx.number) return false;
+    if (k->by_id && (uint64_t)k->id != c->client_ctx.id) return false;
     if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
         return false;
     if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
@@ -283,9 +285,9 @@ static void kill_old_form(struct server *s, struct client *c, struct bytes addre
     const struct kill k = {.by_address = true, .address = address};
 
     if (kill_all(s, c, &k) == 0)
-        client_ctx_error(s, &c->client_ctx, "ERR No such client");
+        client_reply_error(s, &c->client_ctx, "ERR No such client");
     else
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 static void kill_clients(struct server *s, struct client *c, const struct bytes *args,
@@ -303,7 +305,7 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
         wrong = kill_option(&k, args[i], args[i + 1], &type);
     if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL) wrong = "ERR No such user";
     if (wrong != NULL) {
-        client_ctx_error(s, &c->client_ctx, wrong);
+        client_reply_error(s, &c->client_ctx, wrong);
         return;
     }
     if (type.at != NULL) {
@@ -311,9 +313,9 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
         return;
     }
     const uint32_t n = kill_all(s, c, &k);
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_int(&r, n);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 /* ---- other subcommands ---- */
@@ -325,37 +327,38 @@ static void unblock(struct server *s, struct client *c, const struct bytes *args
     int64_t id;
 
     if (n_args > 4) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (n_args == 4 && !error && !bytes_equal_nocase(args[3], "timeout")) {
-        client_ctx_error(s, &c->client_ctx, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         return;
     }
     if (!parse_i64(args[2], &id)) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOT_INT);
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOT_INT);
         return;
     }
-    while (other != NULL && other->client_ctx.number != (uint64_t)id)
+    while (other != NULL && other->client_ctx.id != (uint64_t)id)
         other = other->next;
-    const enum unblock why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
-    struct reply r = pending_reply_now(&c->client_ctx);
-    reply_int(&r, other != NULL && (blocked_end(s, &other->client_ctx, why) ||
+    const enum unblock_reason why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
+    struct reply r = immediate_reply_begin(&c->client_ctx);
+    reply_int(&r, other != NULL && (blocked_unblock_client(s, &other->client_ctx, why) ||
                                     feed_unblock(s, &other->client_ctx, why)));
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 static void set_reply(struct server *s, struct client *c, struct bytes mode)
 {
     if (bytes_equal_nocase(mode, "on")) {
         c->client_ctx.reply_off = c->client_ctx.reply_skip = false;
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
     } else if (bytes_equal_nocase(mode, "off")) {
         c->client_ctx.reply_off = true;
     } else if (bytes_equal_nocase(mode, "skip")) {
         if (!c->client_ctx.reply_off) c->reply_skip_next = true;
     } else {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
     }
 }
 
@@ -364,42 +367,42 @@ static void set_flag(struct server *s, struct client *c, bool *flag, struct byte
     const bool on = bytes_equal_nocase(mode, "on");
 
     if (!on && !bytes_equal_nocase(mode, "off")) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     *flag = on;
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 static void reply_number(struct server *s, struct client *c)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
-    reply_int(&r, (int64_t)c->client_ctx.number);
-    pending_reply_now_done(s, &c->client_ctx);
+    reply_int(&r, (int64_t)c->client_ctx.id);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 static void reply_name(struct server *s, struct client *c)
 {
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
 
     if (c->client_ctx.name[0] == 0)
         reply_null(&r);
     else
         reply_bulk_str(&r, c->client_ctx.name);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 static void request_id(struct server *s, struct client *c, struct bytes id)
 {
     if (id.len == 0 || id.len > FORWARD_DEDUP_MAX) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR a request id must have at least 1 and at most 128 bytes");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR a request id must have at least 1 and at most 128 bytes");
         return;
     }
     permission_set_request_id(s, &c->client_ctx, id);
     c->dedup_fresh = true;
-    client_ctx_simple(s, &c->client_ctx, "OK");
+    client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 void session_client_command(struct server *s, struct client *c, const struct command *command,
@@ -409,7 +412,7 @@ void session_client_command(struct server *s, struct client *c, const struct com
     case COMMAND_CLIENT_ID: reply_number(s, c); return;
     case COMMAND_CLIENT_GETNAME: reply_name(s, c); return;
     case COMMAND_CLIENT_SETNAME:
-        if (session_name_set(s, c, args[2])) client_ctx_simple(s, &c->client_ctx, "OK");
+        if (session_name_set(s, c, args[2])) client_reply_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_SETINFO: setinfo(s, c, args); return;
     case COMMAND_CLIENT_INFO: info(s, c); return;
@@ -419,17 +422,17 @@ void session_client_command(struct server *s, struct client *c, const struct com
     case COMMAND_CLIENT_PAUSE: pause_command(s, c, args, n_args); return;
     case COMMAND_CLIENT_UNPAUSE:
         pause_end(s);
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
     case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
     case COMMAND_CLIENT_IMPORT:
         if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
-            set_flag(s, c, &c->client_ctx.imports, args[2]);
+            set_flag(s, c, &c->client_ctx.is_importing, args[2]);
         else
-            client_ctx_error_code(s, &c->client_ctx,
-                                  s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
+            client_reply_error_code(s, &c->client_ctx,
+                                    s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
         return;
     case COMMAND_CLIENT_TRACKING:
     case COMMAND_CLIENT_CACHING:

@@ -31,7 +31,7 @@ static const char *redirect_read(const struct server *s, struct bytes text, stru
     if (o->target != NULL) return "ERR A client can only redirect to a single other client";
     if (!parse_i64(text, &id)) return error_by_code(ERROR_NOT_INT)->text;
     for (struct client *c = s->client->last; c != NULL && o->target == NULL; c = c->prev)
-        if (c->client_ctx.number == (uint64_t)id) o->target = &c->client_ctx;
+        if (c->client_ctx.id == (uint64_t)id) o->target = &c->client_ctx;
     return o->target != NULL ? NULL : "ERR The client ID you want redirect to does not exist";
 }
 
@@ -93,13 +93,13 @@ static bool overlaps(struct client_ctx *c, struct bytes prefix, struct cursor ot
     while (get_blob(&others, &other)) {
         if (memcmp(prefix.at, other.at, prefix.len < other.len ? prefix.len : other.len) != 0)
             continue;
-        struct reply r = pending_reply_now(c);
+        struct reply r = immediate_reply_begin(c);
         reply_errorf(&r,
                      "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a "
                      "single client must not overlap.",
                      shown_len(prefix), (const char *)prefix.at, which, shown_len(other),
                      (const char *)other.at);
-        pending_reply_now_done(c->server, c);
+        immediate_reply_end(c->server, c);
         return true;
     }
     return false;
@@ -116,14 +116,14 @@ static void switch_on(struct server *s, struct client_ctx *c, const struct optio
         if (overlaps(c, prefix, (struct cursor){all.at, added.at}, "an existing") ||
             overlaps(c, prefix, in, "another provided"))
             return;
-    tracking_on(s, c, o->flags, o->target);
+    tracking_enable(s, c, o->flags, o->target);
     /* The empty prefix matches all keys. */
     if ((o->flags & TRACKING_BCAST) != 0 && added.len == 0) {
         c->tracker->prefixes.len = 0;
         buf_put_blob(&c->tracker->prefixes, BYTES_OF(""));
     }
     buf_put(&c->tracker->prefixes, added.at, added.len);
-    channel_confirm(s, c);
+    pubsub_reply_after_peer_acks(s, c);
 }
 
 static void tracking(struct server *s, struct client_ctx *c, const struct bytes *args,
@@ -137,14 +137,14 @@ static void tracking(struct server *s, struct client_ctx *c, const struct bytes 
     const char *wrong = options_read(s, args, n_args, &o);
     if (wrong == NULL && on) wrong = mode_refusal(c->tracker, &o);
     if (wrong != NULL) {
-        client_ctx_error(s, c, wrong);
+        client_reply_error(s, c, wrong);
     } else if (on) {
         switch_on(s, c, &o);
     } else if (bytes_equal_nocase(args[2], "off")) {
-        tracking_off(s, c);
-        client_ctx_simple(s, c, "OK");
+        tracking_disable(s, c);
+        client_reply_simple(s, c, "OK");
     } else {
-        client_ctx_error_code(s, c, ERROR_SYNTAX);
+        client_reply_error_code(s, c, ERROR_SYNTAX);
     }
     buf_free(&o.prefixes);
 }
@@ -164,7 +164,7 @@ static void caching(struct reply *r, struct tracker *t, struct bytes word)
         reply_errorf(r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
                      yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
     } else {
-        t->caching = true;
+        t->has_caching_flag = true;
         reply_ok(r);
     }
 }
@@ -177,7 +177,7 @@ static void reply_flags(struct reply *r, const struct tracker *t)
     for (uint32_t bit = 0; t != NULL && bit < FLAGS; bit++) {
         const uint32_t flag = t->flags & 1u << bit;
         if (flag != 0) names[n++] = flag_names[bit];
-        if ((flag & OPTS) != 0 && t->caching)
+        if ((flag & OPTS) != 0 && t->has_caching_flag)
             names[n++] = flag == TRACKING_OPTIN ? "caching-yes" : "caching-no";
     }
     if (t != NULL && t->target == NULL) names[n++] = "broken_redirect";
@@ -211,12 +211,12 @@ void session_tracking_command(struct server *s, struct client_ctx *c, const stru
         tracking(s, c, args, n_args);
         return;
     }
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
     if (command->id == COMMAND_CLIENT_CACHING)
         caching(&r, c->tracker, args[2]);
     else if (command->id == COMMAND_CLIENT_GETREDIR)
         reply_int(&r, tracking_redirect(c->tracker));
     else
         info(&r, c->tracker);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
 }

@@ -40,7 +40,7 @@ static bool options_are_valid(uint32_t options)
 static bool shutdown_step(struct server *s, struct task *t)
 {
     if (s->client->stop != STOP_NONE) return false;
-    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+    reply_error(&(struct reply){&t->reply->bytes, t->resp},
                 "ERR Errors trying to SHUTDOWN. Check logs.");
     return true;
 }
@@ -48,17 +48,17 @@ static bool shutdown_step(struct server *s, struct task *t)
 static void shutdown_abort(struct server *s, struct client_ctx *c)
 {
     switch (s->client->stop) {
-    case STOP_NONE: client_ctx_error(s, c, "ERR No shutdown in progress."); return;
+    case STOP_NONE: client_reply_error(s, c, "ERR No shutdown in progress."); return;
     case STOP_SIGNAL:
-        client_ctx_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
+        client_reply_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
         return;
     case STOP_COMMAND: break;
     }
     s->client->stop = STOP_NONE;
     if (s->phase == PHASE_STOPPING) s->phase = PHASE_RUNNING;
-    server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s", (unsigned long long)c->number,
+    server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s", (unsigned long long)c->id,
                c->address);
-    client_ctx_simple(s, c, "OK");
+    client_reply_simple(s, c, "OK");
 }
 
 void shutdown_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
@@ -69,7 +69,7 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
     for (uint32_t i = 1; i < n_args; i++)
         options |= option_of(args[i]);
     if (!options_are_valid(options)) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
+        client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
     if (options == OPTION_ABORT) {
@@ -77,7 +77,7 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
         return;
     }
     server_log(s, LOG_INFO, "shutdown requested by client %llu at %s",
-               (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+               (unsigned long long)c->client_ctx.id, c->client_ctx.address);
     if (s->client->stop == STOP_NONE) s->client->stop = STOP_COMMAND;
     task_start(s, task_new(s, &c->client_ctx, &kind));
 }

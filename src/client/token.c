@@ -36,11 +36,11 @@ enum {
 
 /* Updates a position from this server's replica before the position goes into a token. A
  * position that was uncommitted when it was recorded may be committed by now. */
-static void settle(struct server *s, struct client_ctx_seen *p)
+static void settle(struct server *s, struct client_position *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
-    if (group_state_leads(gs) && shard_is_leaderless(gs->shard)) {
+    if (group_state_is_leader(gs) && shard_is_leaderless(gs->shard)) {
         /* In MODE multi, the connection may have read from another server's replica. If
          * this server's replica still lacks writes that the connection saw there, keep
          * the old position. */
@@ -49,7 +49,7 @@ static void settle(struct server *s, struct client_ctx_seen *p)
         /* An index of 0 means that this replica currently cannot write to its log, and so
          * cannot provide a newer position. The token then keeps the old position. */
         if (here.index.v > 0) p->seen = here;
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         return;
     }
     if (p->seen.is_committed || gs == NULL || gs->shard == NULL) return;
@@ -58,7 +58,7 @@ static void settle(struct server *s, struct client_ctx_seen *p)
         p->seen.is_committed = here.is_committed;
 }
 
-static bool is_in_token(const struct client *c, const struct client_ctx_seen *p)
+static bool is_in_token(const struct client *c, const struct client_position *p)
 {
     return p->seen.index.v != 0 && !source_position_is_covered(&c->client_ctx, p->group);
 }
@@ -77,17 +77,18 @@ void token_give(struct server *s, struct client *c)
     const uint32_t n_seen = count_seen(c);
 
     if (n_seen > TOKEN_SHARDS_MAX) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR this connection has used too many shards: a token holds at most 256");
+        client_reply_error(
+            s, &c->client_ctx,
+            "ERR this connection has used too many shards: a token holds at most 256");
         return;
     }
-    c->client_ctx.session = true;
+    c->client_ctx.has_session = true;
     struct buf token = buf_new(s->mem), text = buf_new(s->mem);
     buf_put_u8(&token, TOKEN_FORMAT);
     buf_put_u64(&token, s->identity.cluster.v);
     buf_put_varint(&token, n_seen);
     for (uint32_t i = 0; i < c->client_ctx.n_positions; i++) {
-        struct client_ctx_seen *p = &c->client_ctx.positions[i];
+        struct client_position *p = &c->client_ctx.positions[i];
         if (!is_in_token(c, p)) continue;
         settle(s, p);
         buf_put_varint(&token, p->group.v);
@@ -97,9 +98,9 @@ void token_give(struct server *s, struct client *c)
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     hex_encode(&text, buf_bytes(&token));
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_bulk(&r, buf_bytes(&text));
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
     buf_free(&token);
     buf_free(&text);
 }
@@ -108,12 +109,12 @@ void token_give(struct server *s, struct client *c)
 
 enum token_result { TOKEN_GOOD = 1, TOKEN_MALFORMED, TOKEN_FOREIGN };
 
-static bool position_get(struct cursor *in, struct client_ctx_seen *out)
+static bool position_get(struct cursor *in, struct client_position *out)
 {
     uint64_t group;
     uint8_t settled;
 
-    *out = (struct client_ctx_seen){0};
+    *out = (struct client_position){0};
     if (!get_varint(in, &group) || group > UINT32_MAX) return false;
     if (!get_varint(in, &out->seen.index.v) || out->seen.index.v == 0) return false;
     if (!get_varint(in, &out->seen.term.v) || out->seen.term.v == 0) return false;
@@ -127,7 +128,7 @@ static bool position_get(struct cursor *in, struct client_ctx_seen *out)
  * and then decodes again with `c`, so that an invalid token changes nothing. */
 static enum token_result token_read(struct bytes token, struct cluster_id cluster, struct client *c)
 {
-    struct client_ctx_seen p;
+    struct client_position p;
     uint64_t its_cluster, n;
     uint8_t format;
 
@@ -141,7 +142,7 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
     if (n > TOKEN_SHARDS_MAX) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!position_get(&in, &p)) return TOKEN_MALFORMED;
-        if (c != NULL) client_ctx_note(&c->client_ctx, p.group, &p.seen, false);
+        if (c != NULL) client_record_position(&c->client_ctx, p.group, &p.seen, false);
     }
     return cursor_remaining(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
 }
@@ -149,8 +150,8 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
 void token_resume(struct server *s, struct client *c, struct bytes text)
 {
     if (c->client_ctx.n_watches > 0) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR SESSION RESUME is not allowed after WATCH; send it before WATCH");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR SESSION RESUME is not allowed after WATCH; send it before WATCH");
         return;
     }
     struct buf token = buf_new(s->mem);
@@ -162,19 +163,19 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
     case TOKEN_GOOD:
         /* This mutant, a deliberate bug for the simulator, ignores the token. */
         if (s->config.mutant == MUTANT_token_ignored) {
-            client_ctx_simple(s, &c->client_ctx, "OK");
+            client_reply_simple(s, &c->client_ctx, "OK");
             break;
         }
-        client_ctx_forget_seen(&c->client_ctx);
+        client_clear_read_positions(&c->client_ctx);
         result = token_read(buf_bytes(&token), s->identity.cluster, c);
         check(result == TOKEN_GOOD);
         c->client_ctx.has_unknown_shards = true;
-        c->client_ctx.session = true;
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        c->client_ctx.has_session = true;
+        client_reply_simple(s, &c->client_ctx, "OK");
         break;
-    case TOKEN_MALFORMED: client_ctx_error(s, &c->client_ctx, "ERR invalid session token"); break;
+    case TOKEN_MALFORMED: client_reply_error(s, &c->client_ctx, "ERR invalid session token"); break;
     case TOKEN_FOREIGN:
-        client_ctx_error(s, &c->client_ctx, "ERR this session token belongs to another cluster");
+        client_reply_error(s, &c->client_ctx, "ERR this session token belongs to another cluster");
         break;
     }
     buf_free(&token);

@@ -42,7 +42,7 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
         if (call_begins_with(name, args, n_args)) {
             snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name, row->reason,
                      row->replacement);
-            client_ctx_error(s, &c->client_ctx, text);
+            client_reply_error(s, &c->client_ctx, text);
             return true;
         }
         if (*at == ',') at += strlen(", ");
@@ -70,7 +70,7 @@ static void unknown_subcommand(struct server *s, struct client *c, const struct 
         snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
                  (const char *)name.at, upper);
     }
-    client_ctx_error(s, &c->client_ctx, text);
+    client_reply_error(s, &c->client_ctx, text);
 }
 
 /* Returns whether the input is an HTTP request. A web page can make a browser send such a
@@ -103,7 +103,7 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
         used += take + 3;
     }
     buf_put_u8(&text, 0);
-    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
+    client_reply_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
 }
 
@@ -115,11 +115,11 @@ static bool reply_replica(struct server *s, struct client *c, const struct bytes
                           uint32_t n_args)
 {
     if (n_args > 1 && bytes_equal_nocase(args[0], "replconf"))
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
     else if (bytes_equal_nocase(args[0], "psync"))
-        client_ctx_error(s, &c->client_ctx,
-                         "NOMASTERLINK PSYNC is not supported: a Redis server can't "
-                         "replicate from sennit; copy the data with `sennit export`");
+        client_reply_error(s, &c->client_ctx,
+                           "NOMASTERLINK PSYNC is not supported: a Redis server can't "
+                           "replicate from sennit; copy the data with `sennit export`");
     else
         return false;
     return true;

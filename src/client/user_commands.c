@@ -52,7 +52,7 @@ static struct request *request_with_hashes(struct server *s, const struct user_c
         meta_users_put_hash_rule(&hashes, rule.at[0] == '>' ? '#' : '!',
                                  (struct bytes){rule.at + 1, rule.len - 1});
     }
-    struct request *r = request_to_meta(s, u->task.resp, args, u->n_args);
+    struct request *r = request_new_for_meta_leader(s, u->task.resp, args, u->n_args);
     buf_free(&hashes);
     mem_free(s->mem, args, u->n_args * sizeof *args);
     return r;
@@ -61,7 +61,7 @@ static struct request *request_with_hashes(struct server *s, const struct user_c
 /* Returns whether the command would succeed. If not, the task's reply is the error. */
 static bool is_valid(struct server *s, struct user_command *u)
 {
-    struct buf effects = buf_new(s->mem), *out = &u->task.answer->bytes;
+    struct buf effects = buf_new(s->mem), *out = &u->task.reply->bytes;
 
     meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
                           u->args, u->n_args, &(struct meta_change){&effects},
@@ -76,17 +76,19 @@ static bool after_position(struct server *s, struct user_command *u)
 {
     struct task *t = &u->task;
 
-    if (t->last.outcome != ERROR_NONE || t->last.seen.index.v == 0)
+    if (t->last_result.outcome != ERROR_NONE || t->last_result.seen.index.v == 0)
         return task_fail(t, ERROR_NOQUORUM);
-    t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || s->controller->meta_rebuild) return false;
+    t->deadline = t->last_result.deadline;
+    if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v ||
+        s->controller->needs_meta_rebuild)
+        return false;
     if (is_subcommand(u->args, "dump")) {
-        reply_bulk(&(struct reply){&t->answer->bytes, t->resp}, buf_bytes(&s->users->committed));
+        reply_bulk(&(struct reply){&t->reply->bytes, t->resp}, buf_bytes(&s->users->committed));
         return true;
     }
     if (!is_valid(s, u)) return true;
     t->deadline.ns = 0;
-    task_call(s, t, request_with_hashes(s, u));
+    task_submit_request(s, t, request_with_hashes(s, u));
     return false;
 }
 
@@ -94,15 +96,16 @@ static bool after_change(struct server *s, struct user_command *u)
 {
     struct task *t = &u->task;
 
-    if (t->last.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
-    if (t->last.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
-        return task_pass(t);
+    if (t->last_result.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
+    if (t->last_result.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
+        return task_reply_with_last_result(t);
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
-    if (reconcile_known(s).v < t->last.index.v) return false;
-    if (u->propagation.index.v == 0) u->propagation.index = reconcile_known(s);
+    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
+    if (u->propagation.index.v == 0) u->propagation.index = reconcile_meta_applied_index(s);
     if (s->users->enforced_index.v < u->propagation.index.v) return false;
-    if (propagation_is_done(s, &u->propagation)) return task_pass(t);
-    if (u->propagation.next_poll.ns > s->now.ns) task_pause(s, u->propagation.next_poll);
+    if (propagation_is_done(s, &u->propagation)) return task_reply_with_last_result(t);
+    if (u->propagation.next_poll_at.ns > s->now.ns)
+        task_schedule_wakeup(s, u->propagation.next_poll_at);
     return false;
 }
 
@@ -110,16 +113,16 @@ static bool command_step(struct server *s, struct task *t)
 {
     struct user_command *u = (struct user_command *)(void *)t;
 
-    return t->n_calls == 1 ? after_position(s, u) : after_change(s, u);
+    return t->n_requests == 1 ? after_position(s, u) : after_change(s, u);
 }
 
 static void command_too_late(struct server *s, struct task *t)
 {
     (void)s;
-    if (t->n_calls == 1)
+    if (t->n_requests == 1)
         (void)task_fail(t, ERROR_NOQUORUM);
     else
-        reply_error(&(struct reply){&t->answer->bytes, t->resp},
+        reply_error(&(struct reply){&t->reply->bytes, t->resp},
                     "UNCERTAIN the change is saved, but not every reachable server "
                     "enforces it yet; ACL LIST shows the users of the server that you query");
 }
@@ -127,10 +130,10 @@ static void command_too_late(struct server *s, struct task *t)
 static void command_end(struct server *s, struct task *t)
 {
     struct user_command *u = (struct user_command *)(void *)t;
-    struct client *c = client_of(t->answer->client_ctx);
+    struct client *c = client_of(t->reply->client_ctx);
 
     if (c != NULL) c->login.changes_users = false;
-    propagation_close(s, &u->propagation);
+    propagation_cancel(s, &u->propagation);
     buf_free(&u->texts);
     mem_free(s->mem, u->args, u->n_args * sizeof *u->args);
 }
@@ -162,17 +165,17 @@ static void start(struct server *s, struct client *c, const struct bytes *args, 
     /* The task outlives its client, so that a change is not lost if the client sends the
      * command and disconnects. */
     static const struct task_kind kind = {.size = sizeof(struct user_command),
-                                          .outlives = true,
+                                          .outlives_client = true,
                                           .step = command_step,
-                                          .too_late = command_too_late,
-                                          .end = command_end};
+                                          .on_timeout = command_too_late,
+                                          .cleanup = command_end};
     size_t bytes = 0;
 
     for (uint32_t i = 0; i < n_args; i++)
         bytes += args[i].len;
     const char *refusal = refusal_of(s, args, n_args, bytes);
     if (refusal != NULL) {
-        client_ctx_error(s, &c->client_ctx, refusal);
+        client_reply_error(s, &c->client_ctx, refusal);
         return;
     }
     struct user_command *u = task_new(s, &c->client_ctx, &kind);
@@ -185,7 +188,7 @@ static void start(struct server *s, struct client *c, const struct bytes *args, 
         buf_put(&u->texts, args[i].at, args[i].len);
     }
     c->login.changes_users = true;
-    task_call(s, &u->task, meta_position_request(s));
+    task_submit_request(s, &u->task, meta_position_request(s));
     task_start(s, &u->task);
 }
 
@@ -195,9 +198,9 @@ void users_change(struct server *s, struct client *c, const struct command *comm
     (void)command;
     /* A cluster that cannot store users has none, and its backups must keep working. */
     if (is_subcommand(args, "dump") && meta_users_unsupported_error(&s->meta) != NULL) {
-        struct reply r = pending_reply_now(&c->client_ctx);
+        struct reply r = immediate_reply_begin(&c->client_ctx);
         reply_bulk_str(&r, "");
-        pending_reply_now_done(s, &c->client_ctx);
+        immediate_reply_end(s, &c->client_ctx);
         return;
     }
     start(s, c, args, n_args);
@@ -212,23 +215,23 @@ bool users_set_requirepass(struct server *s, struct client *c, const struct byte
         is_named |= bytes_equal_nocase(args[i], "requirepass");
     if (!is_named) return false;
     if (n_args != 4) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR CONFIG SET failed (possibly related to argument "
-                         "'requirepass') - the password applies to the whole cluster, so "
-                         "set it in a command of its own");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR CONFIG SET failed (possibly related to argument "
+                           "'requirepass') - the password applies to the whole cluster, so "
+                           "set it in a command of its own");
         return true;
     }
     /* Tools write back the values of CONFIG GET. That must neither fail nor make the
      * placeholder a password. */
     const bool is_placeholder = bytes_equal(args[3], BYTES_OF(USERS_HIDDEN_PASSWORD));
     if (is_placeholder && !users_default(s)->nopass) {
-        client_ctx_simple(s, &c->client_ctx, "OK");
+        client_reply_simple(s, &c->client_ctx, "OK");
         return true;
     }
     if (is_placeholder) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR " USERS_HIDDEN_PASSWORD " is the text that CONFIG GET shows "
-                         "instead of a password; give the password itself");
+        client_reply_error(s, &c->client_ctx,
+                           "ERR " USERS_HIDDEN_PASSWORD " is the text that CONFIG GET shows "
+                           "instead of a password; give the password itself");
         return true;
     }
     struct buf rule = buf_new(s->mem);

@@ -40,7 +40,7 @@ struct wait {
      * next for its position. */
     uint32_t slot;
     bool asks_position; /* The request in flight is for such a position. */
-    struct copies_poll *poll;
+    struct replica_poll *poll;
     /* Time at which WAIT or WAITAOF stops waiting for replicas that have not replied
      * whether they have the write. */
     struct instant grace_end;
@@ -62,7 +62,7 @@ static void none(struct wait *w)
 {
     w->copies = 0;
     w->local = false;
-    w->at = w->task.answer->client_ctx->n_positions;
+    w->at = w->task.reply->client_ctx->n_positions;
 }
 
 /* ---- asking the leader ---- */
@@ -75,7 +75,7 @@ static int64_t piece_ms(const struct server *s, const struct wait *w)
     return left_ms < PIECE_MS ? (int64_t)left_ms : PIECE_MS;
 }
 
-static void count(struct server *s, struct wait *w, const struct client_ctx_seen *at)
+static void count(struct server *s, struct wait *w, const struct client_position *at)
 {
     char wanted[I64_TEXT_MAX], piece[I64_TEXT_MAX];
     const int64_t ms = piece_ms(s, w);
@@ -87,19 +87,19 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
     };
     const struct forward f = {
         .kind = FORWARD_WAIT, .resp_version = 2, .n_watches = 1, .n_commands = 1};
-    const struct forward_watch of = {.last_change = at->wrote.index};
+    const struct forward_watch of = {.last_change = at->last_write.index};
     struct request *r = request_new(s, FORWARD_WAIT, at->group, 2);
     forward_encode(&r->body, &f);
     forward_put_watch(&r->body, &of);
     forward_put_command(&r->body, args, 3);
-    r->position = at->wrote;
+    r->position = at->last_write;
     r->reads_only = true;
-    r->patient = true;
+    r->ignores_outage = true;
     r->read = READ_LINEARIZABLE;
     r->deadline.ns += (uint64_t)ms * NS_PER_MS;
     if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
     w->called = true;
-    task_call(s, &w->task, r);
+    task_submit_request(s, &w->task, r);
 }
 
 /* Asks the next shard that replaces `source` for its position. Returns false if all have
@@ -116,12 +116,12 @@ static bool ask_position(struct server *s, struct wait *w, struct group_id sourc
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace, i)) != NULL; i++) {
         if (shard->slot_last < w->slot) continue;
         if (!asks_all && !group_range_has(heirs, shard->group)) continue;
-        struct request *r = source_positions_request(s, w->task.answer->client_ctx, shard->group,
-                                                     true);
+        struct request *r = source_positions_new_request(s, w->task.reply->client_ctx, shard->group,
+                                                         true);
         const uint64_t end_ns = w->until.ns + server_timeout_ns(s, GRACE_MS, 2);
         if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
-        r->patient = w->called = w->asks_position = true;
-        task_call(s, &w->task, r);
+        r->ignores_outage = w->called = w->asks_position = true;
+        task_submit_request(s, &w->task, r);
         return true;
     }
     return false;
@@ -130,10 +130,10 @@ static bool ask_position(struct server *s, struct wait *w, struct group_id sourc
 /* Records the position that a new shard has returned as the client's last write there. */
 static void take_position(struct server *s, struct wait *w)
 {
-    const struct task_result *last = &w->task.last;
+    const struct task_result *last = &w->task.last_result;
     const struct meta_shard *shard = meta_shard(&s->meta, last->group);
 
-    client_ctx_note(w->task.answer->client_ctx, last->group, &last->seen, true);
+    client_record_position(w->task.reply->client_ctx, last->group, &last->seen, true);
     if (shard != NULL) w->slot = shard->slot_last + 1u;
 }
 
@@ -141,8 +141,8 @@ static void take_position(struct server *s, struct wait *w)
  * that no longer has the log entry could otherwise not verify the write for the next WAIT. */
 static void note_commit(struct wait *w)
 {
-    const struct shard_position *seen = &w->task.last.seen;
-    struct shard_position *wrote = &w->task.answer->client_ctx->positions[w->at].wrote;
+    const struct shard_position *seen = &w->task.last_result.seen;
+    struct shard_position *wrote = &w->task.reply->client_ctx->positions[w->at].last_write;
 
     if (seen->index.v == wrote->index.v && seen->term.v == wrote->term.v)
         wrote->is_committed |= seen->is_committed;
@@ -152,7 +152,7 @@ static void note_commit(struct wait *w)
  * client's write. Returns true if the command has ended with an error. */
 static bool counted(struct server *s, struct wait *w)
 {
-    const struct task_result *last = &w->task.last;
+    const struct task_result *last = &w->task.last_result;
     /* A leader replies UNCERTAIN if it loses its leadership while it waits. */
     const bool is_deposed = last->outcome == ERROR_UNCERTAIN ||
                             error_matches_reply(ERROR_UNCERTAIN, last->bytes);
@@ -174,7 +174,7 @@ static bool counted(struct server *s, struct wait *w)
         return false;
     }
     if (last->outcome != ERROR_NONE || !reply_read_int(last->bytes, &copies))
-        return task_pass(&w->task);
+        return task_reply_with_last_result(&w->task);
     note_commit(w);
     if (copies >= w->wanted || is_late(s, w)) {
         if (copies < w->copies) w->copies = copies;
@@ -194,26 +194,27 @@ static bool needs_poll(const struct server *s, const struct wait *w, struct grou
 
 /* Polls the replicas of one shard for whether they have the connection's last write.
  * Returns true when the poll has ended. */
-static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_seen *at)
+static bool poll_step(struct server *s, struct wait *w, const struct client_position *at)
 {
     if (w->poll == NULL) {
-        w->poll = copies_begin(s, at->group, at->wrote, w->synced);
+        w->poll = replica_poll_start(s, at->group, at->last_write, w->synced);
         w->grace_end.ns = s->now.ns + server_timeout_ns(s, GRACE_MS, 2);
     }
-    const struct copies found = copies_count(s, w->poll);
-    const int64_t others = found.n - found.at_leader;
-    const bool enough = others >= w->wanted && (found.at_leader || !w->wants_local);
+    const struct replica_count found = replica_poll_count(s, w->poll);
+    const int64_t others = found.n - found.includes_leader;
+    const bool enough = others >= w->wanted && (found.includes_leader || !w->wants_local);
     const bool complete = found.all_replied || s->now.ns >= w->grace_end.ns;
     const bool wants_any = w->wanted > 0 || w->wants_local;
 
-    if (!found.lost && !(enough && wants_any) && !(complete && (enough || is_late(s, w)))) {
-        task_pause(s, found.ask_at);
+    if (!found.is_write_lost && !(enough && wants_any) &&
+        !(complete && (enough || is_late(s, w)))) {
+        task_schedule_wakeup(s, found.next_poll_at);
         return false;
     }
-    if (found.lost) (void)task_fail(&w->task, ERROR_LOST);
+    if (found.is_write_lost) (void)task_fail(&w->task, ERROR_LOST);
     if (others < w->copies) w->copies = others;
-    w->local = w->local && found.at_leader;
-    copies_end(s, w->poll);
+    w->local = w->local && found.includes_leader;
+    replica_poll_free(s, w->poll);
     w->poll = NULL;
     return true;
 }
@@ -225,13 +226,13 @@ static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_
 static bool follow_reshardings(struct server *s, struct wait *w, struct client_ctx *c)
 {
     for (uint32_t i = 0; w->at < c->n_positions && i < c->n_positions; i++) {
-        const struct client_ctx_seen at = c->positions[i];
-        if (at.wrote.index.v == 0 || meta_reshard_successor_keyspace(&s->meta, at.group) == 0)
+        const struct client_position at = c->positions[i];
+        if (at.last_write.index.v == 0 || meta_reshard_successor_keyspace(&s->meta, at.group) == 0)
             continue;
-        copies_end(s, w->poll);
+        replica_poll_free(s, w->poll);
         w->poll = NULL;
         if (ask_position(s, w, at.group)) return false;
-        c->positions[i].wrote = (struct shard_position){0};
+        c->positions[i].last_write = (struct shard_position){0};
         w->slot = w->at = 0;
     }
     return true;
@@ -240,15 +241,15 @@ static bool follow_reshardings(struct server *s, struct wait *w, struct client_c
 static bool wait_step(struct server *s, struct task *t)
 {
     struct wait *w = wait_of(t);
-    struct client_ctx *c = t->answer->client_ctx;
-    struct reply reply = {&t->answer->bytes, t->resp};
+    struct client_ctx *c = t->reply->client_ctx;
+    struct reply reply = {&t->reply->bytes, t->resp};
 
     if (w->called && counted(s, w)) return true;
-    if (c->uncertain_at != 0) none(w);
+    if (c->last_uncertain_command != 0) none(w);
     if (s->meta.n_cutovers > 0 && !follow_reshardings(s, w, c)) return false;
     for (; w->at < c->n_positions; w->at++) {
-        const struct client_ctx_seen at = c->positions[w->at];
-        if (at.wrote.index.v == 0) continue;
+        const struct client_position at = c->positions[w->at];
+        if (at.last_write.index.v == 0) continue;
         if (!needs_poll(s, w, at.group)) {
             count(s, w, &at);
             return false;
@@ -266,7 +267,7 @@ static bool wait_step(struct server *s, struct task *t)
 
 static void wait_end(struct server *s, struct task *t)
 {
-    copies_end(s, wait_of(t)->poll);
+    replica_poll_free(s, wait_of(t)->poll);
 }
 
 /* ---- the commands ---- */
@@ -291,14 +292,14 @@ static int64_t copies_there_are(const struct server *s)
 static bool has_written(const struct client_ctx *c)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
-        if (c->positions[i].wrote.index.v != 0) return true;
+        if (c->positions[i].last_write.index.v != 0) return true;
     return false;
 }
 
 static struct wait *wait_new(struct server *s, struct client_ctx *c, int64_t wanted, int64_t ms)
 {
     static const struct task_kind wait = {
-        .size = sizeof(struct wait), .step = wait_step, .end = wait_end};
+        .size = sizeof(struct wait), .step = wait_step, .cleanup = wait_end};
     struct wait *w = task_new(s, c, &wait);
 
     w->wanted = wanted > 0 ? wanted : 0;
@@ -313,11 +314,11 @@ void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args
     int64_t wanted, ms;
 
     if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) || ms > INT64_MAX / 1000000) {
-        client_ctx_error_code(s, c, ERROR_NOT_INT);
+        client_reply_error_code(s, c, ERROR_NOT_INT);
         return;
     }
     if (ms < 0) {
-        client_ctx_error(s, c, "ERR timeout is negative");
+        client_reply_error(s, c, "ERR timeout is negative");
         return;
     }
     task_start(s, &wait_new(s, c, wanted, ms)->task);
@@ -345,7 +346,7 @@ void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *a
     if (error == NULL && s->meta.cluster.feature_level < META_FEATURE_COPIES)
         error = "ERR WAITAOF needs feature level 4; upgrade the remaining servers first";
     if (error != NULL) {
-        client_ctx_error(s, c, error);
+        client_reply_error(s, c, error);
         return;
     }
     struct wait *w = wait_new(s, c, wanted, ms);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Limits the commands of a server that waits for its cluster (s->waits_for). Such a
+/* Limits the commands of a server that waits for its cluster (s->bootstrap_wait_reason). Such a
  * server executes only the commands that need no cluster. */
 #include "client/client.h"
 
@@ -26,13 +26,13 @@ bool waiting_refuses(struct server *s, struct client *c, const struct command *c
 {
     if (command == NULL || !needs_cluster(command)) return false;
     if (!c->client_ctx.authenticated) {
-        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+        client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
         return true;
     }
     struct buf text = buf_new(s->mem);
-    buf_putf(&text, "LOADING %s", s->waits_for);
+    buf_putf(&text, "LOADING %s", s->bootstrap_wait_reason);
     buf_put_u8(&text, 0);
-    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
+    client_reply_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
     return true;
 }

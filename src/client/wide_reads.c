@@ -20,8 +20,8 @@ static bool is_wide_read(struct server *s, const struct client *c, const struct 
     if (c->multi) return command->id == COMMAND_EXEC && c->queue_apart && !c->queue_writes;
     if (command->id == COMMAND_KEYS) return true;
     return (command->flags & (CF_SHARD | CF_WRITE)) == CF_SHARD &&
-           !request_route(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
-                          &error) &&
+           !request_find_shard(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
+                               &error) &&
            error == ERROR_CROSSSLOT;
 }
 
@@ -39,7 +39,7 @@ static uint64_t charge_of(const struct server *s, const struct client *c)
 
 static uint64_t budget_bytes(const struct server *s)
 {
-    return s->route->memory.limit / 2 + 1;
+    return s->route->memory.limit_bytes / 2 + 1;
 }
 
 bool wide_read_waits(struct server *s, struct client *c, const struct command *command,
@@ -54,7 +54,7 @@ bool wide_read_waits(struct server *s, struct client *c, const struct command *c
     if (c->wide.since.ns == 0) c->wide.since = s->now;
     if (!has_turn && (all->queue.first != NULL || all->charged_bytes >= budget_bytes(s)))
         dlist_append(&all->queue, &c->wide.link);
-    else if (client_memory_admits(s, ctx, NULL, c->wide.since, expected_bytes(s, c)))
+    else if (client_memory_reply_fits(s, ctx, NULL, c->wide.since, expected_bytes(s, c)))
         return false;
     c->wide.waits = true;
     return true;
@@ -99,7 +99,7 @@ void wide_reads_leave(struct server *s, struct client *c)
 static void resume(struct server *s, struct client *c)
 {
     c->wide.waits = false;
-    client_ctx_resume(s, &c->client_ctx);
+    client_schedule_parse(s, &c->client_ctx);
 }
 
 void wide_reads_end_iteration(struct server *s)
@@ -110,7 +110,7 @@ void wide_reads_end_iteration(struct server *s)
 
     /* The flag stays set until the next periodic check, which resumes the clients that
      * wait outside the queue. */
-    all->is_limited |= m->bytes > m->limit / 2;
+    all->is_limited |= m->total_bytes > m->limit_bytes / 2;
     while (all->queue.first != NULL && bytes < budget_bytes(s)) {
         struct client *c = CONTAINER_OF(all->queue.first, struct client, wide.link);
         dlist_remove(&all->queue, &c->wide.link);

@@ -8,7 +8,7 @@
  * updated within GROUP_MS. The values are those of Redis. */
 enum { GROUP_ENTRIES = 10, GROUP_MS = 60000 };
 
-static struct bytes truncated(struct bytes text)
+static struct bytes truncate_text(struct bytes text)
 {
     if (text.len > ACL_LOG_TEXT_MAX) text.len = ACL_LOG_TEXT_MAX;
     return text;
@@ -30,9 +30,9 @@ static void link_newest(struct acl_log *log, struct acl_log_entry *e)
     log->n++;
 }
 
-void acl_log_trim(struct server *s, uint32_t most)
+void acl_log_trim(struct server *s, uint32_t entries_max)
 {
-    while (s->acl_log.n > most) {
+    while (s->acl_log.n > entries_max) {
         struct acl_log_entry *e = s->acl_log.oldest;
         check(e != NULL);
         unlink_entry(&s->acl_log, e);
@@ -45,9 +45,9 @@ void acl_log_trim(struct server *s, uint32_t most)
 
 /* Returns the entry for a denial, which is not linked into the log. That is a recent
  * equal entry, or else a new entry. */
-static struct acl_log_entry *take_entry(struct server *s, enum acl_log_reason reason,
-                                        enum acl_log_context context, struct bytes object,
-                                        struct bytes username)
+static struct acl_log_entry *unlink_or_create_entry(struct server *s, enum acl_log_reason reason,
+                                                    enum acl_log_context context,
+                                                    struct bytes object, struct bytes username)
 {
     struct acl_log_entry *e = s->acl_log.newest;
 
@@ -77,14 +77,14 @@ static struct acl_log_entry *take_entry(struct server *s, enum acl_log_reason re
 void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reason reason,
                  enum acl_log_context context, struct bytes object, struct bytes username)
 {
-    struct acl_log_entry *e = take_entry(s, reason, context, truncated(object),
-                                         truncated(username));
+    struct acl_log_entry *e = unlink_or_create_entry(s, reason, context, truncate_text(object),
+                                                     truncate_text(username));
 
     s->stats.acl_denied[reason]++;
     e->count++;
     e->updated = s->wall;
     e->client.len = 0;
-    if (s->acl_log.describe != NULL) s->acl_log.describe(s, c, &e->client);
+    if (s->acl_log.describe_client != NULL) s->acl_log.describe_client(s, c, &e->client);
     link_newest(&s->acl_log, e);
     acl_log_trim(s, s->config.limits.acl_log_max);
 }

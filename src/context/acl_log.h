@@ -42,12 +42,12 @@ struct acl_log {
     uint32_t n;
     uint64_t next_id;
     /* Appends the client's CLIENT LIST line. The client module sets this callback. */
-    void (*describe)(const struct server *s, const struct client_ctx *c, struct buf *out);
+    void (*describe_client)(const struct server *s, const struct client_ctx *c, struct buf *out);
 };
 
 /* Counts and logs a denial. `c` is NULL if the client is not a Redis client of this
  * server. For a failed login, `object` is the name of the command, such as "AUTH". */
 void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reason reason,
                  enum acl_log_context context, struct bytes object, struct bytes username);
-/* Removes the oldest entries until at most `most` are left. */
-void acl_log_trim(struct server *s, uint32_t most);
+/* Removes the oldest entries until at most `entries_max` are left. */
+void acl_log_trim(struct server *s, uint32_t entries_max);

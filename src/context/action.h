@@ -15,8 +15,8 @@ enum server_action_kind {
     SERVER_CLOSE,
     SERVER_PAUSE, /* Stop reading from `conn` until SERVER_RESUME. */
     SERVER_RESUME,
-    SERVER_DIAL, /* Open peer connection `conn` to the "host:port" in `text`. */
-    SERVER_WAL,  /* Perform the write-ahead log operation `wal_op`. */
+    SERVER_CONNECT, /* Open peer connection `conn` to the "host:port" in `text`. */
+    SERVER_WAL,     /* Perform the write-ahead log operation `wal_op`. */
     /* Run the storage job `job`, such as a checkpoint, on the checkpoint thread. */
     SERVER_JOB,
     /* Read records into the storage engine's cache (store/fetch.h). `bytes` has a u64 tag and a
@@ -24,7 +24,7 @@ enum server_action_kind {
     SERVER_FETCH,
     /* Save the discarded log entries in `bytes` to the file in rollback/ that `text`
      * names, unless that file exists. The host formats the entries with
-     * server_rollback_lines(), and calls server_rollback_done() once the file is
+     * rollback_format_next_entry(), and calls rollback_on_file_written() once the file is
      * written. */
     SERVER_ROLLBACK,
     SERVER_LOG, /* Write `text` to the server log at `level`. */
@@ -43,7 +43,7 @@ enum { BUSY_NOTICE_MS = 100 };
 
 /* An exit code that asks the host to restart the server with the same directory and
  * settings. A host that cannot restart exits with code 1. */
-enum { SERVER_AGAIN = 75 };
+enum { SERVER_RESTART_CODE = 75 };
 
 enum server_log_level { LOG_DEBUG = 1, LOG_INFO, LOG_WARNING, LOG_ERROR };
 
@@ -54,7 +54,7 @@ struct server_action {
     struct group_id group; /* For SERVER_ROLLBACK: the Raft group of the entries. */
     /* For SERVER_SEND: the connection has more output queued. The next iteration returns
      * that output once server_sent() has reported all of `bytes` as sent. */
-    bool more;
+    bool has_more;
     const char *text;
     enum server_log_level level;
     int code;
@@ -67,5 +67,5 @@ struct server_actions {
     uint32_t n;
     /* Latest time at which the host must call server_end_iteration() again, or 0 if no
      * timer is pending. */
-    struct instant wake;
+    struct instant wake_at;
 };

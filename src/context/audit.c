@@ -30,14 +30,14 @@ void audit_write(struct server *s, struct bytes fields, const char *result, stru
     buf_put(&line, fields.at, fields.len);
     json_add_str(&line, "result", result);
     if (error_code.len > 0) json_add_text(&line, "error", error_code);
-    s->config.audit(s->config.world, s->identity.name, buf_bytes(&line));
+    s->config.audit(s->config.host_ctx, s->identity.name, buf_bytes(&line));
     buf_free(&line);
 }
 
 void audit_login(struct server *s, struct bytes user, const char *address, const char *method,
                  bool ok)
 {
-    if (ok ? !audit_wants(s, AUDIT_CONNECTION) : !audit_is_on(s)) return;
+    if (ok ? !audit_class_is_on(s, AUDIT_CONNECTION) : !audit_is_on(s)) return;
     struct buf fields = buf_new(s->mem);
     const bool may_name = strcmp(method, "certificate") == 0 || users_find(s, user) != NULL;
     audit_put_actor(&fields, "login", may_name ? user : BYTES_OF(""), address);

@@ -2,7 +2,7 @@
 /* Formats the lines of the audit log, and passes them to the host. Each line is one JSON
  * object; docs/operations/audit.md describes the fields.
  *
- *      if (audit_wants(s, AUDIT_WRITE)) {
+ *      if (audit_class_is_on(s, AUDIT_WRITE)) {
  *          audit_put_actor(&fields, "write", user, address);
  *          json_pair_...(&fields, ...);
  *          audit_write(s, buf_bytes(&fields), "ok", no error code);
@@ -22,7 +22,7 @@ static inline bool audit_is_on(const struct server *s)
 }
 
 /* Returns whether the audit log records this class of events. */
-static inline bool audit_wants(const struct server *s, enum audit_class events)
+static inline bool audit_class_is_on(const struct server *s, enum audit_class events)
 {
     return audit_is_on(s) && (s->config.limits.audit_events & events) != 0;
 }

@@ -55,8 +55,8 @@ struct server_limits {
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
     /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable
      * reaches this size. checkpoint_log_limit_bytes() raises the threshold for large shards. */
-    uint64_t table_bytes_max;
-    uint64_t kept_bytes_max; /* Maximum size of the read cache. */
+    uint64_t memtable_bytes_max;
+    uint64_t read_cache_bytes_max; /* Maximum size of the read cache. */
     /* Maximum number of keys that a checkpoint writes in one storage engine
      * transaction. */
     uint32_t checkpoint_part_keys;
@@ -80,7 +80,7 @@ struct server_limits {
     /* A shard that has had no requests for this long becomes idle and stops sending its
      * own Raft heartbeats. With 0, shards never become idle. */
     uint64_t idle_after_ns;
-    uint64_t drift_ns;
+    uint64_t clock_drift_ns;
     uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
     /* The budget for applying committed entries in one event loop iteration, in units of
@@ -101,13 +101,13 @@ struct server_limits {
     uint32_t feed_chunk_bytes;
     uint64_t max_clock_skew_ms;
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
-    uint64_t slow_ns;
-    uint32_t slow_calls_max; /* Maximum number of SLOWLOG entries. */
-    uint32_t acl_log_max;    /* Maximum number of ACL LOG entries. */
+    uint64_t slowlog_threshold_ns;
+    uint32_t slowlog_entries_max; /* Maximum number of SLOWLOG entries. */
+    uint32_t acl_log_max;         /* Maximum number of ACL LOG entries. */
     /* LATENCY records events that take this long. 0 disables latency monitoring. */
-    uint64_t latency_ns;
+    uint64_t latency_threshold_ns;
     uint64_t script_limit_ns; /* Maximum run time of one script. */
-    uint32_t events;          /* notify-keyspace-events, as bits of enum event_flag. */
+    uint32_t keyspace_events; /* notify-keyspace-events, as bits of enum event_flag. */
     /* Maximum number of keys that CLIENT TRACKING remembers. With 0, only their total
      * size is limited. */
     uint32_t tracked_keys_max;
@@ -117,7 +117,7 @@ struct server_limits {
     uint32_t cross_shard;
     /* If 1, an outage closes the client's connection instead of returning an error
      * (--disconnect-on-outage). */
-    uint32_t hang_up;
+    uint32_t disconnect_on_outage;
     /* If 1, a server without data replaces the unreachable member of the same name. */
     uint32_t replace_lost;
     uint32_t compress;          /* An enum server_compress. */
@@ -131,10 +131,10 @@ struct server_limits {
 /* Returns the default value of every limit. */
 struct server_limits server_limits_default(void);
 
-/* The mode for `sennit recover`. RECOVER_LOOK reports what the data directory holds, and
- * RECOVER_DO turns the server into a cluster of one. In both modes the server then
+/* The mode for `sennit recover`. RECOVER_INSPECT reports what the data directory holds, and
+ * RECOVER_APPLY turns the server into a cluster of one. In both modes the server then
  * exits. */
-enum server_recover { RECOVER_NOT = 0, RECOVER_LOOK, RECOVER_DO };
+enum server_recover { RECOVER_NONE = 0, RECOVER_INSPECT, RECOVER_APPLY };
 
 /* The kind of Redis server that clients see (--present). See docs/guides/clients.md and
  * admin/presentation.c. */
@@ -174,7 +174,7 @@ struct server_config {
     bool is_exposed;
     /* Highest feature level that this server supports; 0 means META_FEATURE_LEVEL_MAX. Tests set
      * this field to act as other versions. */
-    uint32_t feature;
+    uint32_t feature_level;
     /* Disables relaying messages through a third server when the direct link between two
      * servers is broken. The simulator sets this field to test such partial
      * partitions. */
@@ -185,9 +185,9 @@ struct server_config {
     /* Log entries get no times (shard/entry_time.h). The simulator sets this field, for the
      * same reason, in runs that do not read the change feed. */
     bool without_entry_times;
-    /* Called with `world` when a replica of MODE multi has built a feed entry, so that the
+    /* Called with `host_ctx` when a replica of MODE multi has built a feed entry, so that the
      * simulator can record the replica's state. May be NULL. */
-    void (*on_multi_feed)(void *world, struct shard *site, const struct site_feed_entry *entry,
+    void (*on_multi_feed)(void *host_ctx, struct shard *site, const struct site_feed_entry *entry,
                           struct wall_time now);
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
@@ -196,11 +196,11 @@ struct server_config {
      * run (incarnation) and timeouts. */
     uint64_t seed;
     /* A number that changes whenever the machine reboots, or 0 if unknown. */
-    uint64_t boot;
+    uint64_t boot_id;
     /* How long a server that has just created a new cluster waits before it serves keys;
      * 0 means no wait. A server that has lost its disk also looks new, and the wait gives
      * its old cluster time to make contact (server/lost_disk.c). */
-    uint64_t claim_ns;
+    uint64_t new_cluster_wait_ns;
     struct server_limits limits;
     /* Deliberate bug to enable. Only the simulator sets this to anything but
      * MUTANT_NONE. */
@@ -213,7 +213,7 @@ struct server_config {
     struct mem *mem;
     /* Computes the 32-byte HMAC-SHA256 of `message`. The simulator supplies a
      * substitute. */
-    void (*mac)(struct bytes secret, struct bytes message, uint8_t out[32]);
+    void (*hmac)(struct bytes secret, struct bytes message, uint8_t out[32]);
     /* Returns cryptographically secure random bits, for ACL GENPASS. NULL in the
      * simulator. */
     uint64_t (*entropy)(void);
@@ -240,5 +240,5 @@ struct server_config {
     /* Reads the clock that limits the run time of scripts. If this callback is NULL, the
      * core estimates the run time from the number of Lua instructions. */
     uint64_t (*run_time_ns)(void);
-    void *world;
+    void *host_ctx;
 };

@@ -12,22 +12,22 @@
 
 /* ---- actions ---- */
 
-struct kept { /* A copy of text or bytes that an action points to. */
-    struct kept *next;
+struct action_buffer { /* A copy of text or bytes that an action points to. */
+    struct action_buffer *next;
     size_t len;
     uint8_t bytes[];
 };
 
 /* Returns the action list that the core is filling in this event loop iteration. There
  * are two lists, and the host is performing the actions of the other one. */
-static struct action_list *gathering(struct server *s)
+static struct action_list *current_action_list(struct server *s)
 {
-    return &s->lists[s->gathering];
+    return &s->action_lists[s->filling_list];
 }
 
-struct server_action *server_act(struct server *s, enum server_action_kind kind)
+struct server_action *server_add_action(struct server *s, enum server_action_kind kind)
 {
-    struct action_list *list = gathering(s);
+    struct action_list *list = current_action_list(s);
     if (list->n == list->cap) {
         const uint32_t cap = list->cap == 0 ? 64 : list->cap * 2;
         list->at = mem_resize(s->mem, list->at, list->cap * sizeof *list->at,
@@ -39,57 +39,58 @@ struct server_action *server_act(struct server *s, enum server_action_kind kind)
     return a;
 }
 
-struct bytes server_keep(struct server *s, struct bytes b)
+struct bytes server_copy_for_action(struct server *s, struct bytes b)
 {
-    struct kept *kept = mem_alloc(s->mem, sizeof *kept + b.len);
-    kept->len = b.len;
-    kept->next = gathering(s)->kept;
-    gathering(s)->kept = kept;
-    memcpy(kept->bytes, b.at, b.len);
-    return (struct bytes){kept->bytes, b.len};
+    struct action_buffer *buffer = mem_alloc(s->mem, sizeof *buffer + b.len);
+    buffer->len = b.len;
+    buffer->next = current_action_list(s)->buffers;
+    current_action_list(s)->buffers = buffer;
+    memcpy(buffer->bytes, b.at, b.len);
+    return (struct bytes){buffer->bytes, b.len};
 }
 
-static void list_clear(struct server *s, struct action_list *list)
+static void action_list_clear(struct server *s, struct action_list *list)
 {
-    while (list->kept != NULL) {
-        struct kept *kept = list->kept;
-        list->kept = kept->next;
-        mem_free(s->mem, kept, sizeof *kept + kept->len);
+    while (list->buffers != NULL) {
+        struct action_buffer *buffer = list->buffers;
+        list->buffers = buffer->next;
+        mem_free(s->mem, buffer, sizeof *buffer + buffer->len);
     }
     list->n = 0;
 }
 
-static void list_free(struct server *s, struct action_list *list)
+static void action_list_free(struct server *s, struct action_list *list)
 {
-    list_clear(s, list);
+    action_list_clear(s, list);
     mem_free(s->mem, list->at, list->cap * sizeof *list->at);
 }
 
-void context_hand_out(struct server *s, struct server_actions *out)
+void context_take_actions(struct server *s, struct server_actions *out)
 {
-    const struct action_list *list = gathering(s);
+    const struct action_list *list = current_action_list(s);
 
     *out = (struct server_actions){.at = list->at, .n = list->n};
-    s->gathering = !s->gathering;
-    list_clear(s, gathering(s));
+    s->filling_list = !s->filling_list;
+    action_list_clear(s, current_action_list(s));
 }
 
-static const char *keep_text(struct server *s, const char *format, va_list args)
+static const char *format_action_text(struct server *s, const char *format, va_list args)
 {
     char text[512];
     const int n = vsnprintf(text, sizeof text, format, args);
     const size_t len = n < 0 ? 0 : (size_t)n < sizeof text ? (size_t)n : sizeof text - 1;
     text[len] = 0;
-    return (const char *)server_keep(s, (struct bytes){(const uint8_t *)text, len + 1}).at;
+    return (const char *)server_copy_for_action(s, (struct bytes){(const uint8_t *)text, len + 1})
+        .at;
 }
 
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    const char *text = keep_text(s, format, args);
+    const char *text = format_action_text(s, format, args);
     va_end(args);
-    struct server_action *a = server_act(s, SERVER_LOG);
+    struct server_action *a = server_add_action(s, SERVER_LOG);
     a->level = level;
     a->text = text;
 }
@@ -99,9 +100,9 @@ void server_exit(struct server *s, int code, const char *format, ...)
     if (s->phase == PHASE_ENDED) return;
     va_list args;
     va_start(args, format);
-    const char *text = keep_text(s, format, args);
+    const char *text = format_action_text(s, format, args);
     va_end(args);
-    struct server_action *a = server_act(s, SERVER_EXIT);
+    struct server_action *a = server_add_action(s, SERVER_EXIT);
     a->code = code;
     a->text = text;
     s->phase = PHASE_ENDED;
@@ -111,17 +112,17 @@ void server_exit(struct server *s, int code, const char *format, ...)
 
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
-    return hmap_find(&s->slots, group.v);
+    return hmap_find(&s->groups, group.v);
 }
 
-struct group_state *server_group_state(struct server *s, struct group_id group)
+struct group_state *server_group_state_ensure(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
     if (gs != NULL) return gs;
     gs = s->group_state_new(s);
     gs->group = group;
-    hmap_put(&s->slots, group.v, gs);
-    if (s->n_slots == s->groups_cap) {
+    hmap_put(&s->groups, group.v, gs);
+    if (s->n_groups == s->groups_cap) {
         const uint32_t cap = s->groups_cap == 0 ? 16 : s->groups_cap * 2;
         s->all_groups = mem_resize(s->mem, s->all_groups, s->groups_cap * sizeof *s->all_groups,
                                    cap * sizeof *s->all_groups);
@@ -135,61 +136,62 @@ struct group_state *server_group_state(struct server *s, struct group_id group)
                                 cap * sizeof *s->watched);
         s->groups_cap = cap;
     }
-    s->all_groups[s->n_slots++] = gs;
+    s->all_groups[s->n_groups++] = gs;
     return gs;
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     if (gs->dirty) return;
     gs->dirty = true;
     s->dirty[s->n_dirty++] = gs;
-    group_state_watch(s, gs);
+    group_state_mark_active(s, gs);
 }
 
-void group_state_retry(struct server *s, struct group_state *gs)
+void group_state_schedule_retry(struct server *s, struct group_state *gs)
 {
-    gs->retry = true;
-    group_state_touch(s, gs);
+    gs->needs_retry = true;
+    group_state_mark_dirty(s, gs);
 }
 
-void group_state_watch(struct server *s, struct group_state *gs)
+void group_state_mark_active(struct server *s, struct group_state *gs)
 {
     if (gs->watched) return;
     gs->watched = true;
     s->watched[s->n_watched++] = gs;
 }
 
-void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job)
+void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job)
 {
     job->id = ++s->next_job;
     hmap_put(&s->jobs, job->id, gs);
-    server_act(s, SERVER_JOB)->job = job;
+    server_add_action(s, SERVER_JOB)->job = job;
     latency_begin(s, LATENCY_JOB, job->id);
-    if (s->n_jobs == 0) s->job_began = s->now;
+    if (s->n_jobs == 0) s->job_started_at = s->now;
     s->n_jobs++;
 }
 
 /* ---- time ---- */
 
-struct instant server_deadline(const struct server *s, uint64_t bytes)
+struct instant server_request_deadline(const struct server *s, uint64_t bytes)
 {
-    const uint64_t ahead = s->wal != NULL ? wal_backlog_bytes(s->wal) : 0;
-    const uint64_t most = bytes > ahead ? bytes : ahead;
-    return (struct instant){s->now.ns + server_request_timeout_ns(s) + most * SERVER_NS_PER_BYTE};
+    const uint64_t backlog_bytes = s->wal != NULL ? wal_backlog_bytes(s->wal) : 0;
+    const uint64_t transfer_bytes = bytes > backlog_bytes ? bytes : backlog_bytes;
+    return (struct instant){s->now.ns + server_request_timeout_ns(s) +
+                            transfer_bytes * SERVER_NS_PER_BYTE};
 }
 
 /* ---- lifecycle ---- */
 
-static struct bytes copy_text(struct server *s, struct bytes text)
+static struct bytes copy_config_string(struct server *s, struct bytes text)
 {
-    const size_t at = s->texts.len;
-    check(at + text.len <= s->texts.cap);
-    buf_put(&s->texts, text.at, text.len);
-    return (struct bytes){s->texts.at + at, text.len};
+    const size_t at = s->config_strings.len;
+    check(at + text.len <= s->config_strings.cap);
+    buf_put(&s->config_strings, text.at, text.len);
+    return (struct bytes){s->config_strings.at + at, text.len};
 }
 
-static void copy_texts(struct server *s)
+static void copy_config_strings(struct server *s)
 {
     struct server_config *c = &s->config;
     struct bytes *all[] = {&c->name,           &c->advertise_client,
@@ -201,50 +203,50 @@ static void copy_texts(struct server *s)
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         total += all[i]->len;
-    buf_reserve(&s->texts, total);
+    buf_reserve(&s->config_strings, total);
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        *all[i] = copy_text(s, *all[i]);
+        *all[i] = copy_config_string(s, *all[i]);
 }
 
-static void log_of_script(void *ctx, int level, struct bytes text)
+static void on_script_log(void *ctx, int level, struct bytes text)
 {
     static const enum server_log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO, LOG_WARNING};
 
-    notice_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "script log: %.*s",
-                 (int)(text.len < NOTICE_TEXT_MAX ? text.len : NOTICE_TEXT_MAX),
-                 (const char *)text.at);
+    notice_log_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "script log: %.*s",
+                     (int)(text.len < NOTICE_TEXT_MAX ? text.len : NOTICE_TEXT_MAX),
+                     (const char *)text.at);
 }
 
-void context_begin(struct server *s, const struct server_config *config, struct instant now,
-                   struct wall_time wall)
+void context_init(struct server *s, const struct server_config *config, struct instant now,
+                  struct wall_time wall)
 {
     s->config = *config;
     s->mem = config->mem;
-    s->texts = buf_new(s->mem);
-    copy_texts(s);
+    s->config_strings = buf_new(s->mem);
+    copy_config_strings(s);
     s->prng = prng_seed(config->seed);
     do
         s->incarnation.v = prng_next(&s->prng);
     while (s->incarnation.v == 0);
     s->now = s->started = now;
     s->wall = s->started_wall = wall;
-    /* A nonzero `keys_at` keeps the server from executing commands on keys. serves_keys()
+    /* A nonzero `serve_keys_at` keeps the server from executing commands on keys. serves_keys()
      * clears the field when the server is ready. */
-    s->keys_at.ns = 1;
+    s->serve_keys_at.ns = 1;
     s->work.apply_max = s->work.apply_left = s->config.limits.apply_work_max;
-    s->slots = hmap_new(s->mem);
+    s->groups = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
     s->rtts = rtt_table_new(s->mem);
     s->keyspace_stats.by_id = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);
-    s->due = heap_new(s->mem);
+    s->expiry_heap = heap_new(s->mem);
     s->scripts = command_new_script_cache(s->mem);
-    s->scripts->log = log_of_script;
+    s->scripts->log = on_script_log;
     s->scripts->ctx = s;
     s->scripts->run_time_ns = config->run_time_ns;
     s->scripts->limit_ns = &s->config.limits.script_limit_ns;
-    if (s->config.feature == 0) s->config.feature = META_FEATURE_LEVEL_MAX;
-    meta_init(&s->meta, s->mem, s->config.feature);
+    if (s->config.feature_level == 0) s->config.feature_level = META_FEATURE_LEVEL_MAX;
+    meta_init(&s->meta, s->mem, s->config.feature_level);
 }
 
 void context_free(struct server *s)
@@ -259,10 +261,10 @@ void context_free(struct server *s)
     keyspace_stats_free(s);
     rtt_table_free(&s->rtts);
     hmap_free(&s->jobs);
-    hmap_free(&s->slots);
+    hmap_free(&s->groups);
     meta_free(&s->meta);
     script_cache_free(s->scripts);
-    list_free(s, &s->lists[0]);
-    list_free(s, &s->lists[1]);
-    buf_free(&s->texts);
+    action_list_free(s, &s->action_lists[0]);
+    action_list_free(s, &s->action_lists[1]);
+    buf_free(&s->config_strings);
 }

@@ -11,9 +11,9 @@
  * every group that it knows of, whether or not it has a replica of that group.
  *
  *      struct group_state *gs = server_group_state_find(s, group);
- *      if (group_state_leads(gs)) {
+ *      if (group_state_is_leader(gs)) {
  *          shard_...(gs->shard, ...);
- *          group_state_touch(s, gs);    send its messages and entries in this iteration
+ *          group_state_mark_dirty(s, gs);    send its messages and entries in this iteration
  *      }
  *      server_log(s, LOG_INFO, "...");  queue a log line as an action
  *
@@ -60,7 +60,7 @@ struct group_state {
     bool dirty;
     /* Retry the requests that wait for this group at the end of this event loop
      * iteration. */
-    bool retry;
+    bool needs_retry;
     /* The group is in server->watched, so the next periodic check of active groups (the
      * sweep) includes this group. */
     bool watched;
@@ -69,20 +69,20 @@ struct group_state {
     /* This server may have reported the group as idle to its followers. One shared
      * heartbeat per connection then replaces the group's Raft heartbeats
      * (peer/idle_heartbeat.c). */
-    bool vouched;
+    bool announced_idle;
     /* The group's leader may have announced that the group is idle. This follower then
      * gets no Raft heartbeats, and relies on one heartbeat per connection that all idle
      * groups share (peer/idle_heartbeat.c). */
-    bool followed;
-    /* Node in server->due, ordered by the earliest expiry time of the shard's keys. Used
+    bool leader_announced_idle;
+    /* Node in server->expiry_node, ordered by the earliest expiry time of the shard's keys. Used
      * only while this server leads the shard. */
-    struct heap_node due;
+    struct heap_node expiry_node;
     /* A storage job of the shard, such as a checkpoint, that must wait until the shard's
      * discarded log entries have been saved in rollback/. */
-    struct kv_job *job;
+    struct kv_job *deferred_job;
     /* Requests for this group do not time out before this time, because a server that
-     * they depend on was busy. See server_is_overdue(). */
-    struct instant patient_until;
+     * they depend on was busy. See server_request_timed_out(). */
+    struct instant timeouts_postponed_until;
     struct route_group *route; /* Per-group state of the routing layer. */
     struct controller_group *controller;
 };
@@ -95,7 +95,7 @@ static inline struct shard *group_state_replica(const struct group_state *gs)
 
 /* Returns whether the group has a usable local replica that is the leader. `gs` may be
  * NULL. */
-static inline bool group_state_leads(const struct group_state *gs)
+static inline bool group_state_is_leader(const struct group_state *gs)
 {
     const struct shard *replica = group_state_replica(gs);
 
@@ -107,45 +107,45 @@ static inline bool group_state_leads(const struct group_state *gs)
 enum server_phase { PHASE_OPENING = 0, PHASE_JOINING, PHASE_RUNNING, PHASE_STOPPING, PHASE_ENDED };
 
 enum identity_state {
-    IDENTITY_SOUND = 0,
+    IDENTITY_VALID = 0,
     /* `sennit recover` has started but not finished (server/recover.c). */
-    IDENTITY_BEGUN,
+    IDENTITY_RECOVERING,
     /* `sennit recover` has finished, and the write-ahead log files from before the
      * recovery must still be deleted. */
-    IDENTITY_LOG_VOID,
+    IDENTITY_WAL_OBSOLETE,
     /* Another cluster lists this server as a member (server/lost_disk.c). */
     IDENTITY_CLAIMED,
     /* This server must discard its data and join the cluster that lists it as a
      * member. */
-    IDENTITY_JOINS,
+    IDENTITY_MUST_REJOIN,
 };
 
 struct identity {
     struct cluster_id cluster;
     /* Cluster id before `sennit recover` made this server a new cluster, or 0 if it was
      * never recovered. */
-    struct cluster_id was;
+    struct cluster_id previous_cluster;
     enum identity_state state;
     uint8_t format; /* Format version of the stored identity record. */
     struct server_id server;
     char name[META_NAME_MAX + 1];
     /* Address of a server of the cluster that still lists this server as a member, and
-     * that this server must rejoin (states IDENTITY_CLAIMED and IDENTITY_JOINS). Empty if
+     * that this server must rejoin (states IDENTITY_CLAIMED and IDENTITY_MUST_REJOIN). Empty if
      * unknown. */
-    char join[META_ADDRESS_MAX + 1];
+    char rejoin_address[META_ADDRESS_MAX + 1];
 };
 
 /* Number of buckets in the histogram of event loop iteration times: up to 0.1, 1, 10 and
  * 100 ms, and longer. */
-enum { ITERATION_SPANS = 5 };
+enum { ITERATION_BUCKETS = 5 };
 
 /* Counters since the server started. Every field is a uint64_t counter (base/counters.h). */
 struct server_stats {
     uint64_t connections, commands, rejected, auth_failures, forwarded, uncertain;
     /* Counters for cross-shard transactions. */
     uint64_t transactions, transaction_conflicts;
-    uint64_t bytes_in, bytes_out, turns, syncs;
-    uint64_t turns_took[ITERATION_SPANS];
+    uint64_t bytes_in, bytes_out, iterations, syncs;
+    uint64_t iteration_buckets[ITERATION_BUCKETS];
     struct duration_histogram wal_sync, checkpoint, iteration;
     /* Clients that were disconnected by maxmemory-clients and by their own output limits,
      * and forwarded requests that this leader has deferred (route/reply_flow.h). */
@@ -154,7 +154,7 @@ struct server_stats {
     /* Clients that were disconnected because they did not authenticate. */
     uint64_t auth_disconnections;
     uint64_t peer_refused;
-    uint64_t vouches_differ, vouches_lost;
+    uint64_t idle_heartbeat_mismatches, idle_heartbeat_timeouts;
     uint64_t discarded_entries;
     /* Number of times that this server discarded writes but may not have saved all of
      * them in the rollback/ directory (controller/retire.c). */
@@ -177,12 +177,12 @@ enum {
 struct action_list {
     struct server_action *at;
     uint32_t n, cap;
-    struct kept *kept; /* Copies of the texts and bytes that the actions point to. */
+    struct action_buffer *buffers; /* Copies of the texts and bytes that the actions point to. */
 };
 
 struct server {
     struct server_config config;
-    struct buf texts; /* Copies of the strings in `config`. */
+    struct buf config_strings; /* Copies of the strings in `config`. */
     struct mem *mem;
     struct prng prng;
     enum server_phase phase;
@@ -194,12 +194,12 @@ struct server {
     struct wall_time started_wall; /* This machine's own wall-clock time at startup. */
     /* The server executes no commands on keys before this time. The field is set to 0
      * once the server has started to serve keys. */
-    struct instant keys_at;
+    struct instant serve_keys_at;
     /* NULL unless this server waits for its cluster to be found, created or completed.
      * Then a sentence that says why (controller/bootstrap.h). */
-    const char *waits_for;
-    /* Like group_state.patient_until, for work that may depend on any server. */
-    struct instant patient_until;
+    const char *bootstrap_wait_reason;
+    /* Like group_state.timeouts_postponed_until, for work that may depend on any server. */
+    struct instant timeouts_postponed_until;
     /* Until this time, some group's data is known to be crossing a slow link
      * (peer/backlog.c). */
     struct instant backlog_until;
@@ -215,22 +215,22 @@ struct server {
     /* The write-ahead log position at which the shards were last asked to checkpoint in
      * order to free log space. */
     struct lsn checkpoint_lsn;
-    /* Valid while `wal_full` is set. If true, the WAL still has enough space to log
+    /* Valid while `wal_errno` is set. If true, the WAL still has enough space to log
      * deletes, although it refuses other writes. */
-    bool wal_low;
-    /* The errno that currently prevents writes to the WAL (`wal_full`) or to the storage
-     * engine (`store_lacks`), or 0 if writes work (out_of_space.h). */
-    int wal_full, store_lacks;
+    bool wal_allows_deletes;
+    /* The errno that currently prevents writes to the WAL (`wal_errno`) or to the storage
+     * engine (`store_errno`), or 0 if writes work (out_of_space.h). */
+    int wal_errno, store_errno;
     /* After a storage job has failed for lack of disk space, the storage engine has
      * priority over the WAL for free space until this time. 0 if no job has failed
      * recently. */
-    struct instant store_room_at;
+    struct instant store_priority_until;
     /* Growing writes are refused, so that the storage engine keeps space for compactions. */
     bool is_low_on_space;
     struct kv_status engine; /* As of the last periodic check. */
     struct kv_reader *kv_reader;
     uint32_t n_backups; /* The running backups and snapshots of the change feed. */
-    struct store_read_cache kept;
+    struct store_read_cache read_cache;
     struct store_shared stores;
     struct shard_rate_limit transfer_rate;
     struct site_budget site_budget;
@@ -245,9 +245,9 @@ struct server {
     /* The other servers have reported that this server was removed from the cluster. */
     bool removed;
 
-    struct hmap slots; /* Maps a group id to its struct group_state. */
+    struct hmap groups; /* Maps a group id to its struct group_state. */
     struct group_state **all_groups;
-    uint32_t n_slots, groups_cap;
+    uint32_t n_groups, groups_cap;
     /* Callback that allocates a struct group_state together with the per-group state of
      * higher modules, such as routing, whose types this header does not know. */
     struct group_state *(*group_state_new)(struct server *s);
@@ -268,23 +268,23 @@ struct server {
     struct heap group_state_timers;
     /* The Raft groups that this server leads, ordered by the earliest expiry time of
      * their keys, in wall-clock ms. */
-    struct heap due;
+    struct heap expiry_heap;
     struct hmap jobs; /* Maps the id of a running storage job to its group state. */
     uint32_t n_jobs;  /* Number of storage jobs that the host is running. */
     uint64_t next_job;
-    struct instant job_began; /* When the host started the oldest running job. */
+    struct instant job_started_at; /* When the host started the oldest running job. */
 
     /* Two lists of I/O actions, such as sends and disk writes. The server core fills one
      * list while the host (or the simulator) performs the actions of the other. */
-    struct action_list lists[2];
-    uint8_t gathering;
+    struct action_list action_lists[2];
+    uint8_t filling_list;
 
     /* The next pointers hold the private state of the higher modules, starting with the
      * lowest layer. */
     struct peers *peer;
     struct route *route;
     struct feed *feed;
-    struct channels *channel;
+    struct pubsub *channel;
     struct controller *controller;
     struct admin *admin;
     struct scrub *scrub;
@@ -296,10 +296,10 @@ struct server {
 /* ---- actions for the host ---- */
 /* Appends an action of the given kind and returns it for the caller to fill in. The
  * pointer is valid until the next action is appended. */
-struct server_action *server_act(struct server *s, enum server_action_kind kind);
+struct server_action *server_add_action(struct server *s, enum server_action_kind kind);
 /* Returns a copy of `b` for an action to point to. The copy is valid as long as the
  * actions of this iteration. */
-struct bytes server_keep(struct server *s, struct bytes b);
+struct bytes server_copy_for_action(struct server *s, struct bytes b);
 /* Queues a line for the server log. The line is truncated to 511 bytes. */
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
@@ -308,31 +308,31 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
 void server_exit(struct server *s, int code, const char *format, ...) PRINTF_LIKE(3, 4);
 /* Returns in *out the actions queued since the last call, and frees the actions that the
  * last call returned. */
-void context_hand_out(struct server *s, struct server_actions *out);
+void context_take_actions(struct server *s, struct server_actions *out);
 
 /* ---- groups ---- */
 /* Returns the state of a group, and creates the state if necessary. */
-struct group_state *server_group_state(struct server *s, struct group_id group);
+struct group_state *server_group_state_ensure(struct server *s, struct group_id group);
 /* Returns the state of a group, or NULL if the server has none. */
 struct group_state *server_group_state_find(const struct server *s, struct group_id group);
 /* Schedules the group to be stepped at the end of this iteration, which sends its pending
  * messages and log entries. */
-void group_state_touch(struct server *s, struct group_state *gs);
-/* Like group_state_touch(), schedules the sending of the group's pending messages and log
+void group_state_mark_dirty(struct server *s, struct group_state *gs);
+/* Like group_state_mark_dirty(), schedules the sending of the group's pending messages and log
  * entries. Also retries the requests that wait for the group. */
-void group_state_retry(struct server *s, struct group_state *gs);
+void group_state_schedule_retry(struct server *s, struct group_state *gs);
 /* Marks the Raft group as active, so that the server's next periodic check (the sweep)
  * includes the group. The sweep skips groups without recent activity. */
-void group_state_watch(struct server *s, struct group_state *gs);
+void group_state_mark_active(struct server *s, struct group_state *gs);
 /* Keeps the group's requests from timing out for a moment. Call this in each iteration in
  * which they wait for the local replica to apply a large entry. */
-static inline void group_state_be_patient(const struct server *s, struct group_state *gs)
+static inline void group_state_postpone_timeouts(const struct server *s, struct group_state *gs)
 {
-    if (gs->patient_until.ns < s->now.ns + NS_PER_SEC)
-        gs->patient_until.ns = s->now.ns + NS_PER_SEC;
+    if (gs->timeouts_postponed_until.ns < s->now.ns + NS_PER_SEC)
+        gs->timeouts_postponed_until.ns = s->now.ns + NS_PER_SEC;
 }
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
-void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
+void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job);
 
 /* ---- time ---- */
 /* Returns a timeout of at least `base_ms` that allows for `round_trips` round trips to the
@@ -355,26 +355,27 @@ enum { SERVER_NS_PER_BYTE = 64 };
 /* Returns the deadline for a request that starts now and transfers `bytes`. The deadline
  * allows request-timeout plus a transfer time of SERVER_NS_PER_BYTE per byte. If the
  * WAL's backlog is larger than `bytes`, the size of the backlog is used instead. */
-struct instant server_deadline(const struct server *s, uint64_t bytes);
+struct instant server_request_deadline(const struct server *s, uint64_t bytes);
 /* Returns whether a request with this deadline has timed out. A deadline is postponed
- * until `patient_until`, but by at most twice busy-timeout: once for a long command, and
+ * until `postponed_until`, but by at most twice busy-timeout: once for a long command, and
  * once for replicating its result. While data is crossing a slow link, the limit is at
  * least BACKLOG_WAIT_MAX_S. */
-static inline bool server_is_overdue(const struct server *s, struct instant deadline,
-                                     struct instant patient_until)
+static inline bool server_request_timed_out(const struct server *s, struct instant deadline,
+                                            struct instant postponed_until)
 {
     enum { BACKLOG_WAIT_MAX_S = 1800 };
-    const uint64_t most_ns = s->now.ns < s->backlog_until.ns ? BACKLOG_WAIT_MAX_S * NS_PER_SEC
-                                                             : 2 * s->config.limits.busy_timeout_ns;
+    const uint64_t delay_max_ns = s->now.ns < s->backlog_until.ns
+                                      ? BACKLOG_WAIT_MAX_S * NS_PER_SEC
+                                      : 2 * s->config.limits.busy_timeout_ns;
 
     return s->now.ns >= deadline.ns &&
-           (s->now.ns >= patient_until.ns || s->now.ns - deadline.ns >= most_ns);
+           (s->now.ns >= postponed_until.ns || s->now.ns - deadline.ns >= delay_max_ns);
 }
 
 /* ---- lifecycle ---- */
 /* Initializes the shared state. `s` must be zeroed. The caller sets s->group_state_new
  * afterwards. */
-void context_begin(struct server *s, const struct server_config *config, struct instant now,
-                   struct wall_time wall);
+void context_init(struct server *s, const struct server_config *config, struct instant now,
+                  struct wall_time wall);
 /* Frees the shared state. The caller must have freed all group states. */
 void context_free(struct server *s);

@@ -43,7 +43,7 @@ const struct cluster_event_type *cluster_event_type(enum cluster_event_kind kind
     return &types[kind];
 }
 
-struct event_log *event_log_of(struct server *s)
+struct event_log *event_log_ensure(struct server *s)
 {
     if (s->event_log == NULL) s->event_log = mem_alloc_zeroed(s->mem, sizeof *s->event_log);
     return s->event_log;
@@ -70,7 +70,7 @@ static struct cluster_event *event_copy(struct mem *mem, const struct cluster_ev
     return e;
 }
 
-static void remove_at(struct server *s, uint32_t i)
+static void remove_event_at(struct server *s, uint32_t i)
 {
     struct event_log *log = s->event_log;
 
@@ -94,17 +94,17 @@ static void merge_similar(struct server *s, const struct cluster_event *next)
     for (uint32_t i = 0; i < log->n; i++)
         if (is_similar(log->at[i], next) && n++ < 2) oldest[n - 1] = i;
     if (n < EVENT_LOG_SIMILAR_MAX) return;
-    struct cluster_event *kept = log->at[oldest[0]];
+    struct cluster_event *target = log->at[oldest[0]];
     const struct cluster_event *merged = log->at[oldest[1]];
-    kept->merged += 1 + merged->merged;
-    if (merged->time.ms < kept->time.ms) kept->time = merged->time;
-    if (merged->until.ms > kept->until.ms) kept->until = merged->until;
-    remove_at(s, oldest[1]);
+    target->merged += 1 + merged->merged;
+    if (merged->time.ms < target->time.ms) target->time = merged->time;
+    if (merged->until.ms > target->until.ms) target->until = merged->until;
+    remove_event_at(s, oldest[1]);
 }
 
 /* Returns the index of the oldest event. Events from other servers arrive late, so the
  * oldest event is not always the first. */
-static uint32_t oldest_of(const struct event_log *log)
+static uint32_t find_oldest_event(const struct event_log *log)
 {
     uint32_t oldest = 0;
 
@@ -113,9 +113,9 @@ static uint32_t oldest_of(const struct event_log *log)
     return oldest;
 }
 
-void event_log_put(struct server *s, const struct cluster_event *event)
+void event_log_add_copy(struct server *s, const struct cluster_event *event)
 {
-    struct event_log *log = event_log_of(s);
+    struct event_log *log = event_log_ensure(s);
     struct cluster_event *e = event_copy(s->mem, event);
 
     e->id = ++log->last_id;
@@ -125,7 +125,7 @@ void event_log_put(struct server *s, const struct cluster_event *event)
     }
     if (e->until.ms < e->time.ms) e->until = e->time;
     merge_similar(s, e);
-    if (log->n == EVENT_LOG_MAX) remove_at(s, oldest_of(log));
+    if (log->n == EVENT_LOG_MAX) remove_event_at(s, find_oldest_event(log));
     log->at[log->n++] = e;
 }
 
@@ -138,18 +138,18 @@ void event_log_add(struct server *s, enum cluster_event_kind kind, struct bytes 
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    event_log_put(s, &(struct cluster_event){.kind = kind,
-                                             .time = s->wall,
-                                             .server = server,
-                                             .keyspace = keyspace,
-                                             .text = bytes_of_str(text)});
+    event_log_add_copy(s, &(struct cluster_event){.kind = kind,
+                                                  .time = s->wall,
+                                                  .server = server,
+                                                  .keyspace = keyspace,
+                                                  .text = bytes_of_str(text)});
 }
 
 void event_log_free(struct server *s)
 {
     if (s->event_log == NULL) return;
     while (s->event_log->n > 0)
-        remove_at(s, s->event_log->n - 1);
+        remove_event_at(s, s->event_log->n - 1);
     mem_free(s->mem, s->event_log, sizeof *s->event_log);
     s->event_log = NULL;
 }

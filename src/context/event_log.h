@@ -84,8 +84,8 @@ void event_log_add(struct server *s, enum cluster_event_kind kind, struct bytes 
                    struct bytes keyspace, const char *format, ...) PRINTF_LIKE(5, 6);
 /* Logs a copy of `event` under a new id. If `event->origin` is 0, this server is the
  * origin. */
-void event_log_put(struct server *s, const struct cluster_event *event);
+void event_log_add_copy(struct server *s, const struct cluster_event *event);
 /* Returns the log, which is allocated on first use. */
-struct event_log *event_log_of(struct server *s);
+struct event_log *event_log_ensure(struct server *s);
 /* Frees the log and its events. */
 void event_log_free(struct server *s);

@@ -23,13 +23,13 @@ const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t 
     return k != NULL ? k : &zero;
 }
 
-struct keyspace_stats *keyspace_stats_edit(struct server *s, uint32_t keyspace)
+struct keyspace_stats *keyspace_stats_for_update(struct server *s, uint32_t keyspace)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;
     struct keyspace_stats *k = hmap_find(&t->by_id, keyspace);
 
     if (LIKELY(k != NULL)) return k;
-    if (meta_keyspace(&s->meta, keyspace) == NULL) return &t->none;
+    if (meta_keyspace(&s->meta, keyspace) == NULL) return &t->unattributed;
     k = mem_alloc_zeroed(s->mem, sizeof *k);
     hmap_put(&t->by_id, keyspace, k);
     return k;
@@ -39,7 +39,7 @@ struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id
 {
     if (group.v == META_GROUP) return &s->keyspace_stats.meta;
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    return keyspace_stats_edit(s, shard != NULL ? shard->keyspace : 0);
+    return keyspace_stats_for_update(s, shard != NULL ? shard->keyspace : 0);
 }
 
 void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n)
@@ -51,7 +51,7 @@ void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint
     k->errors[at] += n;
 }
 
-uint64_t keyspace_stats_errors(const struct keyspace_stats *k)
+uint64_t keyspace_stats_total_errors(const struct keyspace_stats *k)
 {
     uint64_t total = 0;
 
@@ -60,7 +60,7 @@ uint64_t keyspace_stats_errors(const struct keyspace_stats *k)
     return total;
 }
 
-uint64_t keyspace_stats_conflicts(const struct keyspace_stats *k)
+uint64_t keyspace_stats_total_conflicts(const struct keyspace_stats *k)
 {
     uint64_t total = 0;
 
@@ -72,7 +72,7 @@ uint64_t keyspace_stats_conflicts(const struct keyspace_stats *k)
 struct shard_counts keyspace_stats_shard_total(const struct server *s)
 {
     const struct keyspace_stats_table *t = &s->keyspace_stats;
-    struct shard_counts total = t->none.shards;
+    struct shard_counts total = t->unattributed.shards;
     uint64_t at = 0, id;
     void *value;
 
@@ -86,7 +86,7 @@ struct shard_counts keyspace_stats_shard_total(const struct server *s)
 
 /* Keeps the counts of the keyspaces that leave the label "(other)", and updates the range
  * of keyspaces that have this label. */
-static void relabel(struct server *s)
+static void update_other_label(struct server *s)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;
     const struct meta *m = &s->meta;
@@ -98,13 +98,13 @@ static void relabel(struct server *s)
 
     while (hmap_next(&t->by_id, &at, &id, &k)) {
         const bool stays = last != 0 && id > last && meta_keyspace(m, (uint32_t)id) != NULL;
-        if (keyspace_is_other(t, (uint32_t)id) && !stays)
-            counters_add(&t->left_other, k, sizeof t->left_other, 1);
+        if (keyspace_has_other_label(t, (uint32_t)id) && !stays)
+            counters_add(&t->former_other, k, sizeof t->former_other, 1);
     }
     t->last_labelled = last;
 }
 
-static void free_dropped(struct server *s)
+static void free_dropped_keyspaces(struct server *s)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;
     uint64_t at = 0, id;
@@ -113,23 +113,23 @@ static void free_dropped(struct server *s)
     while (hmap_next(&t->by_id, &at, &id, &value)) {
         struct keyspace_stats *k = value;
         if (meta_keyspace(&s->meta, (uint32_t)id) != NULL) continue;
-        counters_add(&t->none.shards, &k->shards, sizeof k->shards, 1);
+        counters_add(&t->unattributed.shards, &k->shards, sizeof k->shards, 1);
         hmap_remove(&t->by_id, id);
         mem_free(s->mem, k, sizeof *k);
         at = 0; /* The removal may have moved other entries. */
     }
 }
 
-void keyspace_stats_follow(struct server *s)
+void keyspace_stats_on_meta_change(struct server *s)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;
 
     if (t->version == s->meta.version_non_shard && t->n_shards == s->meta.n_shards) return;
     t->version = s->meta.version_non_shard;
     t->n_shards = s->meta.n_shards;
-    relabel(s);
-    free_dropped(s);
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    update_other_label(s);
+    free_dropped_keyspaces(s);
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL)
             shard_set_counts(gs->shard, &keyspace_stats_of_group(s, gs->group)->shards);

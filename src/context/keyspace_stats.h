@@ -47,12 +47,12 @@ struct keyspace_stats_table {
     struct keyspace_stats meta;
     /* The counts that belong to no existing keyspace: the errors of commands without
      * keys, and the shard counts of dropped keyspaces. */
-    struct keyspace_stats none;
+    struct keyspace_stats unattributed;
     /* The counts that the former members of "(other)" had when they left. */
-    struct keyspace_stats left_other;
+    struct keyspace_stats former_other;
     /* Keyspaces with a higher id belong to "(other)". 0 if no keyspace does. */
     uint32_t last_labelled;
-    /* meta.version_non_shard and meta.n_shards at the last keyspace_stats_follow(). */
+    /* meta.version_non_shard and meta.n_shards at the last keyspace_stats_on_meta_change(). */
     uint64_t version;
     uint32_t n_shards;
     /* The prefixes of keys in keyspace `default` that route/stats/cross_slot.h has noted. */
@@ -64,28 +64,28 @@ struct keyspace_stats_table {
 const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace);
 /* Returns the counters to update for a keyspace. If the keyspace is 0 or does not exist,
  * returns the counters that belong to no keyspace. The result is valid until the next
- * keyspace_stats_follow(). */
-struct keyspace_stats *keyspace_stats_edit(struct server *s, uint32_t keyspace);
-/* Works like keyspace_stats_edit(), for the keyspace of a shard or the meta shard. */
+ * keyspace_stats_on_meta_change(). */
+struct keyspace_stats *keyspace_stats_for_update(struct server *s, uint32_t keyspace);
+/* Works like keyspace_stats_for_update(), for the keyspace of a shard or the meta shard. */
 struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id group);
 
 /* Counts `n` error replies with the error code `code`, such as "NOLEADER". */
 void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n);
 /* Returns the number of errors with any code. */
-uint64_t keyspace_stats_errors(const struct keyspace_stats *k);
+uint64_t keyspace_stats_total_errors(const struct keyspace_stats *k);
 /* Returns the number of MODE multi conflicts under any conflict policy. */
-uint64_t keyspace_stats_conflicts(const struct keyspace_stats *k);
+uint64_t keyspace_stats_total_conflicts(const struct keyspace_stats *k);
 /* Returns the sum of the shard counts of all keyspaces, including dropped ones. */
 struct shard_counts keyspace_stats_shard_total(const struct server *s);
 
 /* Returns whether the keyspace has the label "(other)" in the metrics. */
-static inline bool keyspace_is_other(const struct keyspace_stats_table *t, uint32_t keyspace)
+static inline bool keyspace_has_other_label(const struct keyspace_stats_table *t, uint32_t keyspace)
 {
     return t->last_labelled != 0 && keyspace > t->last_labelled;
 }
 
 /* Points each local replica to the counters of its keyspace, and frees the counters of
  * dropped keyspaces. Call this after the cluster metadata has changed. */
-void keyspace_stats_follow(struct server *s);
+void keyspace_stats_on_meta_change(struct server *s);
 /* Frees all counters. */
 void keyspace_stats_free(struct server *s);

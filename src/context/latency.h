@@ -29,8 +29,8 @@ struct latency {
     uint32_t worst_ms;
     /* Id of the asynchronous operation, such as a storage job, that latency_begin() is
      * timing, or 0 if there is none. */
-    uint64_t timed;
-    struct instant began;
+    uint64_t timed_id;
+    struct instant started_at;
 };
 
 /* Records an event that took `ns`, unless that is below the threshold. */

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Limits the rate of log lines that would otherwise repeat.
  *
- * Each line, called a notice, has a key: a kind and a subject (`of`), such as a server
+ * Each line, called a notice, has a key: a kind and a subject (`subject`), such as a server
  * id. There are two types of notice.
  *
  * An event is logged immediately the first time. After that, the event is logged at most
@@ -11,9 +11,9 @@
  * that returns and ends again within a minute is not logged. While a state lasts, it is
  * repeated once a minute if its level is LOG_ERROR.
  *
- *      notice_event(s, NOTICE_REFUSED, of, LOG_WARNING, "refused %s", ...)  on each event
- *      notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR, "no majority ...")    while true
- *      notice_end(s, NOTICE_MAJORITY, 0, "majority restored")               while false
+ *      notice_log_event(s, NOTICE_REFUSED, of, LOG_WARNING, "refused %s", ...)  on each event
+ *      notice_log_state(s, NOTICE_NO_MAJORITY, 0, LOG_ERROR, "no majority ...")    while true
+ *      notice_log_state_end(s, NOTICE_NO_MAJORITY, 0, "majority restored")               while false
  *
  * The table holds NOTICES_MAX keys. Lines with further keys are dropped, and one warning
  * reports that. */
@@ -26,38 +26,38 @@ struct server;
 enum notice_kind {
     /* One warning that replaces all log lines for which the rate limiter's table had no
      * free entry. */
-    NOTICE_OTHERS = 1,
-    NOTICE_MAJORITY, /* Log line: some shards have no reachable majority of replicas. */
+    NOTICE_OVERFLOW = 1,
+    NOTICE_NO_MAJORITY, /* Log line: some shards have no reachable majority of replicas. */
     /* Log line: a shard has a majority but no leader. Rate-limited per shard. */
     NOTICE_LEADERLESS,
-    NOTICE_SERVER, /* Log line: a server is unreachable. Rate-limited per server. */
+    NOTICE_SERVER_UNREACHABLE, /* Log line: a server is unreachable. Rate-limited per server. */
     /* Log line: a connection to a server was lost. Rate-limited per server. */
-    NOTICE_CONNECTION,
+    NOTICE_CONNECTION_LOST,
     /* Log line: the direct link to a server is broken. Rate-limited per server. */
-    NOTICE_LINK,
+    NOTICE_LINK_BROKEN,
     /* Pub/sub subscribers were disconnected because this server cannot reach a
      * majority. */
-    NOTICE_CUT_OFF,
+    NOTICE_SUBSCRIBERS_DROPPED,
     /* Log line: this server or the other one refused a peer connection. Rate-limited per
      * address and reason. */
     NOTICE_REFUSED,
     NOTICE_JOINING,
     /* Log line: a client sent a wrong password. Rate-limited per address. */
-    NOTICE_PASSWORD,
+    NOTICE_WRONG_PASSWORD,
     /* Log line: a client was disconnected. Rate-limited per address and reason. */
-    NOTICE_CLIENT,
+    NOTICE_CLIENT_CLOSED,
     NOTICE_BACKUP, /* Log line: a client started a backup. Rate-limited per client. */
     /* Summarizes the Raft role changes that exceed the rate limit in server/role_log.c.
-     * There is only one such notice, so its subject (`of`) is always 0. */
-    NOTICE_LEADS,
+     * There is only one such notice, so its subject (`subject`) is always 0. */
+    NOTICE_ROLE_CHANGES,
     /* Log line: another server's MODE multi writes are applied late, because their
      * timestamps are far in the future. Rate-limited per server. */
-    NOTICE_EARLY,
+    NOTICE_CLOCK_AHEAD,
     /* Log line: the text that a script passed to redis.log(). Rate-limited per text. */
     NOTICE_SCRIPT,
     /* Log line: another server sent a malformed MODE multi write. Rate-limited per
      * server. */
-    NOTICE_SENSELESS,
+    NOTICE_MALFORMED_WRITE,
 };
 
 enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };
@@ -65,39 +65,39 @@ enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };
 struct notice {
     /* The kind of log line that this entry rate-limits, or 0 if the entry is free. */
     enum notice_kind kind;
-    uint64_t of;
+    uint64_t subject;
     enum server_log_level level;
     /* The log line reports a lasting condition, such as an unreachable server, that is
      * still true. */
-    bool holds;
+    bool is_active;
     /* The start of the lasting condition has been logged, so its end will be logged
      * too. */
-    bool open;
+    bool is_start_logged;
     /* The time at which the logged problem, such as an unreachable server, began. */
     struct instant since;
-    struct instant said; /* When this line was last written to the log, or 0 if never. */
+    struct instant logged_at; /* When this line was last written to the log, or 0 if never. */
     /* Number of occurrences of the event since it was last written to the log. */
-    uint32_t n_unsaid;
+    uint32_t n_suppressed;
     char text[NOTICE_TEXT_MAX];
 };
 
-/* Returns the subject (`of`) under which to rate-limit a log line about this network
+/* Returns the subject (`subject`) under which to rate-limit a log line about this network
  * address and reason. The port of the address is ignored. */
-uint64_t notice_of(const char *address, const char *reason);
+uint64_t notice_subject_of_address(const char *address, const char *reason);
 
 /* Logs an event, subject to a rate limit. If a line with the same `kind` and subject
- * (`of`, such as a server id) was logged in the last minute, only counts the event. */
-void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
-                  const char *format, ...) PRINTF_LIKE(5, 6);
+ * (`subject`, such as a server id) was logged in the last minute, only counts the event. */
+void notice_log_event(struct server *s, enum notice_kind kind, uint64_t subject,
+                      enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
 /* Logs the start of a lasting condition (a state), such as an unreachable server, subject
  * to the rate limit. The caller may repeat the call for as long as the condition
  * lasts. */
-void notice_state(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
-                  const char *format, ...) PRINTF_LIKE(5, 6);
-/* Ends the lasting condition that notice_state() reported, and logs the given line if the
+void notice_log_state(struct server *s, enum notice_kind kind, uint64_t subject,
+                      enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
+/* Ends the lasting condition that notice_log_state() reported, and logs the given line if the
  * start of the condition was logged. Does nothing if no such condition is in progress. */
-void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format, ...)
-    PRINTF_LIKE(4, 5);
+void notice_log_state_end(struct server *s, enum notice_kind kind, uint64_t subject,
+                          const char *format, ...) PRINTF_LIKE(4, 5);
 /* Logs the postponed lines that are now due, and frees unused table entries. Call this
  * periodically. */
 void notices_on_iteration(struct server *s);

@@ -9,38 +9,39 @@
 #include "context/context.h"
 #include "context/event_log.h"
 
-const char *out_of_space_path(const struct server *s, const char *name, char *out, size_t out_bytes)
+const char *out_of_space_format_path(const struct server *s, const char *name, char *out,
+                                     size_t out_bytes)
 {
     char dir[OUT_OF_SPACE_PATH_MAX] = "";
 
     if (s->config.config_get == NULL ||
-        !s->config.config_get(s->config.world, "data", dir, sizeof dir))
+        !s->config.config_get(s->config.host_ctx, "data", dir, sizeof dir))
         snprintf(dir, sizeof dir, "the data directory");
     snprintf(out, out_bytes, "%s/%s", dir, name);
     return out;
 }
 
-/* Logs an event that `what` has become unwritable with `error`, or writable if that is 0. */
-static void add_event(struct server *s, const char *what, int error)
+/* Logs an event that `component` has become unwritable with `error`, or writable if that is 0. */
+static void add_disk_event(struct server *s, const char *component, int error)
 {
     const struct bytes name = bytes_of_str(s->identity.name);
 
     if (error != 0)
         event_log_add(s, CLUSTER_EVENT_DISK_FULL, name, BYTES_OF(""), "%s cannot write its %s: %s",
-                      s->identity.name, what, file_error_text(error));
+                      s->identity.name, component, file_error_text(error));
     else
         event_log_add(s, CLUSTER_EVENT_DISK_WRITABLE, name, BYTES_OF(""),
-                      "%s can write its %s again", s->identity.name, what);
+                      "%s can write its %s again", s->identity.name, component);
 }
 
-void out_of_space_in_log(struct server *s, int error)
+void out_of_space_set_wal_errno(struct server *s, int error)
 {
     char path[OUT_OF_SPACE_PATH_MAX];
 
-    if (error == s->wal_full) return;
-    s->wal_full = error;
-    add_event(s, "write-ahead log", error);
-    (void)out_of_space_path(s, "wal", path, sizeof path);
+    if (error == s->wal_errno) return;
+    s->wal_errno = error;
+    add_disk_event(s, "write-ahead log", error);
+    (void)out_of_space_format_path(s, "wal", path, sizeof path);
     if (error != 0)
         server_log(s, LOG_ERROR,
                    "cannot extend the write-ahead log in %s: %s; %s. Until then, writes are "
@@ -51,14 +52,14 @@ void out_of_space_in_log(struct server *s, int error)
                    path);
 }
 
-void out_of_space_in_store(struct server *s, int error)
+void out_of_space_set_store_errno(struct server *s, int error)
 {
     char path[OUT_OF_SPACE_PATH_MAX];
 
-    if (error == s->store_lacks) return;
-    s->store_lacks = error;
-    add_event(s, "store", error);
-    (void)out_of_space_path(s, "store", path, sizeof path);
+    if (error == s->store_errno) return;
+    s->store_errno = error;
+    add_disk_event(s, "store", error);
+    (void)out_of_space_format_path(s, "store", path, sizeof path);
     if (error != 0)
         server_log(s, LOG_ERROR,
                    "cannot write the store in %s: %s; %s. The changes are safe in the "
@@ -69,15 +70,15 @@ void out_of_space_in_store(struct server *s, int error)
         server_log(s, LOG_INFO, "store in %s is writable again", path);
 }
 
-void out_of_space_is_near(struct server *s, bool is_near)
+void out_of_space_set_low(struct server *s, bool is_low)
 {
     char path[OUT_OF_SPACE_PATH_MAX];
 
-    if (is_near == s->is_low_on_space) return;
-    s->is_low_on_space = is_near;
-    add_event(s, "store", is_near ? ENOSPC : 0);
-    (void)out_of_space_path(s, "store", path, sizeof path);
-    if (is_near)
+    if (is_low == s->is_low_on_space) return;
+    s->is_low_on_space = is_low;
+    add_disk_event(s, "store", is_low ? ENOSPC : 0);
+    (void)out_of_space_format_path(s, "store", path, sizeof path);
+    if (is_low)
         server_log(s, LOG_ERROR,
                    "disk almost full: the store in %s needs the remaining space to reclaim "
                    "deleted data; free some disk space, or delete keys. Writes that add data "
@@ -87,9 +88,9 @@ void out_of_space_is_near(struct server *s, bool is_near)
         server_log(s, LOG_INFO, "store in %s has enough free space again", path);
 }
 
-enum error_code out_of_space_error(const struct server *s)
+enum error_code out_of_space_error_code(const struct server *s)
 {
-    switch (s->wal_full != 0 ? s->wal_full : s->store_lacks) {
+    switch (s->wal_errno != 0 ? s->wal_errno : s->store_errno) {
     case EDQUOT: return ERROR_FULL_QUOTA;
     case EFBIG: return ERROR_FULL_FILE;
     case EMFILE:

@@ -15,16 +15,16 @@ struct server;
 
 /* Records the errno that currently prevents writes to the WAL, or 0 if writes work. Logs
  * any change. */
-void out_of_space_in_log(struct server *s, int error);
+void out_of_space_set_wal_errno(struct server *s, int error);
 /* Records the errno that currently prevents writes to the store, or 0 if writes work.
  * Logs any change. */
-void out_of_space_in_store(struct server *s, int error);
+void out_of_space_set_store_errno(struct server *s, int error);
 /* Sets s->is_low_on_space, and logs a change. */
-void out_of_space_is_near(struct server *s, bool is_near);
+void out_of_space_set_low(struct server *s, bool is_low);
 /* Returns the FULL error code for a write that is refused because of the recorded
  * errno. */
-enum error_code out_of_space_error(const struct server *s);
+enum error_code out_of_space_error_code(const struct server *s);
 /* Writes the path of `name` inside the data directory to `out`, for use in messages.
  * Returns `out`. */
-const char *out_of_space_path(const struct server *s, const char *name, char *out,
-                              size_t out_bytes);
+const char *out_of_space_format_path(const struct server *s, const char *name, char *out,
+                                     size_t out_bytes);

@@ -11,7 +11,7 @@ enum { GROUP_WORDS = 4 };
 static const char *const class_names[CLIENT_CLASSES] = {"normal", "slave", "pubsub"};
 
 /* Removes the next word from `text` and returns it. The word is empty at the end. */
-static struct bytes word_take(struct bytes *text)
+static struct bytes next_word(struct bytes *text)
 {
     size_t from = 0;
 
@@ -27,7 +27,7 @@ static struct bytes word_take(struct bytes *text)
 }
 
 /* Returns the class with this name, or CLIENT_CLASSES if there is none. */
-static enum client_class class_find(struct bytes name)
+static enum client_class find_client_class(struct bytes name)
 {
     enum client_class found = 0;
 
@@ -37,9 +37,10 @@ static enum client_class class_find(struct bytes name)
     return found;
 }
 
-static const char *group_read(const struct bytes words[GROUP_WORDS], struct output_limits *limits)
+static const char *parse_class_limits(const struct bytes words[GROUP_WORDS],
+                                      struct output_limits *limits)
 {
-    const enum client_class class = class_find(words[0]);
+    const enum client_class class = find_client_class(words[0]);
     struct output_limit limit;
     int64_t seconds;
 
@@ -52,32 +53,32 @@ static const char *group_read(const struct bytes words[GROUP_WORDS], struct outp
         return "Error in hard, soft or soft_seconds setting in buffer limit "
                "configuration.";
     limit.soft_seconds = (uint64_t)seconds;
-    limits->of[class] = limit;
+    limits->by_class[class] = limit;
     return NULL;
 }
 
-const char *output_limits_read(struct bytes text, struct output_limits *limits)
+const char *output_limits_parse(struct bytes text, struct output_limits *limits)
 {
     struct output_limits changed = *limits;
 
     for (bool first = true;; first = false) {
         struct bytes words[GROUP_WORDS];
         for (int i = 0; i < GROUP_WORDS; i++)
-            words[i] = word_take(&text);
+            words[i] = next_word(&text);
         if (words[0].len == 0 && !first) break;
-        const char *error = group_read(words, &changed);
+        const char *error = parse_class_limits(words, &changed);
         if (error != NULL) return error;
     }
     *limits = changed;
     return NULL;
 }
 
-void output_limits_text(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX])
+void output_limits_format(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX])
 {
     size_t len = 0;
 
     for (int i = 0; i < CLIENT_CLASSES; i++) {
-        const struct output_limit *l = &limits->of[i];
+        const struct output_limit *l = &limits->by_class[i];
         len += (size_t)snprintf(out + len, OUTPUT_LIMITS_TEXT_MAX - len, "%s%s %llu %llu %llu",
                                 i > 0 ? " " : "", class_names[i], (unsigned long long)l->hard_bytes,
                                 (unsigned long long)l->soft_bytes,

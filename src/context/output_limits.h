@@ -23,13 +23,13 @@ struct output_limit {
 };
 
 struct output_limits {
-    struct output_limit of[CLIENT_CLASSES];
+    struct output_limit by_class[CLIENT_CLASSES];
 };
 
 enum { OUTPUT_LIMITS_TEXT_MAX = 256 };
 
 /* Sets the limits of the classes that `text` names, and keeps those of the other classes.
  * Returns NULL on success. Otherwise changes nothing and returns Redis' error text. */
-MUST_USE const char *output_limits_read(struct bytes text, struct output_limits *limits);
+MUST_USE const char *output_limits_parse(struct bytes text, struct output_limits *limits);
 /* Formats the limits of all classes as CONFIG GET does in Redis. */
-void output_limits_text(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX]);
+void output_limits_format(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX]);

@@ -6,7 +6,7 @@ const struct user_entry *password_check(const struct server *s, struct bytes nam
                                         struct bytes password, bool is_trusted,
                                         uint8_t hash[ACL_HASH_BYTES])
 {
-    const struct user_entry *entry = users_entry(s, name);
+    const struct user_entry *entry = users_find_entry(s, name);
     const struct acl_user *user = entry != NULL ? entry->user : users_default(s);
 
     acl_password_hash(password, hash);

@@ -12,12 +12,12 @@ static bool is_one_of(struct bytes word, const char *const *names)
     return *names != NULL;
 }
 
-static bool contains(struct bytes word, char byte)
+static bool contains_byte(struct bytes word, char byte)
 {
     return word.len > 0 && memchr(word.at, byte, word.len) != NULL;
 }
 
-static bool is_in(uint8_t byte, const char *set)
+static bool is_byte_in_set(uint8_t byte, const char *set)
 {
     return byte != 0 && strchr(set, byte) != NULL;
 }
@@ -25,7 +25,7 @@ static bool is_in(uint8_t byte, const char *set)
 /* Returns whether `word` starts like an ACL rule for a password or its hash. */
 static bool is_password_rule(struct bytes word)
 {
-    return word.len > 1 && is_in(word.at[0], "><#!");
+    return word.len > 1 && is_byte_in_set(word.at[0], "><#!");
 }
 
 /* Returns whether `word` is one ACL rule that grants or revokes something. */
@@ -49,21 +49,22 @@ static bool is_permission_rule(struct bytes word)
 
     if (word.len > 0 && word.at[0] == '(') word = (struct bytes){word.at + 1, word.len - 1};
     if (word.len > 0 && word.at[word.len - 1] == ')') word.len--;
-    if (word.len == 0 || is_in(word.at[0], "~%&") || is_one_of(word, keywords)) return true;
+    if (word.len == 0 || is_byte_in_set(word.at[0], "~%&") || is_one_of(word, keywords))
+        return true;
     /* A generated password can start with + or -, but also has digits or mixed case. */
     bool has_lower = false, has_upper = false;
     for (size_t i = 1; i < word.len; i++) {
         const bool lower = word.at[i] >= 'a' && word.at[i] <= 'z',
                    upper = word.at[i] >= 'A' && word.at[i] <= 'Z';
-        if (!lower && !upper && !is_in(word.at[i], "@|_-")) return false;
+        if (!lower && !upper && !is_byte_in_set(word.at[i], "@|_-")) return false;
         has_lower |= lower;
         has_upper |= upper;
     }
-    return is_in(word.at[0], "+-") && !(has_lower && has_upper);
+    return is_byte_in_set(word.at[0], "+-") && !(has_lower && has_upper);
 }
 
 /* Returns the part of `*text` before the next space, and removes both from `*text`. */
-static struct bytes take_word(struct bytes *text)
+static struct bytes next_word(struct bytes *text)
 {
     const uint8_t *space = text->len > 0 ? memchr(text->at, ' ', text->len) : NULL;
     const struct bytes word = {text->at, space != NULL ? (size_t)(space - text->at) : text->len};
@@ -75,10 +76,10 @@ static struct bytes take_word(struct bytes *text)
 static bool is_secret_in_acl(const struct bytes *args, uint32_t i)
 {
     if (i == 1 || !bytes_equal_nocase(args[1], "setuser")) return is_password_rule(args[i]);
-    if (i == 2) return is_password_rule(args[2]) || contains(args[2], ' ');
+    if (i == 2) return is_password_rule(args[2]) || contains_byte(args[2], ' ');
     /* One argument may hold a whole selector. */
     for (struct bytes rest = args[i]; rest.len > 0;)
-        if (!is_permission_rule(take_word(&rest))) return true;
+        if (!is_permission_rule(next_word(&rest))) return true;
     return false;
 }
 
@@ -86,9 +87,9 @@ static bool is_secret_in_acl(const struct bytes *args, uint32_t i)
  * so only the values of the other settings are shown. */
 static bool has_public_value(struct bytes name)
 {
-    const struct setting *at = setting_find(name);
+    const struct setting *setting = setting_find(name);
 
-    return at != NULL && at->may_set && at->kind != SETTING_IS_PASSPHRASE &&
+    return setting != NULL && setting->may_set && setting->kind != SETTING_IS_PASSPHRASE &&
            !bytes_equal_nocase(name, "requirepass");
 }
 
@@ -98,13 +99,13 @@ static bool is_secret_in_config_set(const struct bytes *args, uint32_t i)
     if (i % 2 == 1) return !has_public_value(args[i - 1]);
     if (setting_find(args[i]) != NULL) return false;
     /* An unknown name may be the rest of a password with spaces, or include its value. */
-    return (i > 2 && !has_public_value(args[i - 2])) || contains(args[i], ' ') ||
-           contains(args[i], '=');
+    return (i > 2 && !has_public_value(args[i - 2])) || contains_byte(args[i], ' ') ||
+           contains_byte(args[i], '=');
 }
 
 /* Returns whether `word` is `name` with at most one wrong, missing or added letter, or
  * with two neighbours exchanged. */
-static bool resembles(struct bytes word, struct bytes name)
+static bool is_within_one_typo(struct bytes word, struct bytes name)
 {
     while (word.len > 0 && name.len > 0 && (word.at[0] | 0x20) == name.at[0]) {
         word = (struct bytes){word.at + 1, word.len - 1};
@@ -121,14 +122,14 @@ static bool resembles(struct bytes word, struct bytes name)
 }
 
 /* Returns whether `word` may be the name of a command or an option that takes passwords. */
-static bool announces_password(struct bytes word)
+static bool may_precede_password(struct bytes word)
 {
     static const char *const names[] = {"auth",        "hello",      "acl",      "config",
                                         "setuser",     "migrate",    "sentinel", "login",
                                         "requirepass", "masterauth", "password"};
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
-        if (resembles(word, bytes_of_str(names[i]))) return true;
+        if (is_within_one_typo(word, bytes_of_str(names[i]))) return true;
     return false;
 }
 
@@ -143,14 +144,14 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
         struct bytes rest = args[k];
         if (rest.len > BYTES_EXAMINED) rest.len = BYTES_EXAMINED;
         while (rest.len > 0)
-            if (announces_password(take_word(&rest)) && (k < i || rest.len > 0)) return true;
+            if (may_precede_password(next_word(&rest)) && (k < i || rest.len > 0)) return true;
     }
     return false;
 }
 
 /* Returns whether no argument of the command is a value or a credential, apart from the
- * passwords that is_secret() recognizes. */
-static bool is_harmless(const struct command *command)
+ * passwords that is_secret_argument() recognizes. */
+static bool has_only_public_args(const struct command *command)
 {
     static const bool harmless[COMMAND_END] = {
         [COMMAND_ACL_DELUSER] = true,        [COMMAND_ACL_DRYRUN] = true,
@@ -193,7 +194,8 @@ static bool is_name_or_key(const struct command *command, uint32_t n_args, uint3
            (i - first) % command->key_step == 0;
 }
 
-static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
+static bool is_secret_argument(const struct bytes *args, uint32_t n_args, uint32_t i,
+                               bool hides_values)
 {
     const struct command *container, *command = command_find(args, n_args, &container);
 
@@ -202,7 +204,7 @@ static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, boo
     if (command == NULL && container != NULL && i == 1) return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;
-    if ((hides_values || command_is_sennit_only(command)) && !is_harmless(command))
+    if ((hides_values || command_is_sennit_only(command)) && !has_only_public_args(command))
         return !is_name_or_key(command, n_args, i);
     if (command->id == COMMAND_AUTH) return true;
     if (command->id == COMMAND_HELLO) return i > 1 || args[1].len > 1;
@@ -212,7 +214,7 @@ static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, boo
 
 /* Returns the position of the command that ACL DRYRUN or COMMAND GETKEYS asks about, or 0
  * for any other command. */
-static uint32_t inner_command_at(const struct bytes *args, uint32_t n_args)
+static uint32_t nested_command_index(const struct bytes *args, uint32_t n_args)
 {
     static const char *const key_queries[] = {"getkeys", "getkeysandflags", NULL};
 
@@ -223,12 +225,12 @@ static uint32_t inner_command_at(const struct bytes *args, uint32_t n_args)
 
 static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
 {
-    uint32_t from = inner_command_at(args, n_args);
+    uint32_t from = nested_command_index(args, n_args);
 
     check(i < n_args);
     if (i < from) from = 0;
-    const bool is_nested_twice = from > 0 && inner_command_at(args + from, n_args - from) > 0;
-    return is_nested_twice || is_secret(args + from, n_args - from, i - from, hides_values)
+    const bool is_nested_twice = from > 0 && nested_command_index(args + from, n_args - from) > 0;
+    return is_nested_twice || is_secret_argument(args + from, n_args - from, i - from, hides_values)
                ? BYTES_OF(REDACTED)
                : args[i];
 }

@@ -4,13 +4,13 @@
 
 #include "context/context.h"
 
-enum { SCAN_PAUSE_MS_PER_SERVER = 1 };
+enum { PEER_SCAN_MS_PER_SERVER = 1 };
 
 /* Returns the time between two runs of such a check: `base_ms`, or longer in a large
  * cluster. A check then examines at most 1,000 servers per second in any cluster. */
-static inline uint64_t scan_pause_ms(const struct server *s, uint64_t base_ms)
+static inline uint64_t peer_scan_interval_ms(const struct server *s, uint64_t base_ms)
 {
-    const uint64_t ms = (uint64_t)s->meta.n_servers * SCAN_PAUSE_MS_PER_SERVER;
+    const uint64_t ms = (uint64_t)s->meta.n_servers * PEER_SCAN_MS_PER_SERVER;
 
     return ms > base_ms ? ms : base_ms;
 }

@@ -17,7 +17,7 @@ static const struct setting_word log_levels[] = {
     {"debug", LOG_DEBUG},   {"info", LOG_INFO},   {"warn", LOG_WARNING},    {"error", LOG_ERROR},
     {"verbose", LOG_DEBUG}, {"notice", LOG_INFO}, {"warning", LOG_WARNING}, {NULL, 0},
 };
-static const struct setting_word presents[] = {
+static const struct setting_word present_modes[] = {
     {"auto", PRESENT_AUTO},
     {"single", PRESENT_SINGLE},
     {"cluster", PRESENT_CLUSTER},
@@ -66,7 +66,7 @@ static const struct setting_word audit_classes[] = {
 static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}};
 
 #define LIMIT_OF(field, unit)                                                                      \
-    .limit_at = offsetof(struct server_limits, field),                                             \
+    .limit_offset = offsetof(struct server_limits, field),                                         \
     .limit_bytes = sizeof(((struct server_limits *)0)->field), .limit_unit = (unit)
 #define LIMIT(field) LIMIT_OF(field, 1)
 #define LIMIT_MS(field) LIMIT_OF(field, NS_PER_MS)
@@ -81,27 +81,29 @@ const struct setting settings[SETTINGS] = {
 const struct setting *setting_find(struct bytes name)
 {
     for (size_t i = 0; i < SETTINGS; i++) {
-        const struct setting *at = &settings[i];
-        if (bytes_equal_nocase(name, at->name)) return at;
-        if (at->redis != NULL && bytes_equal_nocase(name, at->redis)) return at;
-        if (at->old_name != NULL && bytes_equal_nocase(name, at->old_name)) return at;
+        const struct setting *setting = &settings[i];
+        if (bytes_equal_nocase(name, setting->name)) return setting;
+        if (setting->redis_name != NULL && bytes_equal_nocase(name, setting->redis_name))
+            return setting;
+        if (setting->old_name != NULL && bytes_equal_nocase(name, setting->old_name))
+            return setting;
     }
     return NULL;
 }
 
-bool setting_is_number(const struct setting *at)
+bool setting_is_number(const struct setting *setting)
 {
-    return at->kind >= SETTING_IS_SIZE;
+    return setting->kind >= SETTING_IS_SIZE;
 }
 
-static const struct setting_word *words_of(const struct setting *at)
+static const struct setting_word *accepted_words(const struct setting *setting)
 {
-    return at->kind == SETTING_IS_SWITCH ? switches : at->words;
+    return setting->kind == SETTING_IS_SWITCH ? switches : setting->words;
 }
 
-static bool read_word(const struct setting *at, struct bytes text, uint64_t *out)
+static bool parse_word(const struct setting *setting, struct bytes text, uint64_t *out)
 {
-    for (const struct setting_word *w = words_of(at); w->word != NULL; w++) {
+    for (const struct setting_word *w = accepted_words(setting); w->word != NULL; w++) {
         if (!bytes_equal_nocase(text, w->word)) continue;
         *out = w->value;
         return true;
@@ -109,14 +111,14 @@ static bool read_word(const struct setting *at, struct bytes text, uint64_t *out
     return false;
 }
 
-static bool read_word_set(const struct setting *at, struct bytes text, uint64_t *out)
+static bool parse_word_set(const struct setting *setting, struct bytes text, uint64_t *out)
 {
     uint64_t set = 0, bit;
 
     for (size_t start = 0, end = 0; end <= text.len; end++) {
         if (end < text.len && text.at[end] != ',' && text.at[end] != ' ') continue;
         if (end > start) {
-            if (!read_word(at, (struct bytes){text.at + start, end - start}, &bit)) break;
+            if (!parse_word(setting, (struct bytes){text.at + start, end - start}, &bit)) break;
             set |= bit;
         }
         start = end + 1;
@@ -131,7 +133,7 @@ static bool read_word_set(const struct setting *at, struct bytes text, uint64_t 
 
 /* Parses a time. A number without a unit is in milliseconds, as in CONFIG GET, whereas
  * parse_duration() would assume seconds. */
-static bool read_time(struct bytes text, uint64_t *out)
+static bool parse_time_ms(struct bytes text, uint64_t *out)
 {
     const uint8_t last = text.len > 0 ? text.at[text.len - 1] : 0;
     uint64_t ms;
@@ -142,7 +144,7 @@ static bool read_time(struct bytes text, uint64_t *out)
     return true;
 }
 
-static bool read_count(struct bytes text, uint64_t *out)
+static bool parse_count(struct bytes text, uint64_t *out)
 {
     int64_t count;
 
@@ -151,7 +153,7 @@ static bool read_count(struct bytes text, uint64_t *out)
     return true;
 }
 
-static bool read_micros(struct bytes text, uint64_t *out)
+static bool parse_micros(struct bytes text, uint64_t *out)
 {
     int64_t us;
 
@@ -161,23 +163,24 @@ static bool read_micros(struct bytes text, uint64_t *out)
 }
 
 /* Parses a percentage from "0%" to "100%". */
-static bool read_percent(struct bytes text, uint64_t *out)
+static bool parse_percent(struct bytes text, uint64_t *out)
 {
     uint64_t percent;
 
     if (text.len == 0 || text.at[text.len - 1] != '%') return false;
-    if (!read_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100) return false;
+    if (!parse_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100)
+        return false;
     *out = percent == 0 ? 0 : SERVER_PERCENT | percent;
     return true;
 }
 
-bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
+bool setting_parse(const struct setting *setting, struct bytes text, uint64_t *out)
 {
     uint64_t v = 0;
 
-    switch (at->kind) {
+    switch (setting->kind) {
     case SETTING_IS_FIXED:
-    case SETTING_IS_WORLDS:
+    case SETTING_IS_DERIVED:
     case SETTING_IS_NAME:
     case SETTING_IS_PATH:
     case SETTING_IS_PASSPHRASE:
@@ -186,49 +189,49 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_OUTPUT_LIMITS:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
     case SETTING_IS_EVENTS: return event_flags_parse(text, out);
-    case SETTING_IS_WORD_SET: return read_word_set(at, text, out);
+    case SETTING_IS_WORD_SET: return parse_word_set(setting, text, out);
     case SETTING_IS_WORD:
-    case SETTING_IS_SWITCH: return read_word(at, text, out);
-    case SETTING_IS_SHARE:
-        if (read_percent(text, out)) return true;
+    case SETTING_IS_SWITCH: return parse_word(setting, text, out);
+    case SETTING_IS_SIZE_OR_PERCENT:
+        if (parse_percent(text, out)) return true;
         /* fall through */
     case SETTING_IS_SIZE:
         if (!parse_size(text, &v)) return false;
         break;
     case SETTING_IS_TIME:
-        if (!read_time(text, &v)) return false;
+        if (!parse_time_ms(text, &v)) return false;
         break;
     case SETTING_IS_MICROS:
         if (bytes_equal(text, BYTES_OF("-1"))) {
             *out = UINT64_MAX;
             return true;
         }
-        if (!read_micros(text, &v)) return false;
+        if (!parse_micros(text, &v)) return false;
         break;
     case SETTING_IS_COUNT:
-        if (!read_count(text, &v)) return false;
+        if (!parse_count(text, &v)) return false;
         break;
     }
-    if (v < at->least || v > at->most) return false;
+    if (v < setting->min || v > setting->max) return false;
     *out = v;
     return true;
 }
 
-static const char *word_of(const struct setting *at, uint64_t v)
+static const char *word_for_value(const struct setting *setting, uint64_t v)
 {
-    const struct setting_word *w = words_of(at);
+    const struct setting_word *w = accepted_words(setting);
 
     while (w->word != NULL && w->value != v)
         w++;
     return w->word != NULL ? w->word : "";
 }
 
-static void word_set_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
+static void format_word_set(const struct setting *setting, uint64_t v, char out[SETTING_TEXT_MAX])
 {
     size_t len = 0;
 
     snprintf(out, SETTING_TEXT_MAX, "none");
-    for (const struct setting_word *w = at->words; w->word != NULL; w++) {
+    for (const struct setting_word *w = setting->words; w->word != NULL; w++) {
         if ((v & w->value) == 0) continue;
         len += (size_t)snprintf(out + len, SETTING_TEXT_MAX - len, "%s%s", len > 0 ? "," : "",
                                 w->word);
@@ -236,24 +239,24 @@ static void word_set_text(const struct setting *at, uint64_t v, char out[SETTING
     }
 }
 
-void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
+void setting_format(const struct setting *setting, uint64_t v, char out[SETTING_TEXT_MAX])
 {
-    if (at->kind == SETTING_IS_WORD_SET)
-        word_set_text(at, v, out);
-    else if (words_of(at) != NULL)
-        snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
-    else if (at->kind == SETTING_IS_EVENTS)
+    if (setting->kind == SETTING_IS_WORD_SET)
+        format_word_set(setting, v, out);
+    else if (accepted_words(setting) != NULL)
+        snprintf(out, SETTING_TEXT_MAX, "%s", word_for_value(setting, v));
+    else if (setting->kind == SETTING_IS_EVENTS)
         event_flags_format(v, out);
-    else if (at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) != 0)
+    else if (setting->kind == SETTING_IS_SIZE_OR_PERCENT && (v & SERVER_PERCENT) != 0)
         snprintf(out, SETTING_TEXT_MAX, "%u%%", (unsigned)(v & ~SERVER_PERCENT));
-    else if (at->kind == SETTING_IS_MICROS)
+    else if (setting->kind == SETTING_IS_MICROS)
         snprintf(out, SETTING_TEXT_MAX, "%lld", v == UINT64_MAX ? -1LL : (long long)(v / 1000));
     else
         snprintf(out, SETTING_TEXT_MAX, "%llu",
-                 (unsigned long long)(at->kind == SETTING_IS_TIME ? v / NS_PER_MS : v));
+                 (unsigned long long)(setting->kind == SETTING_IS_TIME ? v / NS_PER_MS : v));
 }
 
-void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
+void setting_format_with_unit(const struct setting *setting, uint64_t v, char out[SETTING_TEXT_MAX])
 {
     static const struct {
         enum setting_kind kind;
@@ -265,10 +268,10 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
         {SETTING_IS_TIME, "m", 60 * NS_PER_SEC}, {SETTING_IS_TIME, "s", NS_PER_SEC},
         {SETTING_IS_TIME, "ms", NS_PER_MS},
     };
-    const bool is_size = at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) == 0;
-    const enum setting_kind kind = is_size ? SETTING_IS_SIZE : at->kind;
+    const bool is_size = setting->kind == SETTING_IS_SIZE_OR_PERCENT && (v & SERVER_PERCENT) == 0;
+    const enum setting_kind kind = is_size ? SETTING_IS_SIZE : setting->kind;
 
-    setting_text(at, v, out);
+    setting_format(setting, v, out);
     for (size_t i = 0; v != 0 && i < sizeof units / sizeof units[0]; i++) {
         if (units[i].kind != kind || v % units[i].scale != 0) continue;
         snprintf(out, SETTING_TEXT_MAX, "%llu%s", (unsigned long long)(v / units[i].scale),
@@ -278,9 +281,9 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
 }
 
 /* Writes the accepted words as "a, b or c", leaving out synonyms. */
-static void list_words(const struct setting_word *words, char out[SETTING_WANTED_MAX])
+static void format_word_list(const struct setting_word *words, char out[SETTING_DESCRIPTION_MAX])
 {
-    const char *told[16];
+    const char *distinct[16];
     size_t n = 0, len = 0;
 
     for (const struct setting_word *w = words; w->word != NULL; w++) {
@@ -288,76 +291,76 @@ static void list_words(const struct setting_word *words, char out[SETTING_WANTED
         while (first->value != w->value)
             first++;
         if (first != w) continue;
-        check(n < sizeof told / sizeof told[0]);
-        told[n++] = w->word;
+        check(n < sizeof distinct / sizeof distinct[0]);
+        distinct[n++] = w->word;
     }
-    for (size_t i = 0; i < n && len < SETTING_WANTED_MAX; i++)
-        len += (size_t)snprintf(out + len, SETTING_WANTED_MAX - len, "%s%s",
+    for (size_t i = 0; i < n && len < SETTING_DESCRIPTION_MAX; i++)
+        len += (size_t)snprintf(out + len, SETTING_DESCRIPTION_MAX - len, "%s%s",
                                 i == 0      ? ""
                                 : i + 1 < n ? ", "
                                             : " or ",
-                                told[i]);
+                                distinct[i]);
 }
 
-void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
+void setting_describe_valid_values(const struct setting *setting, char out[SETTING_DESCRIPTION_MAX])
 {
-    char least[SETTING_TEXT_MAX], most[SETTING_TEXT_MAX];
+    char min_text[SETTING_TEXT_MAX], max_text[SETTING_TEXT_MAX];
 
-    if (at->kind == SETTING_IS_WORD_SET) {
-        word_set_text(at, UINT64_MAX, most);
-        snprintf(out, SETTING_WANTED_MAX, "none, or some of the words %s", most);
+    if (setting->kind == SETTING_IS_WORD_SET) {
+        format_word_set(setting, UINT64_MAX, max_text);
+        snprintf(out, SETTING_DESCRIPTION_MAX, "none, or some of the words %s", max_text);
         return;
     }
-    if (words_of(at) != NULL) {
-        list_words(words_of(at), out);
+    if (accepted_words(setting) != NULL) {
+        format_word_list(accepted_words(setting), out);
         return;
     }
-    if (at->kind == SETTING_IS_EVENTS) {
-        snprintf(out, SETTING_WANTED_MAX, "a combination of the letters A%s, such as KEA or Ex",
-                 EVENT_LETTERS);
+    if (setting->kind == SETTING_IS_EVENTS) {
+        snprintf(out, SETTING_DESCRIPTION_MAX,
+                 "a combination of the letters A%s, such as KEA or Ex", EVENT_LETTERS);
         return;
     }
-    if (at->kind == SETTING_IS_SHARE) {
-        snprintf(out, SETTING_WANTED_MAX, "a size such as 512mb, or a percentage up to 100%%");
+    if (setting->kind == SETTING_IS_SIZE_OR_PERCENT) {
+        snprintf(out, SETTING_DESCRIPTION_MAX, "a size such as 512mb, or a percentage up to 100%%");
         return;
     }
-    setting_plain(at, at->least, least);
-    setting_plain(at, at->most, most);
-    snprintf(out, SETTING_WANTED_MAX,
-             at->kind == SETTING_IS_SIZE ? "a size from %s to %s, such as 512mb or 2gb"
-             : at->kind == SETTING_IS_TIME
+    setting_format_with_unit(setting, setting->min, min_text);
+    setting_format_with_unit(setting, setting->max, max_text);
+    snprintf(out, SETTING_DESCRIPTION_MAX,
+             setting->kind == SETTING_IS_SIZE ? "a size from %s to %s, such as 512mb or 2gb"
+             : setting->kind == SETTING_IS_TIME
                  ? "a time from %s to %s; a number without a unit is in milliseconds"
-             : at->kind == SETTING_IS_MICROS ? "-1 or a number of microseconds from %s to %s"
-                                             : "a number from %s to %s",
-             least, most);
+             : setting->kind == SETTING_IS_MICROS ? "-1 or a number of microseconds from %s to %s"
+                                                  : "a number from %s to %s",
+             min_text, max_text);
 }
 
-uint64_t setting_limit(const struct setting *at, const struct server_limits *l)
+uint64_t setting_get_limit(const struct setting *setting, const struct server_limits *l)
 {
-    const char *field = (const char *)l + at->limit_at;
+    const char *field = (const char *)l + setting->limit_offset;
     uint32_t narrow;
     uint64_t v;
 
-    if (at->limit_bytes == sizeof narrow) {
+    if (setting->limit_bytes == sizeof narrow) {
         memcpy(&narrow, field, sizeof narrow);
-        return narrow * at->limit_unit;
+        return narrow * setting->limit_unit;
     }
-    check(at->limit_bytes == sizeof v);
+    check(setting->limit_bytes == sizeof v);
     memcpy(&v, field, sizeof v);
-    return v * at->limit_unit;
+    return v * setting->limit_unit;
 }
 
-void setting_limit_set(const struct setting *at, struct server_limits *l, uint64_t v)
+void setting_set_limit(const struct setting *setting, struct server_limits *l, uint64_t v)
 {
-    char *field = (char *)l + at->limit_at;
-    const uint64_t wide = v / at->limit_unit;
+    char *field = (char *)l + setting->limit_offset;
+    const uint64_t wide = v / setting->limit_unit;
     const uint32_t narrow = (uint32_t)wide;
 
-    if (at->limit_bytes == sizeof narrow) {
+    if (setting->limit_bytes == sizeof narrow) {
         check(wide == narrow);
         memcpy(field, &narrow, sizeof narrow);
         return;
     }
-    check(at->limit_bytes == sizeof wide);
+    check(setting->limit_bytes == sizeof wide);
     memcpy(field, &wide, sizeof wide);
 }

@@ -3,7 +3,7 @@
  * flags, the config file, CONFIG GET, CONFIG SET and the help text.
  *
  *      const struct setting *at = setting_find(name);
- *      if (at != NULL && setting_is_number(at) && setting_read(at, text, &value)) ...
+ *      if (at != NULL && setting_is_number(at) && setting_parse(at, text, &value)) ...
  *
  * A value has the same syntax under every name of its setting. A value may have a unit
  * (512mb, 5s). Without a unit, a size is in bytes and a time is in milliseconds;
@@ -18,7 +18,7 @@ enum setting_kind {
     SETTING_IS_FIXED = 1,
     /* A read-only Redis setting, such as `port`, that the host derives from sennit's own
      * settings. */
-    SETTING_IS_WORLDS,
+    SETTING_IS_DERIVED,
     SETTING_IS_NAME, /* A name that matches [A-Za-z0-9_.-]{1,64}. */
     SETTING_IS_PATH,
     SETTING_IS_PASSPHRASE,      /* A secret text, which is shown as SETTING_HIDDEN. */
@@ -26,11 +26,11 @@ enum setting_kind {
     SETTING_IS_ENDPOINT_OR_OFF, /* An address of the form HOST:PORT, or "off". */
     SETTING_IS_ENDPOINTS,       /* One or more HOST:PORT, separated by commas. */
     SETTING_IS_OUTPUT_LIMITS,   /* A struct output_limits (output_limits.h). */
-    /* The remaining kinds are stored as numbers. setting_read() parses them and
-     * setting_text() formats them. */
+    /* The remaining kinds are stored as numbers. setting_parse() parses them and
+     * setting_format() formats them. */
     SETTING_IS_SIZE, /* A size, stored in bytes. */
     /* A size, or a percentage of --memory such as "25%" (see SERVER_PERCENT). */
-    SETTING_IS_SHARE,
+    SETTING_IS_SIZE_OR_PERCENT,
     SETTING_IS_TIME, /* A duration, stored in nanoseconds. */
     /* A duration that users write in microseconds without a unit. It is stored in
      * nanoseconds. -1 means never and is stored as UINT64_MAX. */
@@ -85,7 +85,7 @@ struct setting_word {
 
 struct setting {
     /* sennit's name for the setting, and Redis' name if that differs (or else NULL). */
-    const char *name, *redis;
+    const char *name, *redis_name;
     const char *old_name; /* An earlier name that still works but is not documented. */
     enum setting_kind kind;
     enum setting_group group;
@@ -94,15 +94,15 @@ struct setting {
     bool may_be_empty; /* An empty path is valid, and means that there is no file. */
     /* CONFIG SET of this setting reloads these files, and fails if they are invalid. */
     enum reload_kind reloads;
-    uint64_t least, most; /* Inclusive range of a numeric setting. */
+    uint64_t min, max; /* Inclusive range of a numeric setting. */
     const struct setting_word *words;
     const char *text;
     /* The placeholder for a flag's value in the help (such as "SIZE"), and the
      * description of the setting. */
-    const char *wants, *help;
+    const char *placeholder, *help;
     /* Offset and size of the setting's field in struct server_limits. The size is 0 if
      * there is no such field. */
-    size_t limit_at, limit_bytes;
+    size_t limit_offset, limit_bytes;
     /* The setting's field in struct server_limits may use a larger unit than the setting.
      * The setting's value is the field times this factor. */
     uint64_t limit_unit;
@@ -121,26 +121,28 @@ extern const struct setting settings[SETTINGS];
 
 enum {
     SETTING_TEXT_MAX = 32, /* Buffer size for a formatted value. */
-    SETTING_WANTED_MAX = 256,
+    SETTING_DESCRIPTION_MAX = 256,
 };
 
 /* Returns the setting with this name, Redis name or old name, ignoring case. Returns NULL
  * if there is none. */
 const struct setting *setting_find(struct bytes name);
 /* Returns whether the setting is stored as a number. */
-bool setting_is_number(const struct setting *at);
+bool setting_is_number(const struct setting *setting);
 /* Parses the value of a numeric setting. Returns false and leaves *out unchanged if the
- * text is invalid or out of range. setting_wanted() describes the valid values. */
-MUST_USE bool setting_read(const struct setting *at, struct bytes text, uint64_t *out);
+ * text is invalid or out of range. setting_describe_valid_values() describes the valid values. */
+MUST_USE bool setting_parse(const struct setting *setting, struct bytes text, uint64_t *out);
 /* Formats a value for CONFIG GET, without a unit: "300000". */
-void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);
+void setting_format(const struct setting *setting, uint64_t v, char out[SETTING_TEXT_MAX]);
 /* Formats a value for people, with the largest unit that divides it exactly: "5m". */
-void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX]);
+void setting_format_with_unit(const struct setting *setting, uint64_t v,
+                              char out[SETTING_TEXT_MAX]);
 /* Describes the valid values of a numeric setting for an error message, such as "a time
  * from 10ms to 1h". */
-void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX]);
+void setting_describe_valid_values(const struct setting *setting,
+                                   char out[SETTING_DESCRIPTION_MAX]);
 
 /* Returns the value of a setting that is stored in struct server_limits. */
-uint64_t setting_limit(const struct setting *at, const struct server_limits *l);
+uint64_t setting_get_limit(const struct setting *setting, const struct server_limits *l);
 /* Sets the value of a setting that is stored in struct server_limits. */
-void setting_limit_set(const struct setting *at, struct server_limits *l, uint64_t v);
+void setting_set_limit(const struct setting *setting, struct server_limits *l, uint64_t v);

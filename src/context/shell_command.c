@@ -35,17 +35,17 @@ bool shell_put_operand(struct buf *out, struct bytes word)
     return word.len > 0 && word.at[0] != '-' && shell_put_word(out, word);
 }
 
-static bool setting_text(const struct server *s, const char *name, char *out, size_t out_bytes)
+static bool get_host_setting(const struct server *s, const char *name, char *out, size_t out_bytes)
 {
     return s->config.config_get != NULL &&
-           s->config.config_get(s->config.world, name, out, out_bytes);
+           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
 }
 
-static bool setting_is(const struct server *s, const char *name, const char *value)
+static bool host_setting_equals(const struct server *s, const char *name, const char *value)
 {
     char text[16];
 
-    return setting_text(s, name, text, sizeof text) && strcmp(text, value) == 0;
+    return get_host_setting(s, name, text, sizeof text) && strcmp(text, value) == 0;
 }
 
 void shell_put_tls_options(const struct server *s, struct buf *out)
@@ -54,13 +54,13 @@ void shell_put_tls_options(const struct server *s, struct buf *out)
         const char *option, *setting;
     } files[] = {
         {"--cacert", "tls-ca-cert-file"}, {"--cert", "tls-cert-file"}, {"--key", "tls-key-file"}};
-    const size_t n = setting_is(s, "tls-auth-clients", "yes") ? 3 : 1;
+    const size_t n = host_setting_equals(s, "tls-auth-clients", "yes") ? 3 : 1;
     char path[PATH_TEXT_MAX];
 
-    if (!setting_is(s, "tls-clients", "require")) return;
+    if (!host_setting_equals(s, "tls-clients", "require")) return;
     buf_putf(out, " --tls");
     for (size_t i = 0; i < n; i++) {
-        if (!setting_text(s, files[i].setting, path, sizeof path) || path[0] == 0) continue;
+        if (!get_host_setting(s, files[i].setting, path, sizeof path) || path[0] == 0) continue;
         const size_t start = out->len;
         buf_putf(out, " %s", files[i].option);
         /* Without the option, the command fails with an error that names the option. */

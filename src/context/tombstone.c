@@ -4,18 +4,18 @@
 
 #include "context/context.h"
 
-void tombstone_key(struct group_id group, uint8_t key[TOMBSTONE_KEY_BYTES])
+void replica_tombstone_key(struct group_id group, uint8_t key[REPLICA_TOMBSTONE_KEY_BYTES])
 {
     key[0] = 'X';
     store_u32be(key + 1, group.v);
 }
 
-bool tombstone_find(const struct server *s, struct group_id group, struct bytes *promises)
+bool replica_tombstone_find(const struct server *s, struct group_id group, struct bytes *hard_state)
 {
     struct bytes none;
-    uint8_t key[TOMBSTONE_KEY_BYTES];
+    uint8_t key[REPLICA_TOMBSTONE_KEY_BYTES];
 
-    tombstone_key(group, key);
+    replica_tombstone_key(group, key);
     return s->config.kv.ops->get(s->kv_reader, (struct bytes){key, sizeof key},
-                                 promises == NULL ? &none : promises);
+                                 hard_state == NULL ? &none : hard_state);
 }

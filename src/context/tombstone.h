@@ -13,9 +13,10 @@
 
 struct server;
 
-enum { TOMBSTONE_KEY_BYTES = 5 };
+enum { REPLICA_TOMBSTONE_KEY_BYTES = 5 };
 /* Writes the storage engine key of the group's tombstone. */
-void tombstone_key(struct group_id group, uint8_t key[TOMBSTONE_KEY_BYTES]);
+void replica_tombstone_key(struct group_id group, uint8_t key[REPLICA_TOMBSTONE_KEY_BYTES]);
 /* Returns whether a replica of the Raft group was removed from this server. If so, sets
- * *promises to that replica's last Raft term and vote. `promises` may be NULL. */
-bool tombstone_find(const struct server *s, struct group_id group, struct bytes *promises);
+ * *promises to that replica's last Raft term and vote. `hard_state` may be NULL. */
+bool replica_tombstone_find(const struct server *s, struct group_id group,
+                            struct bytes *hard_state);

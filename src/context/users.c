@@ -6,7 +6,7 @@
 
 /* ---- lookups ---- */
 
-static const struct user_entry *entry_in(const struct users *u, struct bytes name)
+static const struct user_entry *search_user_entry(const struct users *u, struct bytes name)
 {
     uint32_t low = 0, high = u->n;
 
@@ -22,14 +22,14 @@ static const struct user_entry *entry_in(const struct users *u, struct bytes nam
     return NULL;
 }
 
-const struct user_entry *users_entry(const struct server *s, struct bytes name)
+const struct user_entry *users_find_entry(const struct server *s, struct bytes name)
 {
-    return entry_in(s->users, name);
+    return search_user_entry(s->users, name);
 }
 
 const struct acl_user *users_find(const struct server *s, struct bytes name)
 {
-    const struct user_entry *entry = users_entry(s, name);
+    const struct user_entry *entry = users_find_entry(s, name);
 
     return entry == NULL ? NULL : entry->user;
 }
@@ -50,11 +50,11 @@ bool users_require_login(const struct server *s)
 
 static void apply_rule(struct mem *mem, struct acl_user *user, struct bytes rule)
 {
-    struct buf why = buf_new(mem);
-    const bool is_applied = acl_user_apply_rules(user, &rule, 1, &why);
+    struct buf error = buf_new(mem);
+    const bool is_applied = acl_user_apply_rules(user, &rule, 1, &error);
 
     check(is_applied);
-    buf_free(&why);
+    buf_free(&error);
 }
 
 static void add_password(struct mem *mem, struct acl_user *user, struct bytes password)
@@ -67,7 +67,7 @@ static void add_password(struct mem *mem, struct acl_user *user, struct bytes pa
     buf_free(&rule);
 }
 
-static bool are_equal(struct mem *mem, const struct acl_user *a, const struct acl_user *b)
+static bool users_are_equal(struct mem *mem, const struct acl_user *a, const struct acl_user *b)
 {
     struct buf first = buf_new(mem), second = buf_new(mem);
 
@@ -81,9 +81,9 @@ static bool are_equal(struct mem *mem, const struct acl_user *a, const struct ac
 
 /* Returns the user `default` of `record` with the passwords of this server's files. Returns
  * the current user if that is the same, and NULL if the record is unreadable. */
-static struct acl_user *default_of(const struct server *s, struct bytes record)
+static struct acl_user *build_default_user(const struct server *s, struct bytes record)
 {
-    const struct user_entry *current = users_entry(s, META_USER_DEFAULT);
+    const struct user_entry *current = users_find_entry(s, META_USER_DEFAULT);
     struct acl_user *user = meta_users_load_user(s->mem, record, META_USER_DEFAULT);
 
     if (user == NULL) return NULL;
@@ -92,12 +92,12 @@ static struct acl_user *default_of(const struct server *s, struct bytes record)
         add_password(s->mem, user, s->config.password);
         add_password(s->mem, user, s->config.password_second);
     }
-    if (current == NULL || !are_equal(s->mem, current->user, user)) return user;
+    if (current == NULL || !users_are_equal(s->mem, current->user, user)) return user;
     acl_user_free(user);
     return current->user;
 }
 
-static bool add(struct users *next, struct user_entry entry)
+static bool append_user_entry(struct users *next, struct user_entry entry)
 {
     if (entry.user != NULL) next->entries[next->n++] = entry;
     return entry.user != NULL;
@@ -105,19 +105,19 @@ static bool add(struct users *next, struct user_entry entry)
 
 /* Adds a stored user to `next`. An unchanged user is shared with the current set, so that
  * a change decodes and disturbs only the users that it affects. */
-static bool add_stored(const struct server *s, struct users *next, struct meta_user stored)
+static bool append_stored_user(const struct server *s, struct users *next, struct meta_user stored)
 {
-    const struct user_entry *current = users_entry(s, stored.name);
+    const struct user_entry *current = users_find_entry(s, stored.name);
     const bool is_same = current != NULL && bytes_equal(current->encoded, stored.encoded);
 
-    return add(next,
-               (struct user_entry){is_same ? current->user
-                                           : acl_user_decode(s->mem, stored.name, stored.encoded),
-                                   stored.created_revision, stored.encoded});
+    return append_user_entry(
+        next, (struct user_entry){is_same ? current->user
+                                          : acl_user_decode(s->mem, stored.name, stored.encoded),
+                                  stored.created_revision, stored.encoded});
 }
 
 /* Fills next->entries from next->enforced. Returns false if a user is unreadable. */
-static bool build(const struct server *s, struct users *next)
+static bool build_user_entries(const struct server *s, struct users *next)
 {
     const struct bytes record = buf_bytes(&next->enforced);
     struct meta_user stored;
@@ -128,19 +128,21 @@ static bool build(const struct server *s, struct users *next)
         next->capacity++;
     next->entries = mem_alloc(s->mem, next->capacity * sizeof *next->entries);
     for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
-        if (bytes_compare(stored.name, META_USER_DEFAULT) < 0) ok = add_stored(s, next, stored);
-    ok = ok && add(next, (struct user_entry){.user = default_of(s, record)});
+        if (bytes_compare(stored.name, META_USER_DEFAULT) < 0)
+            ok = append_stored_user(s, next, stored);
+    ok = ok && append_user_entry(next, (struct user_entry){.user = build_default_user(s, record)});
     for (struct cursor in = meta_users_cursor(record); ok && meta_users_next(&in, &stored);)
-        if (bytes_compare(stored.name, META_USER_DEFAULT) > 0) ok = add_stored(s, next, stored);
+        if (bytes_compare(stored.name, META_USER_DEFAULT) > 0)
+            ok = append_stored_user(s, next, stored);
     return ok;
 }
 
-/* Frees the entries and the record of `set`, and the users that `kept` does not share. */
-static void discard(struct mem *mem, struct users *set, const struct users *kept)
+/* Frees the entries and the record of `set`, and the users that `retained` does not share. */
+static void free_user_set(struct mem *mem, struct users *set, const struct users *retained)
 {
     for (uint32_t i = 0; i < set->n; i++) {
         struct acl_user *user = set->entries[i].user;
-        const struct user_entry *other = entry_in(kept, user->name);
+        const struct user_entry *other = search_user_entry(retained, user->name);
         if (other == NULL || other->user != user) acl_user_free(user);
     }
     mem_free(mem, set->entries, set->capacity * sizeof *set->entries);
@@ -155,17 +157,17 @@ bool users_enforce(struct server *s, struct bytes record)
     next.n = 0;
     next.enforced = buf_new(s->mem);
     buf_put(&next.enforced, record.at, record.len);
-    if (!build(s, &next)) {
-        discard(s->mem, &next, &previous);
+    if (!build_user_entries(s, &next)) {
+        free_user_set(s->mem, &next, &previous);
         return false;
     }
     *s->users = next;
     if (previous.n > 0) next.on_change(s);
-    discard(s->mem, &previous, &next);
+    free_user_set(s->mem, &previous, &next);
     return true;
 }
 
-void users_passwords_changed(struct server *s)
+void users_on_password_change(struct server *s)
 {
     const bool is_readable = users_enforce(s, buf_bytes(&s->users->enforced));
 
@@ -174,7 +176,7 @@ void users_passwords_changed(struct server *s)
 
 /* ---- lifecycle ---- */
 
-void users_begin(struct server *s, void (*on_change)(struct server *s))
+void users_init(struct server *s, void (*on_change)(struct server *s))
 {
     s->users = mem_alloc(s->mem, sizeof *s->users);
     *s->users = (struct users){
@@ -185,14 +187,14 @@ void users_begin(struct server *s, void (*on_change)(struct server *s))
         .committed = buf_new(s->mem),
         .saving = buf_new(s->mem),
     };
-    users_passwords_changed(s);
+    users_on_password_change(s);
 }
 
 void users_free(struct server *s)
 {
     struct users *u = s->users;
 
-    discard(s->mem, u, &(struct users){.n = 0});
+    free_user_set(s->mem, u, &(struct users){.n = 0});
     acl_user_free(u->admin);
     acl_user_free(u->nobody);
     buf_free(&u->committed);

@@ -40,23 +40,23 @@ struct users {
     /* Every change of the users up to this index of the meta shard is enforced. */
     struct log_index enforced_index;
     /* At startup, the index of the meta shard that this server must reach. */
-    enum { CATCH_UP_NEW = 0, CATCH_UP_ASKING, CATCH_UP_ANSWERED } catch_up;
+    enum { CATCH_UP_NEW = 0, CATCH_UP_REQUESTED, CATCH_UP_INDEX_KNOWN } catch_up;
     struct log_index catch_up_index;
-    struct instant catch_up_began;
+    struct instant catch_up_started_at;
 };
 
 /* Creates the user `default`. */
-void users_begin(struct server *s, void (*on_change)(struct server *s));
+void users_init(struct server *s, void (*on_change)(struct server *s));
 /* Frees all users. */
 void users_free(struct server *s);
 /* Replaces the users with those of `record`. Returns false and changes nothing if this
  * version cannot read the record. */
 MUST_USE bool users_enforce(struct server *s, struct bytes record);
 /* Updates `default` after s->config.password or password_second has changed. */
-void users_passwords_changed(struct server *s);
+void users_on_password_change(struct server *s);
 
 /* Returns the entry of the user with this name, or NULL. */
-const struct user_entry *users_entry(const struct server *s, struct bytes name);
+const struct user_entry *users_find_entry(const struct server *s, struct bytes name);
 /* Returns the user with this name, or NULL. */
 const struct acl_user *users_find(const struct server *s, struct bytes name);
 /* Returns the user `default`. */

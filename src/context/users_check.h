@@ -29,9 +29,9 @@ static inline bool users_check_globs(const struct server *s, const struct acl_us
 }
 
 /* Works like acl_check_command(), including the rule for numbered databases. */
-static inline bool users_check(const struct server *s, const struct acl_user *user,
-                               const struct command *c, const struct bytes *args, uint32_t n_args,
-                               struct acl_denial *denial)
+static inline bool users_check_permission(const struct server *s, const struct acl_user *user,
+                                          const struct command *c, const struct bytes *args,
+                                          uint32_t n_args, struct acl_denial *denial)
 {
     if (!(UNLIKELY(user_may_have_globs(user)) ? users_check_globs(s, user, c, args, n_args, denial)
                                               : acl_check_command(user, c, args, n_args, denial)))

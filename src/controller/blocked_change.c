@@ -11,25 +11,25 @@ enum { BLOCKED_MS = 1000, REPEAT_MS = 200 };
 
 /* Returns whether the replica has refused transfers over a period of BLOCKED_MS during the
  * present change. */
-static bool keeps_refusing(const struct server *s, const struct group_state *gs,
-                           const struct meta_shard *record)
+static bool keeps_refusing_transfers(const struct server *s, const struct group_state *gs,
+                                     const struct meta_shard *record)
 {
-    struct refused_transfers *seen = &gs->controller->integrity->refused;
+    struct refused_transfers *refused = &gs->controller->integrity->refused;
     const uint64_t count = shard_count_refused_transfers(gs->shard);
 
-    if (seen->version != record->version)
-        *seen = (struct refused_transfers){.version = record->version, .count = count};
-    if (seen->count != count) {
-        seen->count = count;
-        seen->last = s->now;
-        if (seen->first.ns == 0) seen->first = s->now;
+    if (refused->version != record->version)
+        *refused = (struct refused_transfers){.version = record->version, .count = count};
+    if (refused->count != count) {
+        refused->count = count;
+        refused->last_at = s->now;
+        if (refused->first_at.ns == 0) refused->first_at = s->now;
     }
-    return seen->last.ns >= seen->first.ns + BLOCKED_MS * NS_PER_MS;
+    return refused->last_at.ns >= refused->first_at.ns + BLOCKED_MS * NS_PER_MS;
 }
 
 /* Returns whether the other MODE multi replicas are all new, and cannot catch up from the log. */
-static bool are_others_empty(const struct server *s, const struct group_state *gs,
-                             const struct meta_shard *record)
+static bool are_other_replicas_empty(const struct server *s, const struct group_state *gs,
+                                     const struct meta_shard *record)
 {
     struct causal_peer_status site;
 
@@ -38,32 +38,33 @@ static bool are_others_empty(const struct server *s, const struct group_state *g
         if (site.n_to_receive > 0) return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (record->voters[i].v != s->identity.server.v &&
-            integrity_of_peer(s, gs, record->voters[i]) != INTEGRITY_ABSENT)
+            integrity_peer_replica_state(s, gs, record->voters[i]) != INTEGRITY_ABSENT)
             return false;
     return shard_is_stranded(gs->shard);
 }
 
-static bool is_blocked(const struct server *s, const struct group_state *gs,
-                       const struct meta_shard *record)
+static bool is_change_blocked(const struct server *s, const struct group_state *gs,
+                              const struct meta_shard *record)
 {
     return gs->controller->integrity != NULL && shard_is_corrupt(gs->shard) &&
            meta_can_postpone_change(&s->meta, record, s->identity.server) &&
-           keeps_refusing(s, gs, record) &&
-           (shard_is_acceptor(gs->shard) || are_others_empty(s, gs, record));
+           keeps_refusing_transfers(s, gs, record) &&
+           (shard_is_acceptor(gs->shard) || are_other_replicas_empty(s, gs, record));
 }
 
 /* Returns whether the command was sent. */
-static bool send_command(struct server *s, struct group_state *gs, const struct meta_shard *record,
-                         enum meta_command_kind kind)
+static bool send_postponement_command(struct server *s, struct group_state *gs,
+                                      const struct meta_shard *record, enum meta_command_kind kind)
 {
-    struct integrity *in = integrity_of(s, gs);
+    struct integrity_tracker *integrity = integrity_get_tracker(s, gs);
     const struct meta_command command = {.kind = kind,
                                          .group = record->group,
                                          .server = s->identity.server,
                                          .version = record->version};
 
-    if (s->now.ns < in->postponement_at.ns || !reconcile_tell(s, &command)) return false;
-    in->postponement_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
+    if (s->now.ns < integrity->postponement_at.ns || !reconcile_send_meta_command(s, &command))
+        return false;
+    integrity->postponement_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
     return true;
 }
 
@@ -72,13 +73,16 @@ void blocked_change_step(struct server *s, struct group_state *gs, const struct 
     const bool is_postponed = record->is_postponed &&
                               meta_shard_has_member(record, s->identity.server);
 
-    if (is_postponed) group_state_watch(s, gs);
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || s->phase != PHASE_RUNNING)
+    if (is_postponed) group_state_mark_active(s, gs);
+    if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE ||
+        s->phase != PHASE_RUNNING)
         return;
-    if (is_postponed && integrity_local(s, gs) == INTEGRITY_HEALTHY)
-        (void)send_command(s, gs, record, META_COMMAND_RESUME);
-    if (!is_blocked(s, gs, record) || !send_command(s, gs, record, META_COMMAND_POSTPONE)) return;
+    if (is_postponed && integrity_local_state(s, gs) == INTEGRITY_HEALTHY)
+        (void)send_postponement_command(s, gs, record, META_COMMAND_RESUME);
+    if (!is_change_blocked(s, gs, record) ||
+        !send_postponement_command(s, gs, record, META_COMMAND_POSTPONE))
+        return;
     /* The operator needs all corrupt keys in the log. */
     if (!shard_is_scrubbing(gs->shard)) shard_scrub_start(gs->shard);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }

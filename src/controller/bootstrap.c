@@ -44,20 +44,20 @@ enum { ROUND_MS = 500, STATUS_MAX = 2 * PROBE_TEXT_MAX };
 
 struct bootstrap {
     bool round_is_open;
-    struct instant round_began, next_round;
+    struct instant round_started_at, next_round_at;
     bool init_requested;
     bool round_has_init; /* Init was requested before the current round began. */
     /* The first of the consecutive rounds that found all servers empty: a hash of the
      * processes that replied (0 if there is no such round), and when the round ended. */
-    uint64_t empty_processes;
+    uint64_t empty_processes_hash;
     struct instant empty_since;
-    uint32_t joins; /* Counts the choices of a member, so that each member is tried. */
-    char problem[PROBE_TEXT_MAX]; /* What needs an operator's attention, or empty. */
-    char refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
-    char status[STATUS_MAX];      /* The text that s->waits_for points to. */
+    uint32_t n_join_attempts; /* Counts the choices of a member, so that each member is tried. */
+    char problem[PROBE_TEXT_MAX];      /* What needs an operator's attention, or empty. */
+    char join_refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
+    char status[STATUS_MAX];           /* The text that s->bootstrap_wait_reason points to. */
 };
 
-static struct bootstrap *state_of(struct server *s)
+static struct bootstrap *get_bootstrap_state(struct server *s)
 {
     if (s->controller->bootstrap == NULL)
         s->controller->bootstrap = mem_alloc_zeroed(s->mem, sizeof(struct bootstrap));
@@ -73,49 +73,51 @@ void bootstrap_free(struct server *s)
 /* ---- evaluating a round ---- */
 
 /* Appends "ADDRESS what detail" to a list of problems. A full list ends with "...". */
-static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p, const char *what,
+static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p, const char *description,
                         const char *detail)
 {
     const size_t len = strlen(list);
     const int added = snprintf(list + len, PROBE_TEXT_MAX - len, "%s%.*s %s%s", len > 0 ? "; " : "",
-                               (int)p->address.len, (const char *)p->address.at, what, detail);
+                               (int)p->address.len, (const char *)p->address.at, description,
+                               detail);
 
     if (len + (size_t)added >= PROBE_TEXT_MAX)
         memcpy(list + PROBE_TEXT_MAX - sizeof "...", "...", sizeof "...");
 }
 
-static bool repeats_name(const struct probes *all, const struct probe *p)
+static bool has_duplicate_name(const struct probes *probes, const struct probe *p)
 {
-    for (const struct probe *other = all->at; other < p; other++)
-        if (other->result == PROBE_EMPTY && strcmp(other->name, p->name) == 0) return true;
+    for (const struct probe *other = probes->at; other < p; other++)
+        if (other->result == PROBE_NO_CLUSTER && strcmp(other->name, p->name) == 0) return true;
     return false;
 }
 
 /* Lists in all->problem the servers that are neither empty nor members. */
-static void list_problems(const struct server *s, struct probes *all)
+static void list_problems(const struct server *s, struct probes *probes)
 {
-    all->problem[0] = 0;
-    for (const struct probe *p = all->at; p < all->at + all->n; p++) {
+    probes->problem[0] = 0;
+    for (const struct probe *p = probes->at; p < probes->at + probes->n; p++) {
         if (p->result == PROBE_NO_REPLY) {
             if (s->config.mutant != MUTANT_init_skips_unreachable)
-                add_problem(all->problem, p, "is unreachable: ", p->text);
+                add_problem(probes->problem, p, "is unreachable: ", p->text);
         } else if (p->result == PROBE_OBJECTS && s->identity.server.v == 0) {
-            add_problem(all->problem, p, "", p->text);
-        } else if (p->result == PROBE_EMPTY && repeats_name(all, p)) {
-            add_problem(all->problem, p, "has the same server name as another address: ", p->name);
+            add_problem(probes->problem, p, "", p->text);
+        } else if (p->result == PROBE_NO_CLUSTER && has_duplicate_name(probes, p)) {
+            add_problem(probes->problem, p,
+                        "has the same server name as another address: ", p->name);
         }
     }
 }
 
 /* Chooses the member through which to join. Returns false if the round found no member.
  * If the members belong to different clusters, chooses none and reports the problem. */
-static bool choose_member(struct bootstrap *b, struct probes *all)
+static bool choose_member_to_join(struct bootstrap *b, struct probes *probes)
 {
     const struct probe *members[SERVER_JOIN_MAX];
     uint32_t n = 0;
 
-    all->member.len = 0;
-    for (const struct probe *p = all->at; p < all->at + all->n; p++)
+    probes->member_address.len = 0;
+    for (const struct probe *p = probes->at; p < probes->at + probes->n; p++)
         if (p->result == PROBE_MEMBER) members[n++] = p;
     if (n == 0) return false;
     for (uint32_t i = 1; i < n; i++) {
@@ -124,72 +126,73 @@ static bool choose_member(struct bootstrap *b, struct probes *all)
                     members[0]->name);
         return true;
     }
-    all->member = members[b->joins++ % n]->address;
+    probes->member_address = members[b->n_join_attempts++ % n]->address;
     return true;
 }
 
-static bool is_founder(const struct server *s, const struct probes *all)
+static bool is_founder(const struct server *s, const struct probes *probes)
 {
-    return all->at[0].incarnation.v == s->incarnation.v ||
+    return probes->at[0].incarnation.v == s->incarnation.v ||
            s->config.mutant == MUTANT_init_any_founder;
 }
 
 /* Records a round that found all servers empty. Returns whether an earlier round found
  * the same processes empty, long enough before this round began. */
-static bool confirms_empty(const struct server *s, struct bootstrap *b, const struct probes *all)
+static bool confirm_all_empty(const struct server *s, struct bootstrap *b,
+                              const struct probes *probes)
 {
     uint64_t processes = 0;
 
-    for (uint32_t i = 0; i < all->n; i++) {
+    for (uint32_t i = 0; i < probes->n; i++) {
         uint8_t id[8];
-        store_u64le(id, all->at[i].incarnation.v);
+        store_u64le(id, probes->at[i].incarnation.v);
         processes = hash64_seed((struct bytes){id, sizeof id}, processes) | 1;
     }
-    if (processes == b->empty_processes)
-        return b->round_began.ns >= b->empty_since.ns + s->config.claim_ns;
-    b->empty_processes = processes;
+    if (processes == b->empty_processes_hash)
+        return b->round_started_at.ns >= b->empty_since.ns + s->config.new_cluster_wait_ns;
+    b->empty_processes_hash = processes;
     b->empty_since = s->now;
     return false;
 }
 
 /* Evaluates a finished round. Returns whether this server must create the cluster. */
-static bool round_ended(struct server *s, struct bootstrap *b, struct probes *all)
+static bool evaluate_round(struct server *s, struct bootstrap *b, struct probes *probes)
 {
     b->problem[0] = 0;
-    list_problems(s, all);
+    list_problems(s, probes);
     if (s->identity.server.v != 0) {
-        memcpy(b->problem, all->problem, sizeof b->problem);
+        memcpy(b->problem, probes->problem, sizeof b->problem);
         return false;
     }
-    if (choose_member(b, all)) {
-        b->empty_processes = 0;
+    if (choose_member_to_join(b, probes)) {
+        b->empty_processes_hash = 0;
         b->init_requested = false;
         return false;
     }
-    b->refusal[0] = 0;
-    memcpy(b->problem, all->problem, sizeof b->problem);
-    if (b->problem[0] == 0 && !is_founder(s, all) && all->at[0].text[0] != 0)
-        add_problem(b->problem, &all->at[0], "reports that ", all->at[0].text);
+    b->join_refusal[0] = 0;
+    memcpy(b->problem, probes->problem, sizeof b->problem);
+    if (b->problem[0] == 0 && !is_founder(s, probes) && probes->at[0].text[0] != 0)
+        add_problem(b->problem, &probes->at[0], "reports that ", probes->at[0].text);
     if (b->problem[0] == 0)
-        return confirms_empty(s, b, all) && b->round_has_init && is_founder(s, all);
-    b->empty_processes = 0;
+        return confirm_all_empty(s, b, probes) && b->round_has_init && is_founder(s, probes);
+    b->empty_processes_hash = 0;
     if (b->round_has_init) b->init_requested = false;
     return false;
 }
 
 /* Starts and ends rounds. Returns whether this server must create the cluster. */
-static bool run_rounds(struct server *s, struct bootstrap *b, struct probes *all)
+static bool run_probe_rounds(struct server *s, struct bootstrap *b, struct probes *probes)
 {
-    if (all->received_init) b->init_requested = true;
-    all->received_init = false;
-    if (b->round_is_open && all->n_open == 0) {
+    if (probes->received_init) b->init_requested = true;
+    probes->received_init = false;
+    if (b->round_is_open && probes->n_open == 0) {
         b->round_is_open = false;
-        b->next_round.ns = s->now.ns + ROUND_MS * NS_PER_MS;
-        return round_ended(s, b, all);
+        b->next_round_at.ns = s->now.ns + ROUND_MS * NS_PER_MS;
+        return evaluate_round(s, b, probes);
     }
-    if (b->round_is_open || s->now.ns < b->next_round.ns) return false;
+    if (b->round_is_open || s->now.ns < b->next_round_at.ns) return false;
     b->round_is_open = true;
-    b->round_began = s->now;
+    b->round_started_at = s->now;
     b->round_has_init = b->init_requested && s->identity.server.v == 0;
     probes_start_round(s, b->round_has_init);
     return false;
@@ -199,12 +202,13 @@ static bool run_rounds(struct server *s, struct bootstrap *b, struct probes *all
 
 static bool is_joining(const struct server *s)
 {
-    const struct probes *all = probes_of(s);
+    const struct probes *probes = probes_get(s);
 
-    return s->identity.server.v == 0 && all->member.len > 0;
+    return s->identity.server.v == 0 && probes->member_address.len > 0;
 }
 
-static void describe(const struct server *s, const struct bootstrap *b, char out[STATUS_MAX])
+static void format_wait_status(const struct server *s, const struct bootstrap *b,
+                               char out[STATUS_MAX])
 {
     const char *separator = b->problem[0] != 0 ? "; " : "";
 
@@ -217,7 +221,7 @@ static void describe(const struct server *s, const struct bootstrap *b, char out
         snprintf(out, STATUS_MAX, "waiting for the cluster metadata%s%s", separator, b->problem);
     else if (is_joining(s))
         snprintf(out, STATUS_MAX, "waiting to join the existing cluster%s%s",
-                 b->refusal[0] != 0 ? ": " : "", b->refusal);
+                 b->join_refusal[0] != 0 ? ": " : "", b->join_refusal);
     else
         snprintf(out, STATUS_MAX,
                  "waiting for a cluster: this server has no data. If the cluster is new, "
@@ -227,17 +231,17 @@ static void describe(const struct server *s, const struct bootstrap *b, char out
                  separator, b->problem);
 }
 
-/* Updates s->waits_for, and logs a new text. A refused join request is logged by
+/* Updates s->bootstrap_wait_reason, and logs a new text. A refused join request is logged by
  * server/start.c instead. */
-static void report(struct server *s, struct bootstrap *b)
+static void update_wait_status(struct server *s, struct bootstrap *b)
 {
     char status[STATUS_MAX];
 
-    describe(s, b, status);
-    s->waits_for = b->status;
+    format_wait_status(s, b, status);
+    s->bootstrap_wait_reason = b->status;
     if (strcmp(status, b->status) == 0) return;
     memcpy(b->status, status, strlen(status) + 1);
-    if (!is_joining(s) || b->refusal[0] == 0) {
+    if (!is_joining(s) || b->join_refusal[0] == 0) {
         server_log(s, LOG_INFO, "%s", status);
         if (glob_match(BYTES_OF("*sennit cluster *"), bytes_of_str(status)))
             shell_log_tls_options(s);
@@ -246,54 +250,55 @@ static void report(struct server *s, struct bootstrap *b)
 
 /* ---- entry points ---- */
 
-void bootstrap_wait(struct server *s)
+void bootstrap_wait_for_cluster(struct server *s)
 {
-    if (probes_of(s) == NULL) return;
-    report(s, state_of(s));
-    server_act(s, SERVER_READY)->text = "waiting for a cluster";
+    if (probes_get(s) == NULL) return;
+    update_wait_status(s, get_bootstrap_state(s));
+    server_add_action(s, SERVER_READY)->text = "waiting for a cluster";
 }
 
 bool bootstrap_on_iteration(struct server *s)
 {
     const bool is_member = s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING;
 
-    if (s->meta.cluster.forming_size == 0 && (s->waits_for == NULL || is_member)) {
-        if (s->waits_for != NULL) server_log(s, LOG_INFO, "the cluster is ready");
-        s->waits_for = NULL;
+    if (s->meta.cluster.forming_size == 0 && (s->bootstrap_wait_reason == NULL || is_member)) {
+        if (s->bootstrap_wait_reason != NULL) server_log(s, LOG_INFO, "the cluster is ready");
+        s->bootstrap_wait_reason = NULL;
         return false;
     }
-    struct bootstrap *b = state_of(s);
-    struct probes *all = probes_of(s);
-    const bool creates = all != NULL && run_rounds(s, b, all);
-    report(s, b);
-    return creates;
+    struct bootstrap *b = get_bootstrap_state(s);
+    struct probes *probes = probes_get(s);
+    const bool must_create = probes != NULL && run_probe_rounds(s, b, probes);
+    update_wait_status(s, b);
+    return must_create;
 }
 
-void bootstrap_join_refused(struct server *s, struct bytes why)
+void bootstrap_on_join_refused(struct server *s, struct bytes reason)
 {
-    if (probes_of(s) != NULL) probe_copy_text(state_of(s)->refusal, PROBE_TEXT_MAX, why);
+    if (probes_get(s) != NULL)
+        probe_copy_text(get_bootstrap_state(s)->join_refusal, PROBE_TEXT_MAX, reason);
 }
 
 void bootstrap_request_init(struct server *s)
 {
-    if (s->waits_for == NULL || s->identity.server.v != 0) return;
-    struct bootstrap *b = state_of(s);
-    if (!b->init_requested && !is_joining(s)) b->next_round = s->now;
+    if (s->bootstrap_wait_reason == NULL || s->identity.server.v != 0) return;
+    struct bootstrap *b = get_bootstrap_state(s);
+    if (!b->init_requested && !is_joining(s)) b->next_round_at = s->now;
     b->init_requested = true;
 }
 
-void bootstrap_command(struct server *s, struct reply *r)
+void bootstrap_init_command(struct server *s, struct reply *r)
 {
     const char *state = "ready", *problem = "";
 
     bootstrap_request_init(s);
-    if (s->waits_for != NULL) {
-        const struct bootstrap *b = state_of(s);
+    if (s->bootstrap_wait_reason != NULL) {
+        const struct bootstrap *b = get_bootstrap_state(s);
         state = s->meta.cluster.forming_size != 0            ? "forming"
                 : s->identity.server.v != 0 || is_joining(s) ? "joining"
-                : b->empty_processes != 0                    ? "creating"
+                : b->empty_processes_hash != 0               ? "creating"
                                                              : "searching";
-        problem = is_joining(s) ? b->refusal : b->problem;
+        problem = is_joining(s) ? b->join_refusal : b->problem;
     }
     reply_map(r, 2);
     reply_map_field_str(r, "state", state);

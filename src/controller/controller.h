@@ -10,8 +10,8 @@
  * Raft membership matches the target. A site is one server's replica of a MODE multi or
  * MODE paxos shard. To retire a replica is to remove it from this server.
  *
- *      keyspace_change(s, client, command, args, n_args);     replies when complete
- *      failover_begin(s, client, args, n_args);               replies when complete
+ *      keyspace_run_change_command(s, client, command, args, n_args);     replies when complete
+ *      failover_run_command(s, client, args, n_args);               replies when complete
  *      reconcile_on_iteration(s);                             in every iteration
  *
  *  S1  A replica is removed only after a membership without the replica is committed,
@@ -26,118 +26,118 @@
 #include "route/route.h"
 
 struct force_reports;
-struct closing;
-struct settling;
+struct shard_close_task;
+struct close_tracker;
 struct integrity_message;
 
 struct controller_group { /* The controller's state for one Raft group. */
-    /* Progress of removing the local replica (retire.c). In any state but RETIRE_NOT, the
+    /* Progress of removing the local replica (retire.c). In any state but RETIRE_NONE, the
      * replica serves no requests. */
     enum {
-        RETIRE_NOT = 0,
-        RETIRE_ASK, /* Waits for the holdings of the members (holdings.h). */
-        RETIRE_WAIT,
-        RETIRE_KEEP,
-        RETIRE_BURY,
-        RETIRE_DROP,
+        RETIRE_NONE = 0,
+        RETIRE_QUERY_HOLDINGS, /* Waits for the holdings of the members (holdings.h). */
+        RETIRE_WAIT_FOR_IO,
+        RETIRE_SAVE_ROLLBACK,
+        RETIRE_WRITE_TOMBSTONE,
+        RETIRE_DELETE_DATA,
         /* This server was removed from the cluster, and the replica's unreplicated log
          * entries have been saved in rollback/. The replica's data stays on disk until
          * the data directory is deleted. */
-        RETIRE_KEPT
-    } retiring;
+        RETIRE_DATA_RETAINED
+    } retire_phase;
     struct kv_job *retire_job;
     /* Range of entries that must still be read from the write-ahead log and saved in
      * rollback/. */
-    struct log_index keep_from, keep_upto;
+    struct log_index rollback_from, rollback_upto;
     /* While the replica is being removed: the shard's newest known epoch, and which entries
      * the members have. */
-    uint32_t epoch;
-    struct log_comparison comparison;
+    uint32_t retire_epoch;
+    struct log_comparison retire_comparison;
     /* Number of rollback files that are still being written (rollback.c). */
-    uint32_t n_keeping;
+    uint32_t n_rollback_writes;
     /* The log index up to which the write-ahead log may drop this group's entries, once
      * the discarded entries have been saved in rollback/. 0 if no such trim is
      * pending. */
-    struct log_index released;
+    struct log_index pending_trim_index;
     /* The cluster metadata version at which this shard last finished reopening key
      * prefixes. The shard closes a prefix when a keyspace of that name is created, and
      * reopens the prefix when that keyspace is deleted (keyspace_close.c). */
-    uint64_t opened_version;
-    /* The Raft term in which this server, as the shard's leader, set `opened_version`. */
-    struct term opened_term;
+    uint64_t reopened_version;
+    /* The Raft term in which this server, as the shard's leader, set `reopened_version`. */
+    struct term reopened_term;
     /* In MODE paxos, a membership change needs a sweep, which copies the state of every
-     * hash slot to the new members (sites.c). `sweep` is the id of the last sweep, and
-     * `swept_version` is the version of the membership that the sweep was started for. */
-    uint64_t sweep, swept_version;
-    struct paxos_change { /* See paxos_change.c. */
-        uint64_t epoch;   /* The member list for which the replica has paused, or 0. */
-        uint32_t paused;  /* A bit for each member that has paused too. */
-        struct instant ask_at, ends;
+     * hash slot to the new members (sites.c). `sweep_id` is the id of the last sweep, and
+     * `sweep_version` is the version of the membership that the sweep was started for. */
+    uint64_t sweep_id, sweep_version;
+    struct paxos_change {        /* See paxos_change.c. */
+        uint64_t epoch;          /* The member list for which the replica has paused, or 0. */
+        uint32_t paused_members; /* A bit for each member that has paused too. */
+        struct instant resend_at, deadline;
     } paxos_change;
     /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
      * state where their logs end. NULL if no report has arrived. */
-    struct force_reports *fenced;
+    struct force_reports *force_reports;
     /* The state of checks and repairs (integrity.h), or NULL until it is needed. */
-    struct integrity *integrity;
+    struct integrity_tracker *integrity;
 };
 
-enum { KEYSPACES_REFUSED_KEPT = 16 };
-struct keyspace_refused {
+enum { REFUSED_KEYSPACES_MAX = 16 };
+struct refused_keyspace {
     uint32_t keyspace; /* Id of the keyspace whose creation was refused. */
     /* Number of keys in keyspace `default` that already have the new keyspace's name as
      * their prefix, and so would have become unreachable. */
-    uint64_t keys;
+    uint64_t n_conflicting_keys;
 };
 
 struct controller {
     /* The state of bootstrap.c, or NULL if this server never waited for its cluster. */
     struct bootstrap *bootstrap;
     /* A snapshot replaced the meta shard's state, so the metadata must be rebuilt. */
-    bool meta_rebuild;
+    bool needs_meta_rebuild;
     /* The metadata version that the local replicas were last compared with. */
-    uint64_t meta_seen;
+    uint64_t reconciled_version;
     /* The group ids (u32) of the shard records that have changed since then. */
     struct buf changed_shards;
     /* meta.version_non_shard when the peers were last compared with the metadata. */
-    uint64_t peers_seen;
+    uint64_t peers_reconciled_version;
     /* On the meta leader: maps the group id of each shard that was reported as settled to
-     * 1 + the reported version. The reports are due at `settled_at` (settled.h). */
-    struct hmap settled;
-    struct instant settled_at;
+     * 1 + the reported version. The reports are due at `settled_flush_at` (settled.h). */
+    struct hmap settled_reports;
+    struct instant settled_flush_at;
     /* The cluster's feature level when this server last disconnected the peers that do
      * not support that level. */
-    uint32_t feature_seen;
-    struct instant plan_at, retire_at;
-    /* When the replicas in RETIRE_ASK next ask, and when they stop waiting. */
-    struct instant holdings_ask_at, holdings_until;
+    uint32_t enforced_feature;
+    struct instant next_plan_at, next_retire_check_at;
+    /* When the replicas in RETIRE_QUERY_HOLDINGS next ask, and when they stop waiting. */
+    struct instant holdings_query_at, holdings_deadline;
     /* When disk_failover.c next examines the shards, or 0 while all disks work. */
     struct instant disk_failover_at;
     /* When this server became the meta leader, or 0 on any other server. */
-    struct instant plans_since;
+    struct instant meta_leader_since;
     /* The last report of unreachable servers that this server received from the meta
      * leader (absence.c). */
-    struct buf absences;
-    /* When the meta leader's report of unreachable servers (`absences`) arrived. */
-    struct instant absences_at;
+    struct buf absence_report;
+    /* When the meta leader's report of unreachable servers (`absence_report`) arrived. */
+    struct instant absence_received_at;
     /* When this server next reports the unreachable servers. */
-    struct instant absences_due;
+    struct instant absence_send_at;
     struct meta_planner planner;
     /* Earliest time at which this server may again transfer leadership of shards to their
      * preferred leaders. */
-    struct instant lead_at;
-    /* True while a request that reconcile_tell() sent to the meta leader has no reply
+    struct instant next_balance_at;
+    /* True while a request that reconcile_send_meta_command() sent to the meta leader has no reply
      * yet. */
-    bool telling;
+    bool has_command_in_flight;
     /* The last cluster metadata version at which a check found that no local replica has
      * to be removed. */
-    uint64_t retire_seen;
+    uint64_t retire_checked_version;
     uint64_t n_retired; /* The number of replicas that this process has removed. */
     /* Ring buffer of the most recently refused keyspace creations. */
-    struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT];
-    uint32_t n_refused;
+    struct refused_keyspace refused_keyspaces[REFUSED_KEYSPACES_MAX];
+    uint32_t n_refused_keyspaces;
     struct reshard_senders *reshard_senders; /* See reshard/sender.h. */
-    struct closing *closings;
-    struct settling *settlings;
+    struct shard_close_task *shard_closes;
+    struct close_tracker *close_trackers;
     /* The state of the files in reshard/. Each is NULL until it is needed. */
     struct reshard_reporter *reshard_reporter;
     struct reshard_leader *reshard_leader;
@@ -145,64 +145,65 @@ struct controller {
     struct space_check *space_checks;
     /* The cluster metadata version at the last check for shards that must close because a
      * keyspace is being created or dropped. */
-    uint64_t closings_seen;
-    struct instant closings_at;
+    uint64_t close_checked_version;
+    struct instant next_close_check_at;
     /* Receives the replies to KEYSPACE CHECK (admin/check.c). NULL before the first. */
-    void (*on_status)(struct server *s, struct server_id from, const struct integrity_message *m);
+    void (*on_check_status)(struct server *s, struct server_id from,
+                            const struct integrity_message *m);
 };
 
 /* ---- reconcile.c ---- */
 /* Exits the server because a newer version of sennit wrote the cluster metadata. */
-void reconcile_refuse_newer(struct server *s);
+void reconcile_exit_on_newer_meta(struct server *s);
 /* Rebuilds the in-memory metadata from the meta shard's store. */
-void reconcile_rebuild(struct server *s);
+void reconcile_rebuild_meta(struct server *s);
 /* Runs the controller's periodic work. Updates the local replicas to match the cluster
  * metadata, plans replica placement if this server is the meta leader, sends reports to
  * the meta leader, and transfers leadership to preferred leaders. */
 void reconcile_on_iteration(struct server *s);
 /* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
  * requests. Does nothing if the metadata is unchanged. */
-void reconcile_follow(struct server *s);
+void reconcile_apply_meta_changes(struct server *s);
 /* Returns the index of the last meta shard entry that this server has applied. */
-struct log_index reconcile_known(const struct server *s);
+struct log_index reconcile_meta_applied_index(const struct server *s);
 /* Returns the configuration for a local replica of `group`. */
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group);
 /* Returns whether server `id` is this server, or is connected and has sent a message
  * recently. */
-bool reconcile_alive(const struct server *s, struct server_id id);
+bool reconcile_is_server_alive(const struct server *s, struct server_id id);
 /* Returns the callbacks through which the meta module queries server health and
  * leaders. */
-struct meta_observer reconcile_judge(struct server *s);
+struct meta_observer reconcile_meta_callbacks(struct server *s);
 /* Applies a committed effect of the meta shard to the in-memory metadata. `ctx` is the
  * server. */
-void reconcile_effect(void *ctx, const struct effect *e);
+void reconcile_on_meta_effect(void *ctx, const struct effect *e);
 /* Schedules a rebuild of the metadata after the meta shard's state was replaced. `ctx` is
  * the server. */
-void reconcile_reset(void *ctx);
+void reconcile_on_meta_reset(void *ctx);
 /* Creates the meta shard's replica if necessary and loads the metadata. Called once the
  * write-ahead log is open. */
-void reconcile_begin(struct server *s);
+void reconcile_load_meta(struct server *s);
 /* Sends a meta command to the meta leader and ignores the reply. Returns false without
  * sending if a command from an earlier call is still in flight. */
-bool reconcile_tell(struct server *s, const struct meta_command *order);
+bool reconcile_send_meta_command(struct server *s, const struct meta_command *command);
 /* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
  * shard. */
-const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard);
+const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard);
 
 /* ---- meta_leader.c ---- */
 /* If this server is the meta leader, proposes the next change of the metadata. */
-void meta_leader_plan(struct server *s);
+void meta_leader_propose_next_change(struct server *s);
 /* Evaluates a request to change the cluster metadata, on the meta leader. `args` is a
  * client's KEYSPACE, SERVER or FUNCTION command, or a meta command from server `from`
  * (wire/meta_command.def). Writes the effects to replicate into `change`, and the reply
  * into `reply`. */
-void meta_leader_evaluate(struct server *s, struct server_id from, const struct bytes *args,
-                          uint32_t n_args, struct meta_change *change, struct reply *reply);
+void meta_leader_evaluate_request(struct server *s, struct server_id from, const struct bytes *args,
+                                  uint32_t n_args, struct meta_change *change, struct reply *reply);
 
 /* ---- membership.c ---- */
 /* If this server leads the shard, takes the next step to change the shard's Raft
  * membership into the one that the cluster metadata asks for. */
-void membership_step(struct server *s, struct group_state *gs);
+void membership_advance_change(struct server *s, struct group_state *gs);
 /* Reports to the meta leader the shards whose membership has reached its target. */
 void membership_report_settled(struct server *s);
 /* Transfers leadership of a few shards to their preferred leaders. */
@@ -215,92 +216,99 @@ bool membership_is_caught_up(const struct server *s, const struct group_state *g
 /* ---- absence.c ---- */
 /* Returns how many nanoseconds have passed since any meta leader last received a message
  * from server `id`. The result is valid only on the meta leader. */
-uint64_t absence_ns(const struct server *s, struct server_id id);
+uint64_t absence_duration_ns(const struct server *s, struct server_id id);
 /* Sends the other servers a report of how long each unreachable server has been
  * unreachable, if a report is due. The meta leader calls this function regularly. */
-void absence_report(struct server *s);
+void absence_send_report(struct server *s);
 /* Stores a report of unreachable servers (MESSAGE_ABSENCE) from the meta leader. Returns
  * false if the report is malformed. */
-bool absence_message(struct server *s, const struct heard *heard);
+bool absence_handle_report(struct server *s, const struct peer_message *message);
 
 /* ---- join_request.c ---- */
-/* Forwards a join request that arrived on connection `way` to the meta leader, and later
+/* Forwards a join request that arrived on connection `conn` to the meta leader, and later
  * sends the reply. */
-void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
-                const struct join_request *j);
+void join_request_forward(struct server *s, struct conn_id conn, struct incarnation incarnation,
+                          const struct join_request *j);
 
 /* ---- keyspace.c ---- */
 /* Runs KEYSPACE CREATE, ALTER, CANCEL or DROP for a client, and replies when the change is
  * complete. */
-void keyspace_change(struct server *s, struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+void keyspace_run_change_command(struct server *s, struct client_ctx *c,
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args);
 /* Runs SWAPDB for a client, and replies when the other servers have applied the
  * change. */
-void keyspace_swap(struct server *s, struct client_ctx *c, const struct meta_command *order);
+void keyspace_run_swapdb(struct server *s, struct client_ctx *c, const struct meta_command *swap);
 /* Records a refused keyspace creation, if the metadata effect `e` that was just applied
  * contains one. */
-void keyspaces_note(struct server *s, const struct effect *e);
+void keyspace_record_refused_create(struct server *s, const struct effect *e);
 
 /* ---- keyspace_close.c ---- */
 /* Makes progress on closing the local shards. To close a shard is to make the shard stop
  * accepting the keys of a keyspace that is being created or dropped. Returns true if more
  * work is ready. */
-bool closings_on_iteration(struct server *s);
+bool keyspace_close_on_iteration(struct server *s);
 /* Records on the meta leader that a shard on server `from` has stopped accepting the keys
  * of a keyspace that is being created or dropped (META_COMMAND_CLOSED). */
-void closings_report(struct server *s, struct server_id from, const struct meta_command *o);
+void keyspace_close_record_report(struct server *s, struct server_id from,
+                                  const struct meta_command *command);
 /* Completes the creation or drop of one keyspace, once all affected shards have reported
  * that they no longer accept its keys. Returns true if effects were written to
  * `change`. */
-bool closings_settle(struct server *s, struct meta_change *change);
+bool keyspace_close_finish_change(struct server *s, struct meta_change *change);
 /* Returns whether enough members of the shard are alive to acknowledge a write: a
  * majority of the voters, and as many followers as ACK requires. With a single voter, the
  * learners count as followers. */
-bool closings_can_commit(const struct server *s, const struct policy *policy,
-                         const struct meta_shard *shard);
+bool controller_shard_can_commit(const struct server *s, const struct policy *policy,
+                                 const struct meta_shard *shard);
 /* Frees all state of keyspace_close.c. */
-void closings_free(struct server *s);
+void keyspace_close_free(struct server *s);
 
 /* ---- functions.c ---- */
 /* Runs FUNCTION LOAD, RESTORE, DELETE or FLUSH for a client, and replies when the
  * reachable servers have applied the change. */
-void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
-                      uint32_t n_args);
+void functions_run_change_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                  uint32_t n_args);
 /* FCALL is held back after a restart, because the function libraries are stored in the
  * cluster metadata. Allows FCALL again once the metadata is at least as new as before the
  * restart. */
-void functions_follow(struct server *s);
+void functions_resume_if_current(struct server *s);
 
 /* ---- paxos_change.c ---- */
 /* Gives the local MODE paxos replica the member list of `record`, after a pause if needed. */
-void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record);
+void paxos_change_apply_members(struct server *s, struct group_state *gs,
+                                const struct meta_shard *record);
 /* Continues that pause, if there is one. */
-void paxos_change_step(struct server *s, struct group_state *gs);
+void paxos_change_continue_pause(struct server *s, struct group_state *gs);
 /* Handles MESSAGE_PAUSED. */
-heard_fn paxos_change_message;
+peer_message_fn paxos_change_handle_paused;
 
 /* ---- sites.c ---- */
 /* Passes the keyspace's policy and the list of replicas from the shard's metadata
  * `record` to this server's replica (site) of a MODE multi or MODE paxos shard. Called
  * when the record changes or the replica is created. */
-void sites_follow(struct server *s, struct group_state *gs, const struct meta_shard *record);
+void sites_apply_shard_record(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record);
 /* Decides whether this server's replica (site) of a MODE multi or MODE paxos shard may
  * serve requests. Sets gs->withheld if the replica is still receiving its data or is
  * leaving the shard. */
-void sites_look(struct server *s, struct group_state *gs, const struct meta_shard *record);
+void sites_update_withheld(struct server *s, struct group_state *gs,
+                           const struct meta_shard *record);
 /* Logs a message if this server's replica of a MODE multi shard refused a write from
  * another replica, because the write is malformed or has a timestamp far in the
  * future. */
-void sites_refused(struct server *s, const struct group_state *gs, const struct shard_out *out);
+void sites_log_refused_write(struct server *s, const struct group_state *gs,
+                             const struct shard_out *out);
 /* Returns whether the membership change of a MODE multi or MODE paxos shard is complete,
  * as far as this server's replica (site) can see. */
-bool sites_have_settled(struct server *s, struct group_state *gs, const struct meta_shard *record);
+bool sites_is_change_complete(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record);
 
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
-void retire_begin(struct server *s, struct group_state *gs);
+void retire_replica(struct server *s, struct group_state *gs);
 /* Starts removing the replica of a removed server, whose shard is in `epoch` by now. */
-void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
+void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
 /* Continues the removal if the holdings that have arrived are sufficient. */
 void retire_on_holdings(struct server *s, struct group_state *gs);
 /* Returns whether the local replica is a site that the shard's record no longer lists. */
@@ -308,19 +316,20 @@ bool retire_is_unlisted_site(const struct server *s, const struct group_state *g
 /* Saves the unreplicated entries of all local replicas in rollback/, then exits the
  * server. Called in every event loop iteration after this server was removed from the
  * cluster. */
-void retire_all(struct server *s);
+void retire_all_replicas(struct server *s);
 /* Advances the removal of a replica. Runs at the end of an event loop iteration, instead
  * of the shard's normal processing. */
-void retire_step(struct server *s, struct group_state *gs);
+void retire_advance_removal(struct server *s, struct group_state *gs);
 /* Handles a finished read of the write-ahead log for a replica that is being removed.
  * Saves the entries that were read in a file in rollback/, and continues removing the
  * replica. */
-void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_result *done);
+void retire_on_wal_read(struct server *s, struct group_state *gs,
+                        const struct wal_read_result *done);
 /* Continues removing the group's local replica after the storage job `job` has finished.
  * Returns false if `job` is not part of that removal. */
-bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error);
+bool retire_on_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error);
 /* Handles a STATUS message. Returns false if the message is malformed. */
-heard_fn retire_message;
+peer_message_fn retire_handle_status;
 /* Periodically finds local replicas that the metadata no longer places here, and starts
  * or requests their removal. */
 void retire_on_iteration(struct server *s);
@@ -328,68 +337,70 @@ void retire_on_iteration(struct server *s);
  * the group's new local replica. That state comes from the record (tombstone) that was
  * left when an earlier replica of the group was removed from this server. Returns false
  * if there is no such record. */
-bool retire_return(const struct server *s, struct group_state *gs);
+bool retire_restore_from_tombstone(const struct server *s, struct group_state *gs);
 /* Frees the storage job that writes the tombstone of the group's replica, if such a job
  * is pending. */
-void retire_free(struct server *s, struct group_state *gs);
+void retire_free_tombstone_job(struct server *s, struct group_state *gs);
 
 /* ---- rollback.c ---- */
 /* Saves discarded log entries, which may have been acknowledged to a client, as JSON
- * lines in a file in rollback/. gs->controller->n_keeping is raised by one until the file
+ * lines in a file in rollback/. gs->controller->n_rollback_writes is raised by one until the file
  * has been written. Unless `lost_from` is 0, the entries from that index on are certainly
  * lost. */
-void rollback_keep(struct server *s, struct group_state *gs, const struct raft_entry *entries,
-                   uint32_t n, struct log_index lost_from);
+void rollback_save_entries(struct server *s, struct group_state *gs,
+                           const struct raft_entry *entries, uint32_t n,
+                           struct log_index lost_from);
 /* Saves the entries of out->discarded, if there are any. */
-void rollback_keep_discarded(struct server *s, struct group_state *gs, const struct shard_out *out);
+void rollback_save_discarded(struct server *s, struct group_state *gs, const struct shard_out *out);
 /* Saves the command entries after log index `from` that the shard may lack according to
- * `c`. For entries that are no longer in memory, only sets keep_from and keep_upto, so that
+ * `c`. For entries that are no longer in memory, only sets rollback_from and rollback_upto, so that
  * retire.c reads those entries from disk and saves them. */
-void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from,
-                          struct log_comparison c);
+void rollback_save_entries_after(struct server *s, struct group_state *gs, struct log_index from,
+                                 struct log_comparison c);
 /* Saves the uncommitted entries that a snapshot replaces and does not contain. */
-void rollback_keep_replaced(struct server *s, struct group_state *gs, struct log_comparison c);
+void rollback_save_replaced(struct server *s, struct group_state *gs, struct log_comparison c);
 
 /* ---- failover.c ---- */
 /* Runs FAILOVER for a client, and replies when the failover has finished. */
-void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
-                    uint32_t n_args);
+void failover_run_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                          uint32_t n_args);
 /* Returns the server whose name or numeric id is `text`, or NULL. */
-const struct meta_server *failover_server(const struct server *s, struct bytes text);
+const struct meta_server *failover_find_server(const struct server *s, struct bytes text);
 
 /* ---- force.c ---- */
 /* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
  * ones. If `to` is 0, the replica with the longest log leads each shard. */
-void force_begin(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                 struct server_id to);
+void forced_failover_start(struct server *s, struct client_ctx *c,
+                           const struct meta_keyspace *keyspace, struct server_id to);
 /* Runs FAILOVER ... TO REGION ... FORCE. */
-void force_to_region(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                     struct bytes region);
+void forced_failover_to_region(struct server *s, struct client_ctx *c,
+                               const struct meta_keyspace *keyspace, struct bytes region);
 /* Moves the single voter of a keyspace with FAILOVER manual to server `to`. */
-void force_move(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                struct server_id to);
+void forced_failover_move_voter(struct server *s, struct client_ctx *c,
+                                const struct meta_keyspace *keyspace, struct server_id to);
 /* Evaluates META_COMMAND_FORCE, META_COMMAND_MOVE or META_COMMAND_HOME on the meta
  * leader, and writes the reply. */
-void force_evaluate(struct server *s, const struct meta_command *o, struct meta_change *change,
-                    struct reply *reply);
+void forced_failover_evaluate(struct server *s, const struct meta_command *command,
+                              struct meta_change *change, struct reply *reply);
 /* Records on the meta leader where the log of the replica on server `from` ends (one row
  * of META_COMMAND_FENCED). A replica sends this report during a forced failover, once it
  * is fenced, which means that it refuses messages from the old leader. */
-void force_report(struct server *s, struct server_id from, const struct meta_command_row *row);
+void forced_failover_record_report(struct server *s, struct server_id from,
+                                   const struct meta_command_row *row);
 /* Chooses the new leader of one shard in a forced failover, if enough of the shard's
  * replicas have reported where their logs end. Returns true if effects were written to
  * `change`. */
-bool force_plan(struct server *s, struct meta_change *change);
+bool forced_failover_choose_leader(struct server *s, struct meta_change *change);
 /* Advances forced failovers for the local replicas. Makes each affected replica refuse
  * messages from the old leader (fencing), reports to the meta leader where its log ends,
  * and takes leadership where this server was chosen. */
-void force_on_iteration(struct server *s);
+void forced_failover_on_iteration(struct server *s);
 /* Frees the group's forced failover reports. */
-void force_group_free(struct server *s, struct group_state *gs);
+void forced_failover_free_reports(struct server *s, struct group_state *gs);
 
 /* ---- setup and teardown ---- */
 /* Allocates the controller's state and registers its peer message handlers. */
-void controller_begin(struct server *s);
+void controller_init(struct server *s);
 /* Frees the controller's state for one group. */
 void controller_group_free(struct server *s, struct group_state *gs);
 /* Frees the controller's state. */

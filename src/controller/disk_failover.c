@@ -9,7 +9,7 @@
 #include "replication/raft/quorum.h"
 #include "route/outage.h"
 
-enum { RANK_WORKS = 0, RANK_DELETES, RANK_NOTHING, RANKS };
+enum { RANK_HEALTHY = 0, RANK_DELETES_ONLY, RANK_UNUSABLE, RANK_COUNT };
 enum {
     UPDATE_MS = 100,
     /* A MODE multi replica serves again once it lacks no write that is older than this. */
@@ -20,57 +20,60 @@ enum {
 
 static bool is_reachable(const struct server *s, struct server_id id)
 {
-    return id.v == s->identity.server.v || outage_may_ask(s, id);
+    return id.v == s->identity.server.v || outage_may_send_request(s, id);
 }
 
-static uint32_t rank_of(const struct server *s, struct server_id id)
+static uint32_t disk_rank(const struct server *s, struct server_id id)
 {
     const enum disk_state state = disk_state_of(s, id);
 
-    if (state > DISK_FULL || !is_reachable(s, id)) return RANK_NOTHING;
-    return state == DISK_OK ? RANK_WORKS : RANK_DELETES;
+    if (state > DISK_FULL || !is_reachable(s, id)) return RANK_UNUSABLE;
+    return state == DISK_OK ? RANK_HEALTHY : RANK_DELETES_ONLY;
 }
 
-static bool is_multi(const struct server *s, const struct meta_shard *record)
+static bool is_multi_mode(const struct server *s, const struct meta_shard *record)
 {
     return meta_shard_is_leaderless(&s->meta, record) && !meta_shard_is_paxos(&s->meta, record);
 }
 
-static uint32_t quorum_rank(const struct server *s, const struct meta_shard *record)
+static uint32_t quorum_disk_rank(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_raft_rules(reconcile_policy(s, record), record->n_voters);
-    const uint32_t needed = is_multi(s, record)
+    const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
+                                                    record->n_voters);
+    const uint32_t needed = is_multi_mode(s, record)
                                 ? 1
                                 : quorum_to_stay_available(&rules, record->n_voters);
-    uint32_t n[RANKS] = {0};
+    uint32_t n[RANK_COUNT] = {0};
 
     for (uint32_t i = 0; i < record->n_voters; i++)
-        n[rank_of(s, record->voters[i])]++;
-    if (n[RANK_WORKS] >= needed) return RANK_WORKS;
-    return n[RANK_WORKS] + n[RANK_DELETES] >= needed ? RANK_DELETES : RANK_NOTHING;
+        n[disk_rank(s, record->voters[i])]++;
+    if (n[RANK_HEALTHY] >= needed) return RANK_HEALTHY;
+    return n[RANK_HEALTHY] + n[RANK_DELETES_ONLY] >= needed ? RANK_DELETES_ONLY : RANK_UNUSABLE;
 }
 
-bool disk_failover_avoids(const struct server *s, const struct group_state *gs, struct server_id id)
+bool disk_failover_should_not_lead(const struct server *s, const struct group_state *gs,
+                                   struct server_id id)
 {
     if (disk_state_of(s, id) < DISK_FULL) return false;
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    return record != NULL && rank_of(s, id) > quorum_rank(s, record);
+    return record != NULL && disk_rank(s, id) > quorum_disk_rank(s, record);
 }
 
-bool disk_failover_is_unfit(const void *server, struct server_id id)
+bool disk_failover_is_disk_failing(const void *server, struct server_id id)
 {
     return disk_state_of(server, id) != DISK_OK;
 }
 
 /* Returns whether the voters with free space are too few for a write, and the voters with a
  * full disk would complete the quorum (D4). */
-static bool quorum_is_full(const struct server *s, const struct meta_shard *record)
+static bool quorum_needs_full_disk(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_raft_rules(reconcile_policy(s, record), record->n_voters);
+    const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
+                                                    record->n_voters);
     const uint32_t needed = quorum_to_accept_writes(&rules, record->n_voters);
     uint32_t with_space = 0, responding = 0;
 
-    if (is_multi(s, record)) return false;
+    if (is_multi_mode(s, record)) return false;
     for (uint32_t i = 0; i < record->n_voters; i++) {
         const enum disk_state state = disk_state_of(s, record->voters[i]);
         if (state == DISK_HUNG || !is_reachable(s, record->voters[i])) continue;
@@ -87,38 +90,38 @@ static bool quorum_is_full(const struct server *s, const struct meta_shard *reco
 static uint32_t leader_cost(const struct server *s, const struct meta_shard *record,
                             struct server_id id)
 {
-    const struct policy *policy = reconcile_policy(s, record);
+    const struct policy *policy = reconcile_shard_policy(s, record);
     const uint32_t row = policy == NULL
                              ? 0
                              : regions_find_row(policy, meta_server_region(&s->meta, id));
 
-    return rank_of(s, id) << 24 | (uint32_t)clocks_off(s, id) << 23 | row << 1 |
+    return disk_rank(s, id) << 24 | (uint32_t)clock_sync_is_skewed(s, id) << 23 | row << 1 |
            (id.v != record->preferred_leader.v);
 }
 
 /* Transfers leadership if this server has it and a successor is ready (D1). The search starts
  * at a different voter in each shard, which spreads the leaders. */
-static void leave_leadership(struct server *s, struct group_state *gs,
-                             const struct meta_shard *record)
+static void transfer_to_better_disk(struct server *s, struct group_state *gs,
+                                    const struct meta_shard *record)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
     struct server_id best = {0};
 
     if (info.role != RAFT_LEADER || info.transferring) return;
-    const uint32_t rank_max = quorum_rank(s, record);
+    const uint32_t rank_max = quorum_disk_rank(s, record);
     for (uint32_t i = 0; i < info.config.n_voters; i++) {
         const struct server_id id = info.config.voters[(i + gs->group.v) % info.config.n_voters];
-        if (rank_of(s, id) > rank_max || !membership_is_caught_up(s, gs, id)) continue;
+        if (disk_rank(s, id) > rank_max || !membership_is_caught_up(s, gs, id)) continue;
         if (best.v == 0 || leader_cost(s, record, id) < leader_cost(s, record, best)) best = id;
     }
     if (best.v == 0) return;
     shard_transfer_leadership(gs->shard, best, s->now);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 /* ---- MODE multi and MODE paxos ---- */
 
-static bool is_listed(const struct server_id *ids, uint32_t n, struct server_id id)
+static bool contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
 {
     for (uint32_t i = 0; i < n; i++)
         if (ids[i].v == id.v) return true;
@@ -126,20 +129,20 @@ static bool is_listed(const struct server_id *ids, uint32_t n, struct server_id 
 }
 
 /* Returns whether the replica on server `id` is intact and has finished joining. */
-static bool can_serve(const struct server *s, const struct group_state *gs,
-                      const struct meta_shard *record, struct server_id id)
+static bool can_replica_serve(const struct server *s, const struct group_state *gs,
+                              const struct meta_shard *record, struct server_id id)
 {
-    return is_reachable(s, id) && is_listed(record->voters, record->n_voters, id) &&
-           (record->settled || is_listed(record->old, record->n_old, id)) &&
-           integrity_of_server(s, gs, id) <= INTEGRITY_DISPUTED;
+    return is_reachable(s, id) && contains_server(record->voters, record->n_voters, id) &&
+           (record->settled || contains_server(record->old, record->n_old, id)) &&
+           integrity_replica_state(s, gs, id) <= INTEGRITY_DISPUTED;
 }
 
 static bool has_working_replica(const struct server *s, const struct group_state *gs,
                                 const struct meta_shard *record)
 {
     for (uint32_t i = 0; i < record->n_voters; i++)
-        if (rank_of(s, record->voters[i]) == RANK_WORKS &&
-            can_serve(s, gs, record, record->voters[i]))
+        if (disk_rank(s, record->voters[i]) == RANK_HEALTHY &&
+            can_replica_serve(s, gs, record, record->voters[i]))
             return true;
     return false;
 }
@@ -152,15 +155,16 @@ static bool others_have_received_all(struct server *s, struct group_state *gs)
     struct causal_peer_status site;
 
     for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
-        if (rank_of(s, site.id) == RANK_WORKS && site.is_missing_received) return false;
+        if (disk_rank(s, site.id) == RANK_HEALTHY && site.is_missing_received) return false;
     return true;
 }
 
 /* Returns whether a withheld MODE multi replica lacks writes that its clients have seen at
  * another replica. Only a replica with more writes counts, so one replica always serves. */
-static bool is_behind(struct server *s, struct group_state *gs, const struct meta_shard *record)
+static bool is_missing_peer_writes(struct server *s, struct group_state *gs,
+                                   const struct meta_shard *record)
 {
-    const bool receives = s->route->disks.own < DISK_FULL;
+    const bool can_receive = s->route->disks.own < DISK_FULL;
     struct causal_peer_status site;
     struct server_id from;
     uint64_t missing_ns;
@@ -168,9 +172,9 @@ static bool is_behind(struct server *s, struct group_state *gs, const struct met
     for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site) &&
                          shard_missing_writes(gs->shard, i, s->now, &from, &missing_ns);
          i++)
-        if (site.n_to_receive > site.n_to_send && can_serve(s, gs, record, site.id) &&
+        if (site.n_to_receive > site.n_to_send && can_replica_serve(s, gs, record, site.id) &&
             disk_state_of(s, site.id) != DISK_HUNG &&
-            (!receives || missing_ns > CAUGHT_UP_MS * NS_PER_MS))
+            (!can_receive || missing_ns > CAUGHT_UP_MS * NS_PER_MS))
             return true;
     return false;
 }
@@ -184,57 +188,58 @@ bool disk_failover_accepts_writes(const struct group_state *gs)
 }
 
 /* Withholds the local replica, or lets it serve again (D2). */
-static void update_withholding(struct server *s, struct group_state *gs,
-                               const struct meta_shard *record)
+static void update_replica_withheld(struct server *s, struct group_state *gs,
+                                    const struct meta_shard *record)
 {
     struct shard_disks *d = &gs->route->disks;
 
     d->has_better_replicas = (s->route->disks.own >= DISK_FULL || d->is_withheld) &&
-                             rank_of(s, s->identity.server) != RANK_WORKS &&
-                             quorum_rank(s, record) == RANK_WORKS &&
+                             disk_rank(s, s->identity.server) != RANK_HEALTHY &&
+                             quorum_disk_rank(s, record) == RANK_HEALTHY &&
                              has_working_replica(s, gs, record) &&
                              s->config.mutant != MUTANT_failed_disk_serves;
-    d->is_withheld = d->is_withheld ? d->has_better_replicas || is_behind(s, gs, record)
-                                    : d->has_better_replicas && others_have_received_all(s, gs);
-    sites_look(s, gs, record);
+    d->is_withheld = d->is_withheld
+                         ? d->has_better_replicas || is_missing_peer_writes(s, gs, record)
+                         : d->has_better_replicas && others_have_received_all(s, gs);
+    sites_update_withheld(s, gs, record);
 }
 
 /* ---- all modes ---- */
 
-static void update_shard(struct server *s, struct group_state *gs)
+static void apply_disk_rules_to_shard(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     struct shard_disks *d = &gs->route->disks;
 
-    if (record == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) {
+    if (record == NULL || gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) {
         *d = (struct shard_disks){0};
         return;
     }
-    d->quorum_is_full = quorum_is_full(s, record);
+    d->quorum_needs_full_disk = quorum_needs_full_disk(s, record);
     if (meta_shard_is_leaderless(&s->meta, record)) {
-        update_withholding(s, gs, record);
+        update_replica_withheld(s, gs, record);
         return;
     }
-    d->has_better_replicas = disk_failover_avoids(s, gs, s->identity.server) &&
+    d->has_better_replicas = disk_failover_should_not_lead(s, gs, s->identity.server) &&
                              s->config.mutant != MUTANT_failed_disk_leads;
-    if (d->has_better_replicas) leave_leadership(s, gs, record);
+    if (d->has_better_replicas) transfer_to_better_disk(s, gs, record);
 }
 
 void disk_failover_update(struct server *s)
 {
     struct disk_states *disks = &s->route->disks;
-    struct instant *due = &s->controller->disk_failover_at;
+    struct instant *next_at = &s->controller->disk_failover_at;
 
     if (s->phase != PHASE_RUNNING && s->phase != PHASE_STOPPING) return;
     disk_state_update(s);
-    if (LIKELY(!disks->has_changed) && (due->ns == 0 || s->now.ns < due->ns)) return;
+    if (LIKELY(!disks->has_changed) && (next_at->ns == 0 || s->now.ns < next_at->ns)) return;
     disks->has_changed = false;
-    bool repeats = disks->own != DISK_OK || disks->n_failing_peers > 0;
+    bool must_repeat = disks->own != DISK_OK || disks->n_failing_peers > 0;
     disks->only_forwards = disks->own == DISK_HUNG;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        update_shard(s, s->all_groups[i]);
-        disks->only_forwards &= !group_state_leads(s->all_groups[i]);
-        repeats |= s->all_groups[i]->route->disks.is_withheld;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        apply_disk_rules_to_shard(s, s->all_groups[i]);
+        disks->only_forwards &= !group_state_is_leader(s->all_groups[i]);
+        must_repeat |= s->all_groups[i]->route->disks.is_withheld;
     }
-    due->ns = repeats ? s->now.ns + UPDATE_MS * NS_PER_MS : 0;
+    next_at->ns = must_repeat ? s->now.ns + UPDATE_MS * NS_PER_MS : 0;
 }

@@ -23,9 +23,9 @@
 void disk_failover_update(struct server *s);
 /* Returns whether server `id` has a worse disk than a quorum of the shard, and should
  * therefore not become its leader. */
-bool disk_failover_avoids(const struct server *s, const struct group_state *gs,
-                          struct server_id id);
+bool disk_failover_should_not_lead(const struct server *s, const struct group_state *gs,
+                                   struct server_id id);
 /* Implements raft_settings.is_unfit. `server` is the struct server. */
-bool disk_failover_is_unfit(const void *server, struct server_id id);
+bool disk_failover_is_disk_failing(const void *server, struct server_id id);
 /* Returns whether the local MODE multi replica may accept the writes of other replicas. */
 bool disk_failover_accepts_writes(const struct group_state *gs);

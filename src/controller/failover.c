@@ -26,7 +26,7 @@
 /* TO REGION waits for the votes to move for this many times the request timeout. */
 enum { WAIT_TIMEOUTS = 4 };
 
-const struct meta_server *failover_server(const struct server *s, struct bytes text)
+const struct meta_server *failover_find_server(const struct server *s, struct bytes text)
 {
     const struct meta_server *named = meta_server_by_name(&s->meta, text);
     int64_t id;
@@ -43,7 +43,7 @@ static bool is_voter(const struct meta_shard *shard, struct server_id id)
     return false;
 }
 
-struct options {
+struct failover_options {
     struct server_id to; /* The server after TO, or 0. */
     struct bytes region; /* The region after TO REGION, or empty. */
     bool force;
@@ -51,7 +51,7 @@ struct options {
 
 /* Returns whether the `n` arguments after TO start with the keyword REGION. In "TO region"
  * and "TO region FORCE", that word is the name of a server if such a server exists. */
-static bool names_region(const struct server *s, const struct bytes *args, uint32_t n)
+static bool starts_with_region_keyword(const struct server *s, const struct bytes *args, uint32_t n)
 {
     if (!bytes_equal_nocase(args[0], "region")) return false;
     return meta_server_by_name(&s->meta, args[0]) == NULL ||
@@ -59,8 +59,8 @@ static bool names_region(const struct server *s, const struct bytes *args, uint3
 }
 
 /* Parses the options TO and FORCE. Returns an error text, or NULL on success. */
-static const char *read_options(const struct server *s, const struct bytes *args, uint32_t n_args,
-                                struct options *o)
+static const char *parse_failover_options(const struct server *s, const struct bytes *args,
+                                          uint32_t n_args, struct failover_options *o)
 {
     for (uint32_t i = 2; i < n_args; i++) {
         if (bytes_equal_nocase(args[i], "force")) {
@@ -69,13 +69,13 @@ static const char *read_options(const struct server *s, const struct bytes *args
         }
         if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
             return error_by_code(ERROR_SYNTAX)->text;
-        if (names_region(s, args + i + 1, n_args - i - 1)) {
+        if (starts_with_region_keyword(s, args + i + 1, n_args - i - 1)) {
             i += 2;
             if (i == n_args || args[i].len == 0) return error_by_code(ERROR_SYNTAX)->text;
             o->region = args[i];
             continue;
         }
-        const struct meta_server *server = failover_server(s, args[++i]);
+        const struct meta_server *server = failover_find_server(s, args[++i]);
         if (server == NULL) return "ERR no server has that name or id; see CLUSTER NODES";
         o->to = server->id;
     }
@@ -89,15 +89,16 @@ static const char *read_options(const struct server *s, const struct bytes *args
 
 /* Returns whether leadership of every shard can move to `to`, or to any other voter if
  * `to` is 0. If not, replies with an error. This runs before any shard is transferred. */
-static bool can_lead_all(struct server *s, struct client_ctx *c,
-                         const struct meta_keyspace *keyspace, struct server_id to)
+static bool check_can_lead_all_shards(struct server *s, struct client_ctx *c,
+                                      const struct meta_keyspace *keyspace, struct server_id to)
 {
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace->id, i)) != NULL; i++) {
-        const bool avoided = disk_failover_avoids(s, server_group_state(s, shard->group), to);
+        const bool avoided = disk_failover_should_not_lead(
+            s, server_group_state_ensure(s, shard->group), to);
         if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to) && !avoided) continue;
-        struct reply r = pending_reply_now(c);
+        struct reply r = immediate_reply_begin(c);
         if (to.v == 0)
             reply_errorf(&r, "ERR shard %u has only one voter, so leadership cannot be transferred",
                          shard->group.v);
@@ -108,37 +109,38 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
             reply_errorf(&r,
                          "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
                          meta_server(&s->meta, to)->name.at, shard->group.v);
-        pending_reply_now_done(s, c);
+        immediate_reply_end(s, c);
         return false;
     }
     return true;
 }
 
-struct failover {
+struct failover_task {
     struct task task;
     /* The keyspace's id, and the index within the keyspace of the next shard whose
      * leadership is transferred. */
-    uint32_t keyspace, at;
+    uint32_t keyspace, shard_index;
     struct server_id to;
     /* True if this task's last request asked the meta leader to record the shard's new
-     * leader as the preferred leader (prefer()). False if the last request was the
-     * leadership transfer itself. */
-    bool told;
+     * leader as the preferred leader (request_preferred_leader()). False if the last request was
+     * the leadership transfer itself. */
+    bool is_pinning_leader;
     /* For TO REGION: the log index of META_COMMAND_HOME in the meta shard, and whether the
      * votes have moved since. */
-    struct log_index begun;
-    bool has_moved;
+    struct log_index command_index;
+    bool have_votes_moved;
 };
 
-static void prefer(struct server *s, struct failover *f, uint32_t lead)
+static void request_preferred_leader(struct server *s, struct failover_task *f, uint32_t leader)
 {
-    const struct meta_command order = {
-        .kind = META_COMMAND_PREFER, .group = f->task.last.group, .server = {lead}};
+    const struct meta_command command = {
+        .kind = META_COMMAND_PREFER, .group = f->task.last_result.group, .server = {leader}};
 
-    task_call(s, &f->task, request_meta_command(s, 2, &order));
+    task_submit_request(s, &f->task, request_new_meta_command(s, 2, &command));
 }
 
-static void hand_over(struct server *s, struct failover *f, const struct meta_shard *shard)
+static void request_leader_transfer(struct server *s, struct failover_task *f,
+                                    const struct meta_shard *shard)
 {
     uint8_t to[4];
 
@@ -152,60 +154,64 @@ static void hand_over(struct server *s, struct failover *f, const struct meta_sh
     /* A leadership transfer to a specific server is idempotent, so the request may be
      * retried like a read. A transfer to any server (f->to is 0) is not. */
     r->reads_only = f->to.v != 0;
-    task_call(s, &f->task, r);
+    task_submit_request(s, &f->task, r);
 }
 
 /* Ends the command with the error of the first shard that could not be transferred. */
-static bool refused(struct task *t)
+static bool reply_transfer_error(struct task *t)
 {
-    struct reply reply = {&t->answer->bytes, t->resp};
+    struct reply reply = {&t->reply->bytes, t->resp};
 
-    if (t->last.outcome == ERROR_NONE) return task_pass(t);
-    reply_errorf(&reply, "%s (shard %u)", error_by_code(t->last.outcome)->text, t->last.group.v);
+    if (t->last_result.outcome == ERROR_NONE) return task_reply_with_last_result(t);
+    reply_errorf(&reply, "%s (shard %u)", error_by_code(t->last_result.outcome)->text,
+                 t->last_result.group.v);
     return true;
 }
 
 static bool failover_step(struct server *s, struct task *t)
 {
-    struct failover *f = (struct failover *)(void *)t;
-    struct reply reply = {&t->answer->bytes, t->resp};
-    int64_t lead;
+    struct failover_task *f = (struct failover_task *)(void *)t;
+    struct reply reply = {&t->reply->bytes, t->resp};
+    int64_t leader;
 
-    if (t->n_calls > 0 && !f->told) {
-        if (!reply_read_int(t->last.bytes, &lead) || lead <= 0) return refused(t);
-        f->told = true;
-        prefer(s, f, (uint32_t)lead);
+    if (t->n_requests > 0 && !f->is_pinning_leader) {
+        if (!reply_read_int(t->last_result.bytes, &leader) || leader <= 0)
+            return reply_transfer_error(t);
+        f->is_pinning_leader = true;
+        request_preferred_leader(s, f, (uint32_t)leader);
         return false;
     }
-    /* If f->told is set, the current shard's leadership transfer has succeeded. Move to
-     * the next shard, even if the later request to record the new leader as the preferred
-     * leader failed. */
-    f->at += f->told;
-    f->told = false;
-    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->at);
+    /* If f->is_pinning_leader is set, the current shard's leadership transfer has succeeded. Move
+     * to the next shard, even if the later request to record the new leader as the preferred leader
+     * failed. */
+    f->shard_index += f->is_pinning_leader;
+    f->is_pinning_leader = false;
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->shard_index);
     if (shard == NULL) {
         reply_ok(&reply);
         return true;
     }
-    hand_over(s, f, shard);
+    request_leader_transfer(s, f, shard);
     return false;
 }
 
-static const struct task_kind failover = {.size = sizeof(struct failover), .step = failover_step};
+static const struct task_kind failover_task_kind = {.size = sizeof(struct failover_task),
+                                                    .step = failover_step};
 
 /* ---- TO REGION ---- */
 
 /* Returns the voter in the home region that should lead `shard`: the preferred leader, or
  * another one if that server is down. Returns 0 if no such voter is reachable. */
-static struct server_id leader_at_home(const struct server *s, const struct meta_shard *shard)
+static struct server_id choose_home_region_leader(const struct server *s,
+                                                  const struct meta_shard *shard)
 {
-    const struct policy *policy = reconcile_policy(s, shard);
+    const struct policy *policy = reconcile_shard_policy(s, shard);
     struct server_id found = {0};
 
     for (uint32_t i = 0; i < shard->n_voters && policy != NULL; i++) {
         const struct server_id id = shard->voters[i];
         if (regions_find_row(policy, meta_server_region(&s->meta, id)) != 0) continue;
-        if (id.v != s->identity.server.v && !peer_reachable(s, id)) continue;
+        if (id.v != s->identity.server.v && !peer_is_reachable(s, id)) continue;
         if (found.v == 0 || disk_state_of(s, id) < disk_state_of(s, found) ||
             (id.v == shard->preferred_leader.v && disk_state_of(s, id) == DISK_OK))
             found = id;
@@ -213,128 +219,130 @@ static struct server_id leader_at_home(const struct server *s, const struct meta
     return found;
 }
 
-static bool votes_have_moved(const struct server *s, const struct failover *f)
+static bool votes_have_moved(const struct server *s, const struct failover_task *f)
 {
     const struct meta_shard *shard;
 
-    if (reconcile_known(s).v < f->begun.v) return false;
+    if (reconcile_meta_applied_index(s).v < f->command_index.v) return false;
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, f->keyspace, i)) != NULL; i++)
-        if (!shard->settled || leader_at_home(s, shard).v == 0) return false;
+        if (!shard->settled || choose_home_region_leader(s, shard).v == 0) return false;
     return true;
 }
 
-static void home_too_late(struct server *s, struct task *t)
+static void on_region_failover_timeout(struct server *s, struct task *t)
 {
     (void)s;
-    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+    reply_error(&(struct reply){&t->reply->bytes, t->resp},
                 "UNCERTAIN the home region has changed, but not every shard has a leader "
                 "there yet; the failover continues, and SHARD LIST shows its progress");
 }
 
-static bool home_step(struct server *s, struct task *t)
+static bool region_failover_step(struct server *s, struct task *t)
 {
-    struct failover *f = (struct failover *)(void *)t;
-    int64_t lead;
+    struct failover_task *f = (struct failover_task *)(void *)t;
+    int64_t leader;
 
-    if (f->has_moved) {
-        if (!reply_read_int(t->last.bytes, &lead) || lead <= 0) {
+    if (f->have_votes_moved) {
+        if (!reply_read_int(t->last_result.bytes, &leader) || leader <= 0) {
             /* Leader balancing repeats the transfer. */
-            home_too_late(s, t);
+            on_region_failover_timeout(s, t);
             return true;
         }
-        f->at++;
+        f->shard_index++;
     } else if (t->deadline.ns == 0) {
-        if (t->last.bytes.len == 0 || t->last.bytes.at[0] == '-') return task_pass(t);
-        f->begun = t->last.index;
+        if (t->last_result.bytes.len == 0 || t->last_result.bytes.at[0] == '-')
+            return task_reply_with_last_result(t);
+        f->command_index = t->last_result.meta_index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
-    if (!f->has_moved && !votes_have_moved(s, f)) return false;
-    f->has_moved = true;
+    if (!f->have_votes_moved && !votes_have_moved(s, f)) return false;
+    f->have_votes_moved = true;
     t->deadline.ns = 0;
-    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->at);
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, f->keyspace, f->shard_index);
     if (shard == NULL) {
-        reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+        reply_ok(&(struct reply){&t->reply->bytes, t->resp});
         return true;
     }
-    f->to = leader_at_home(s, shard);
+    f->to = choose_home_region_leader(s, shard);
     if (f->to.v == 0) {
-        home_too_late(s, t);
+        on_region_failover_timeout(s, t);
         return true;
     }
-    hand_over(s, f, shard);
+    request_leader_transfer(s, f, shard);
     return false;
 }
 
-static void move_home(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                      struct bytes region)
+static void start_region_failover(struct server *s, struct client_ctx *c,
+                                  const struct meta_keyspace *keyspace, struct bytes region)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct failover), .step = home_step, .too_late = home_too_late};
-    const struct meta_command order = {
+    static const struct task_kind kind = {.size = sizeof(struct failover_task),
+                                          .step = region_failover_step,
+                                          .on_timeout = on_region_failover_timeout};
+    const struct meta_command command = {
         .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .region = region};
-    struct failover *f = task_new(s, c, &kind);
+    struct failover_task *f = task_new(s, c, &kind);
 
     f->keyspace = keyspace->id;
-    task_call(s, &f->task, request_meta_command(s, c->resp, &order));
+    task_submit_request(s, &f->task, request_new_meta_command(s, c->resp, &command));
     task_start(s, &f->task);
 }
 
 /* Returns whether REGIONS allows server `to` to vote, and replies with an error if not.
  * The planner would otherwise undo the failover. */
-static bool region_may_lead(struct server *s, struct client_ctx *c,
-                            const struct meta_keyspace *keyspace, struct server_id to)
+static bool check_region_may_lead(struct server *s, struct client_ctx *c,
+                                  const struct meta_keyspace *keyspace, struct server_id to)
 {
     const struct policy *p = &keyspace->policy;
 
     if (to.v == 0 || p->n_regions == 0 ||
         regions_row_can_vote(p, regions_find_row(p, meta_server_region(&s->meta, to))))
         return true;
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
     reply_errorf(&r,
                  "ERR server '%s' is not in the home region '%s' of the keyspace; use "
                  "FAILOVER ... TO REGION",
                  meta_server_name(&s->meta, to), p->regions[0].name);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
     return false;
 }
 
 /* ---- the command ---- */
 
-void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
-                    uint32_t n_args)
+void failover_run_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                          uint32_t n_args)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, args[1]);
-    struct options o = {.force = false};
-    const char *wrong = read_options(s, args, n_args, &o);
+    struct failover_options o = {.force = false};
+    const char *error = parse_failover_options(s, args, n_args, &o);
     const struct server_id to = o.to;
     char text[ERROR_FORMAT_MAX];
 
     if (keyspace == NULL) {
-        wrong = error_by_code(ERROR_NOKEYSPACE)->text;
+        error = error_by_code(ERROR_NOKEYSPACE)->text;
     } else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY) {
-        wrong = keyspace_error_format(ERROR_NEEDS_LEADER, "failover", keyspace, text);
+        error = keyspace_error_format(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }
-    if (wrong != NULL) {
-        client_ctx_error(s, c, wrong);
+    if (error != NULL) {
+        client_reply_error(s, c, error);
         return;
     }
     check(keyspace != NULL);
     if (o.region.len > 0) {
-        (o.force ? force_to_region : move_home)(s, c, keyspace, o.region);
+        (o.force ? forced_failover_to_region : start_region_failover)(s, c, keyspace, o.region);
         return;
     }
-    if (!region_may_lead(s, c, keyspace, to)) return;
+    if (!check_region_may_lead(s, c, keyspace, to)) return;
     if (o.force) {
-        force_begin(s, c, keyspace, to);
+        forced_failover_start(s, c, keyspace, to);
         return;
     }
     if (keyspace->policy.mode == MODE_PRIMARY && keyspace->policy.failover == FAILOVER_MANUAL &&
         to.v != 0) {
-        force_move(s, c, keyspace, to);
+        forced_failover_move_voter(s, c, keyspace, to);
         return;
     }
-    if (!can_lead_all(s, c, keyspace, to)) return;
-    struct failover *f = task_new(s, c, &failover);
+    if (!check_can_lead_all_shards(s, c, keyspace, to)) return;
+    struct failover_task *f = task_new(s, c, &failover_task_kind);
     f->keyspace = keyspace->id;
     f->to = to;
     task_start(s, &f->task);

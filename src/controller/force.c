@@ -26,35 +26,36 @@ enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 /* A flag in the epoch field of a replica's report to the meta leader during a forced
  * failover. The flag means that the replica's log may lack entries that the replica
  * acknowledged. Epoch numbers never reach this bit. */
-static const uint32_t row_doubtful = 1u << 31;
+static const uint32_t row_needs_repair_flag = 1u << 31;
 static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch must not use the row_doubtful bit");
 
 struct force_reports {
-    uint32_t epoch, n;
+    uint32_t epoch, n_reports;
     /* When the first and the latest report of a replica's log position arrived. */
-    struct instant since, newest;
-    struct meta_failover_report at[META_REPLICAS_MAX];
+    struct instant first_report_at, last_report_at;
+    struct meta_failover_report reports[META_REPLICAS_MAX];
 };
 
-struct force {
+struct force_task {
     struct task task;
     uint32_t keyspace;
     /* Log index of the failover command in the meta shard. Until this server has applied
      * that index, its metadata cannot show whether the failover has finished. */
-    struct log_index begun;
-    /* The task was started by force_move(), so it also waits until the Raft membership of
-     * every shard matches the metadata. */
-    bool moves;
+    struct log_index command_index;
+    /* The task was started by forced_failover_move_voter(), so it also waits until the Raft
+     * membership of every shard matches the metadata. */
+    bool moves_voter;
 };
 
 /* ---- on every server: fencing, reporting and taking leadership ---- */
 
-static void begin_epoch(struct server *s, struct group_state *gs, const struct meta_shard *shard)
+static void take_leadership_in_new_epoch(struct server *s, struct group_state *gs,
+                                         const struct meta_shard *shard)
 {
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
     config.voters[0] = s->identity.server;
-    config.rules = meta_raft_rules(reconcile_policy(s, shard), 1);
+    config.rules = meta_raft_rules(reconcile_shard_policy(s, shard), 1);
     for (uint8_t i = 0; i < shard->n_voters; i++)
         if (shard->voters[i].v != s->identity.server.v)
             config.learners[config.n_learners++] = shard->voters[i];
@@ -64,14 +65,15 @@ static void begin_epoch(struct server *s, struct group_state *gs, const struct m
     server_log(s, LOG_WARNING, "forced failover: this server will lead shard %u in epoch %u",
                shard->group.v, shard->epoch);
     shard_force_failover(gs->shard, shard->epoch, &config, s->now);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 /* Takes the next step of a forced failover for the local replica of `shard`. First makes
  * the replica refuse messages from the old leader, and later takes leadership if this
  * server was chosen. Returns true if `row` was filled with the end of the replica's log,
  * for the caller to report to the meta leader. */
-static bool look_at(struct server *s, const struct meta_shard *shard, struct meta_command_row *row)
+static bool advance_replica_failover(struct server *s, const struct meta_shard *shard,
+                                     struct meta_command_row *row)
 {
     struct group_state *gs = server_group_state_find(s, shard->group);
 
@@ -80,81 +82,86 @@ static bool look_at(struct server *s, const struct meta_shard *shard, struct met
     const bool bug_unfenced = s->config.mutant == MUTANT_force_unfenced;
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
         shard_fence_older_epochs(gs->shard, shard->epoch, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         return false;
     }
     if (!info.state_durable || !raft_may_lead_new_epoch(shard_raft(gs->shard), shard->epoch))
         return false;
     if (shard->forced_failover == FORCED_FAILOVER_NAMED &&
         shard->failover_leader.v == s->identity.server.v)
-        begin_epoch(s, gs, shard);
+        take_leadership_in_new_epoch(s, gs, shard);
     if (shard->forced_failover != FORCED_FAILOVER_FENCED) return false;
     *row = (struct meta_command_row){.group = shard->group,
-                                     .epoch = shard->epoch | (info.needs_repair ? row_doubtful : 0),
+                                     .epoch = shard->epoch |
+                                              (info.needs_repair ? row_needs_repair_flag : 0),
                                      .last_term = info.last_term,
                                      .last = info.last};
     return true;
 }
 
-void force_on_iteration(struct server *s)
+void forced_failover_on_iteration(struct server *s)
 {
-    struct meta_command o = {.kind = META_COMMAND_FENCED, .server = s->identity.server};
+    struct meta_command command = {.kind = META_COMMAND_FENCED, .server = s->identity.server};
 
-    for (uint32_t i = 0; i < s->n_slots && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
+    for (uint32_t i = 0; i < s->n_groups && command.n_rows < META_COMMAND_ROWS_MAX; i++) {
         const struct meta_shard *shard = meta_shard(&s->meta, s->all_groups[i]->group);
         if (shard != NULL && shard->forced_failover != FORCED_FAILOVER_NONE)
-            o.n_rows += look_at(s, shard, &o.rows[o.n_rows]);
+            command.n_rows += advance_replica_failover(s, shard, &command.rows[command.n_rows]);
     }
-    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
+    if (command.n_rows > 0) (void)reconcile_send_meta_command(s, &command);
 }
 
 /* ---- the meta leader ---- */
 
-void force_report(struct server *s, struct server_id from, const struct meta_command_row *row)
+void forced_failover_record_report(struct server *s, struct server_id from,
+                                   const struct meta_command_row *row)
 {
-    const uint32_t epoch = row->epoch & ~row_doubtful;
+    const uint32_t epoch = row->epoch & ~row_needs_repair_flag;
     const struct meta_shard *shard = meta_shard(&s->meta, row->group);
-    const struct meta_failover_report report = {.id = from,
-                                                .last_term = row->last_term,
-                                                .last_index = row->last,
-                                                .needs_repair = (row->epoch & row_doubtful) != 0};
+    const struct meta_failover_report report = {
+        .id = from,
+        .last_term = row->last_term,
+        .last_index = row->last,
+        .needs_repair = (row->epoch & row_needs_repair_flag) != 0};
 
     if (shard == NULL || shard->forced_failover != FORCED_FAILOVER_FENCED || shard->epoch != epoch)
         return;
     if (!meta_shard_may_have_replica(shard, from)) return;
-    struct group_state *gs = server_group_state(s, row->group);
-    if (gs->controller->fenced == NULL)
-        gs->controller->fenced = mem_alloc_zeroed(s->mem, sizeof *gs->controller->fenced);
-    struct force_reports *reports = gs->controller->fenced;
-    if (reports->epoch != epoch) *reports = (struct force_reports){.epoch = epoch, .since = s->now};
-    for (uint32_t i = 0; i < reports->n; i++)
-        if (reports->at[i].id.v == from.v) {
-            reports->at[i] = report;
+    struct group_state *gs = server_group_state_ensure(s, row->group);
+    if (gs->controller->force_reports == NULL)
+        gs->controller->force_reports = mem_alloc_zeroed(s->mem,
+                                                         sizeof *gs->controller->force_reports);
+    struct force_reports *reports = gs->controller->force_reports;
+    if (reports->epoch != epoch)
+        *reports = (struct force_reports){.epoch = epoch, .first_report_at = s->now};
+    for (uint32_t i = 0; i < reports->n_reports; i++)
+        if (reports->reports[i].id.v == from.v) {
+            reports->reports[i] = report;
             return;
         }
-    if (reports->n == META_REPLICAS_MAX) return;
-    reports->at[reports->n++] = report;
-    reports->newest = s->now;
+    if (reports->n_reports == META_REPLICAS_MAX) return;
+    reports->reports[reports->n_reports++] = report;
+    reports->last_report_at = s->now;
 }
 
-void force_evaluate(struct server *s, const struct meta_command *o, struct meta_change *change,
-                    struct reply *reply)
+void forced_failover_evaluate(struct server *s, const struct meta_command *command,
+                              struct meta_change *change, struct reply *reply)
 {
-    const struct meta_observer judge = reconcile_judge(s);
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
 
-    if (o->kind == META_COMMAND_HOME) {
-        meta_move_home_region(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change,
-                              reply);
+    if (command->kind == META_COMMAND_HOME) {
+        meta_move_home_region(&s->meta, &callbacks, command->keyspace, command->region,
+                              command->force != 0, change, reply);
         return;
     }
-    if (o->kind == META_COMMAND_FORCE
-            ? meta_begin_forced_failover(&s->meta, o->keyspace, o->server, change)
-            : meta_move_single_voter(&s->meta, o->keyspace, o->server, change)) {
+    if (command->kind == META_COMMAND_FORCE
+            ? meta_begin_forced_failover(&s->meta, command->keyspace, command->server, change)
+            : meta_move_single_voter(&s->meta, command->keyspace, command->server, change)) {
         /* A forced leader may lack the seal, or writes that the destinations have. The
          * restart is in the same log entry, so that no cutover can come between. */
-        if (o->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
-            s->meta.reshard.source == o->keyspace)
-            meta_reshard_restart(&s->meta, &judge, RESHARD_FAILURE_FORCE, change);
+        if (command->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
+            s->meta.reshard.source == command->keyspace)
+            meta_reshard_restart(&s->meta, &callbacks, RESHARD_FAILURE_FORCE, change);
         reply_ok(reply);
         return;
     }
@@ -166,14 +173,14 @@ void force_evaluate(struct server *s, const struct meta_command *o, struct meta_
 /* Returns how many reports of log positions the meta leader waits for in a forced
  * failover of `shard`. That is the number of reachable servers that may hold a replica of
  * the shard. */
-static uint32_t expected(const struct server *s, const struct meta_shard *shard)
+static uint32_t count_expected_reports(const struct server *s, const struct meta_shard *shard)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (!meta_shard_may_have_replica(shard, id)) continue;
-        n += id.v == s->identity.server.v || peer_reachable(s, id);
+        n += id.v == s->identity.server.v || peer_is_reachable(s, id);
     }
     return n;
 }
@@ -183,51 +190,52 @@ static uint32_t expected(const struct server *s, const struct meta_shard *shard)
  * members have reported, no old leader remains. Otherwise an old leader may still hold a
  * lease. Fenced replicas no longer renew that lease, so the lease expires within one
  * election timeout of the latest report. */
-static bool all_have_reported(const struct server *s, const struct meta_shard *shard,
-                              const struct force_reports *reports)
+static bool can_choose_new_leader(const struct server *s, const struct meta_shard *shard,
+                                  const struct force_reports *reports)
 {
     const uint32_t members = (uint32_t)shard->n_voters + shard->n_learners + shard->n_old;
     const bool bug_leased = s->config.mutant == MUTANT_force_before_lease_ends;
     const uint64_t lease_ns = bug_leased ? 0 : s->config.limits.election_ns;
 
-    if (reports->n >= members) return true;
-    if (s->now.ns < reports->newest.ns + lease_ns) return false;
-    return reports->n >= expected(s, shard) ||
-           s->now.ns >= reports->since.ns + server_timeout_ns(s, REPORTS_WAIT_MS, 8);
+    if (reports->n_reports >= members) return true;
+    if (s->now.ns < reports->last_report_at.ns + lease_ns) return false;
+    return reports->n_reports >= count_expected_reports(s, shard) ||
+           s->now.ns >= reports->first_report_at.ns + server_timeout_ns(s, REPORTS_WAIT_MS, 8);
 }
 
-bool force_plan(struct server *s, struct meta_change *change)
+bool forced_failover_choose_leader(struct server *s, struct meta_change *change)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->forced_failover != FORCED_FAILOVER_FENCED) continue;
         const struct group_state *gs = server_group_state_find(s, shard->group);
-        if (gs == NULL || gs->controller->fenced == NULL ||
-            gs->controller->fenced->epoch != shard->epoch)
+        if (gs == NULL || gs->controller->force_reports == NULL ||
+            gs->controller->force_reports->epoch != shard->epoch)
             continue;
-        if (!all_have_reported(s, shard, gs->controller->fenced)) continue;
+        if (!can_choose_new_leader(s, shard, gs->controller->force_reports)) continue;
         if (meta_choose_failover_leader(&s->meta, shard->group, shard->epoch,
-                                        gs->controller->fenced->at, gs->controller->fenced->n,
-                                        change))
+                                        gs->controller->force_reports->reports,
+                                        gs->controller->force_reports->n_reports, change))
             return true;
     }
     return false;
 }
 
-void force_group_free(struct server *s, struct group_state *gs)
+void forced_failover_free_reports(struct server *s, struct group_state *gs)
 {
-    if (gs->controller->fenced != NULL)
-        mem_free(s->mem, gs->controller->fenced, sizeof *gs->controller->fenced);
+    if (gs->controller->force_reports != NULL)
+        mem_free(s->mem, gs->controller->force_reports, sizeof *gs->controller->force_reports);
 }
 
 /* ---- the client ---- */
 
-static void forced(struct server *s, const struct force *w, struct reply *r)
+static void reply_failover_result(struct server *s, const struct force_task *task, struct reply *r)
 {
     const struct meta_shard *shard;
     char text[200];
 
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, w->keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, task->keyspace, i)) != NULL;
+         i++) {
         if ((shard->failover_reports & META_FAILOVER_LOSSLESS) != 0) continue;
         snprintf(text, sizeof text,
                  "OK but acknowledged writes may be lost: only %u replicas of shard %u "
@@ -240,63 +248,69 @@ static void forced(struct server *s, const struct force *w, struct reply *r)
     reply_ok(r);
 }
 
-static bool has_ended(const struct server *s, const struct force *w)
+static bool has_failover_finished(const struct server *s, const struct force_task *task)
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, w->keyspace, i)) != NULL; i++) {
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, task->keyspace, i)) != NULL;
+         i++) {
         if (shard->forced_failover == FORCED_FAILOVER_FENCED) return false;
-        if (w->moves && !shard->settled) return false;
+        if (task->moves_voter && !shard->settled) return false;
     }
     return true;
 }
 
-static bool force_step(struct server *s, struct task *t)
+static bool force_task_step(struct server *s, struct task *t)
 {
-    struct force *w = (struct force *)(void *)t;
-    struct reply reply = {&t->answer->bytes, 2};
+    struct force_task *task = (struct force_task *)(void *)t;
+    struct reply reply = {&t->reply->bytes, 2};
 
     if (t->deadline.ns == 0) {
-        const struct task_result *last = &t->last;
-        if (last->bytes.len == 0 || last->bytes.at[0] == '-') return task_pass(t);
-        w->begun = last->index;
+        const struct task_result *last = &t->last_result;
+        if (last->bytes.len == 0 || last->bytes.at[0] == '-') return task_reply_with_last_result(t);
+        task->command_index = last->meta_index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
-    if (reconcile_known(s).v < w->begun.v || !has_ended(s, w)) return false;
-    if (w->moves)
+    if (reconcile_meta_applied_index(s).v < task->command_index.v ||
+        !has_failover_finished(s, task))
+        return false;
+    if (task->moves_voter)
         reply_ok(&reply);
     else
-        forced(s, w, &reply);
+        reply_failover_result(s, task, &reply);
     return true;
 }
 
-static void force_too_late(struct server *s, struct task *t)
+static void on_force_task_timeout(struct server *s, struct task *t)
 {
-    struct reply reply = {&t->answer->bytes, 2};
+    struct reply reply = {&t->reply->bytes, 2};
 
     (void)s;
     reply_errorf(&reply,
                  "UNCERTAIN not every shard has a leader yet, because too few servers "
                  "replied; the failover continues, and SHARD LIST shows its progress%s",
-                 ((struct force *)(void *)t)->moves
+                 ((struct force_task *)(void *)t)->moves_voter
                      ? "; if the only voter is permanently lost, use FAILOVER ... FORCE"
                      : "");
 }
 
-static void order(struct server *s, struct client_ctx *c, const struct meta_command *o)
+static void start_force_task(struct server *s, struct client_ctx *c,
+                             const struct meta_command *command)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct force), .step = force_step, .too_late = force_too_late};
-    struct force *w = task_new(s, c, &kind);
+    static const struct task_kind kind = {.size = sizeof(struct force_task),
+                                          .step = force_task_step,
+                                          .on_timeout = on_force_task_timeout};
+    struct force_task *task = task_new(s, c, &kind);
 
-    w->keyspace = o->keyspace;
-    w->moves = o->kind == META_COMMAND_MOVE;
-    task_call(s, &w->task, request_meta_command(s, c->resp, o));
-    task_start(s, &w->task);
+    task->keyspace = command->keyspace;
+    task->moves_voter = command->kind == META_COMMAND_MOVE;
+    task_submit_request(s, &task->task, request_new_meta_command(s, c->resp, command));
+    task_start(s, &task->task);
 }
 
-static const struct meta_shard *shard_without(const struct server *s, const struct meta_keyspace *k,
-                                              struct server_id id)
+static const struct meta_shard *find_shard_without_replica(const struct server *s,
+                                                           const struct meta_keyspace *k,
+                                                           struct server_id id)
 {
     const struct meta_shard *shard;
 
@@ -305,17 +319,17 @@ static const struct meta_shard *shard_without(const struct server *s, const stru
     return NULL;
 }
 
-static bool is_member(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                      struct server_id to)
+static bool check_has_all_replicas(struct server *s, struct client_ctx *c,
+                                   const struct meta_keyspace *keyspace, struct server_id to)
 {
-    const struct meta_shard *shard = shard_without(s, keyspace, to);
+    const struct meta_shard *shard = find_shard_without_replica(s, keyspace, to);
     char text[160];
 
     if (shard == NULL) return true;
     snprintf(text, sizeof text,
              "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
              meta_server(&s->meta, to)->name.at, shard->group.v);
-    client_ctx_error(s, c, text);
+    client_reply_error(s, c, text);
     return false;
 }
 
@@ -323,37 +337,39 @@ static bool is_member(struct server *s, struct client_ctx *c, const struct meta_
  * started, and replies with an error if not. Each initial voter creates its group
  * independently from the metadata, so the voters must not change before the group has
  * started. */
-static bool has_begun(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace)
+static bool check_shards_started(struct server *s, struct client_ctx *c,
+                                 const struct meta_keyspace *keyspace)
 {
     if (!meta_has_unstarted_shard(&s->meta, keyspace->id)) return true;
 
-    client_ctx_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
+    client_reply_error(s, c, "ERR a shard of the keyspace has not started yet; try again");
     return false;
 }
 
-void force_begin(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                 struct server_id to)
+void forced_failover_start(struct server *s, struct client_ctx *c,
+                           const struct meta_keyspace *keyspace, struct server_id to)
 {
-    const struct meta_command o = {
+    const struct meta_command command = {
         .kind = META_COMMAND_FORCE, .keyspace = keyspace->id, .server = to};
 
-    if (is_member(s, c, keyspace, to)) order(s, c, &o);
+    if (check_has_all_replicas(s, c, keyspace, to)) start_force_task(s, c, &command);
 }
 
-void force_to_region(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                     struct bytes region)
+void forced_failover_to_region(struct server *s, struct client_ctx *c,
+                               const struct meta_keyspace *keyspace, struct bytes region)
 {
-    const struct meta_command o = {
+    const struct meta_command command = {
         .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .force = 1, .region = region};
 
-    order(s, c, &o);
+    start_force_task(s, c, &command);
 }
 
-void force_move(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
-                struct server_id to)
+void forced_failover_move_voter(struct server *s, struct client_ctx *c,
+                                const struct meta_keyspace *keyspace, struct server_id to)
 {
-    const struct meta_command o = {
+    const struct meta_command command = {
         .kind = META_COMMAND_MOVE, .keyspace = keyspace->id, .server = to};
 
-    if (is_member(s, c, keyspace, to) && has_begun(s, c, keyspace)) order(s, c, &o);
+    if (check_has_all_replicas(s, c, keyspace, to) && check_shards_started(s, c, keyspace))
+        start_force_task(s, c, &command);
 }

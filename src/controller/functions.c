@@ -9,66 +9,68 @@
 #include "controller/propagation.h"
 #include "script/cache.h"
 
-struct change {
+struct function_change {
     struct task task;
     struct propagation propagation;
 };
 
-static bool change_step(struct server *s, struct task *t)
+static bool function_change_step(struct server *s, struct task *t)
 {
-    struct change *c = (struct change *)(void *)t;
+    struct function_change *c = (struct function_change *)(void *)t;
 
-    if (t->last.outcome != ERROR_NONE) return task_pass(t);
+    if (t->last_result.outcome != ERROR_NONE) return task_reply_with_last_result(t);
     /* Wait for the other servers to apply the metadata even if the reply is an error. A
      * client that receives "already exists" will go on to call the library, possibly on
      * another server. */
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
-    if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
-    if (reconcile_known(s).v < t->last.index.v || !propagation_is_done(s, &c->propagation))
+    if (s->config.mutant == MUTANT_function_unheard) return task_reply_with_last_result(t);
+    if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v ||
+        !propagation_is_done(s, &c->propagation))
         return false;
-    return task_pass(t);
+    return task_reply_with_last_result(t);
 }
 
-static void change_too_late(struct server *s, struct task *t)
+static void on_function_change_timeout(struct server *s, struct task *t)
 {
     (void)s;
-    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+    reply_error(&(struct reply){&t->reply->bytes, t->resp},
                 "UNCERTAIN not every server has the same libraries yet; FUNCTION LIST "
                 "shows the libraries of the server that you query");
 }
 
-static void change_end(struct server *s, struct task *t)
+static void free_function_change(struct server *s, struct task *t)
 {
-    propagation_close(s, &((struct change *)(void *)t)->propagation);
+    propagation_cancel(s, &((struct function_change *)(void *)t)->propagation);
 }
 
-void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
-                      uint32_t n_args)
+void functions_run_change_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                  uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct change),
-                                          .step = change_step,
-                                          .too_late = change_too_late,
-                                          .end = change_end};
+    static const struct task_kind kind = {.size = sizeof(struct function_change),
+                                          .step = function_change_step,
+                                          .on_timeout = on_function_change_timeout,
+                                          .cleanup = free_function_change};
 
     /* Refuse the command until all servers support functions. A meta leader that runs an
      * older version would misread the forwarded FUNCTION command as a KEYSPACE
      * command. */
     if (s->meta.has_cluster && s->meta.cluster.feature_level < META_FEATURE_FUNCTION) {
-        client_ctx_error_code(s, c, ERROR_NO_FUNCTIONS);
+        client_reply_error_code(s, c, ERROR_NO_FUNCTIONS);
         return;
     }
     struct task *t = task_new(s, c, &kind);
-    task_call(s, t, request_to_meta(s, c->resp, args, n_args));
+    task_submit_request(s, t, request_new_for_meta_leader(s, c->resp, args, n_args));
     task_start(s, t);
 }
 
-void functions_follow(struct server *s)
+void functions_resume_if_current(struct server *s)
 {
     if (LIKELY(!s->scripts->functions_stale)) return;
 
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
     if (meta == NULL || meta->shard == NULL || !shard_has_reapplied_log(meta->shard)) return;
     s->scripts->functions_stale = false;
-    for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        if (s->all_groups[i]->route->request_queues != NULL)
+            group_state_schedule_retry(s, s->all_groups[i]);
 }

@@ -9,9 +9,9 @@
 enum { REFUSAL_BYTES_MAX = 12000 };
 
 /* Appends the holdings of the local replica, if the replica knows them. */
-static void put_holdings(const struct group_state *gs, struct server_id to, struct buf *out)
+static void encode_holdings(const struct group_state *gs, struct server_id to, struct buf *out)
 {
-    if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
+    if (gs == NULL || gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE ||
         shard_is_acceptor(gs->shard))
         return;
     if (shard_is_leaderless(gs->shard))
@@ -21,56 +21,56 @@ static void put_holdings(const struct group_state *gs, struct server_id to, stru
 }
 
 /* Returns false if `holdings` is malformed. */
-static bool note_holdings(struct server *s, struct group_state *gs, struct server_id from,
-                          struct bytes holdings)
+static bool record_peer_holdings(struct server *s, struct group_state *gs, struct server_id from,
+                                 struct bytes holdings)
 {
     struct controller_group *c = gs->controller;
 
-    if (c->retiring != RETIRE_ASK || holdings.len == 0) return true;
+    if (c->retire_phase != RETIRE_QUERY_HOLDINGS || holdings.len == 0) return true;
     const bool is_valid = shard_is_leaderless(gs->shard)
                               ? shard_record_site_holdings(gs->shard, from, holdings)
-                              : shard_compare_term_history(gs->shard, holdings, c->epoch,
-                                                           &c->comparison);
+                              : shard_compare_term_history(gs->shard, holdings, c->retire_epoch,
+                                                           &c->retire_comparison);
     retire_on_holdings(s, gs);
     return is_valid;
 }
 
 /* ---- within the cluster ---- */
 
-static void send_status(struct server *s, struct server_id to, struct group_id group, uint8_t kind,
-                        struct bytes rest)
+static void send_status_message(struct server *s, struct server_id to, struct group_id group,
+                                uint8_t kind, struct bytes rest)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS, &start);
 
     if (body == NULL) return;
     buf_put_u8(body, kind);
     if (rest.len > 0) buf_put(body, rest.at, rest.len);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
-void holdings_ask(struct server *s, const struct meta_shard *target)
+void holdings_query_voters(struct server *s, const struct meta_shard *target)
 {
     for (uint32_t i = 0; i < target->n_voters; i++)
         if (target->voters[i].v != s->identity.server.v)
-            send_status(s, target->voters[i], target->group, STATUS_ASK_HOLDINGS,
-                        (struct bytes){0});
+            send_status_message(s, target->voters[i], target->group, STATUS_QUERY_HOLDINGS,
+                                (struct bytes){0});
 }
 
-bool holdings_message(struct server *s, const struct heard *heard)
+bool holdings_handle_message(struct server *s, const struct peer_message *message)
 {
-    struct group_state *gs = server_group_state_find(s, heard->group);
-    const struct bytes rest = {heard->body.at + 1, heard->body.len - 1};
+    struct group_state *gs = server_group_state_find(s, message->group);
+    const struct bytes rest = {message->body.at + 1, message->body.len - 1};
 
     if (gs == NULL || gs->shard == NULL) return true;
-    if (heard->body.at[0] == STATUS_HOLDINGS) {
-        if (retire_is_unlisted_site(s, gs)) retire_begin(s, gs);
-        return note_holdings(s, gs, heard->from, rest);
+    if (message->body.at[0] == STATUS_HOLDINGS) {
+        if (retire_is_unlisted_site(s, gs)) retire_replica(s, gs);
+        return record_peer_holdings(s, gs, message->from, rest);
     }
     struct buf holdings = buf_new(s->mem);
-    put_holdings(gs, heard->from, &holdings);
+    encode_holdings(gs, message->from, &holdings);
     if (holdings.len > 0)
-        send_status(s, heard->from, gs->group, STATUS_HOLDINGS, buf_bytes(&holdings));
+        send_status_message(s, message->from, gs->group, STATUS_HOLDINGS, buf_bytes(&holdings));
     buf_free(&holdings);
     return rest.len == 0;
 }
@@ -88,7 +88,7 @@ static bool may_lose_writes(const struct server *s, const struct meta_shard *sha
 }
 
 /* If not all shards fit, the removed server gets others when it connects again. */
-void holdings_put_for_removed(struct server *s, struct server_id to, struct buf *out)
+void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out)
 {
     const uint32_t n = s->meta.n_shards;
 
@@ -99,7 +99,7 @@ void holdings_put_for_removed(struct server *s, struct server_id to, struct buf 
         const struct meta_shard *shard = s->meta.shards[(first + i) % n];
         if (!may_lose_writes(s, shard)) continue;
         holdings.len = 0;
-        put_holdings(server_group_state_find(s, shard->group), to, &holdings);
+        encode_holdings(server_group_state_find(s, shard->group), to, &holdings);
         if (holdings.len == 0 && shard->epoch == 0) continue;
         buf_put_u32(out, shard->group.v);
         buf_put_varint(out, shard->epoch);
@@ -109,18 +109,18 @@ void holdings_put_for_removed(struct server *s, struct server_id to, struct buf 
 }
 
 /* The metadata of a removed server may lack a forced failover, so the refusal has the epoch. */
-void holdings_on_removed(struct server *s, struct server_id from, struct bytes holdings)
+void holdings_on_connection_refused(struct server *s, struct server_id from, struct bytes holdings)
 {
     struct cursor in = cursor_of(holdings);
     struct group_id group;
-    struct bytes of_shard;
+    struct bytes shard_holdings;
     uint64_t epoch;
 
     while (s->wal_open && get_u32(&in, &group.v) && get_varint(&in, &epoch) &&
-           get_blob(&in, &of_shard)) {
+           get_blob(&in, &shard_holdings)) {
         struct group_state *gs = server_group_state_find(s, group);
         if (gs == NULL || gs->shard == NULL || group.v == META_GROUP) continue;
-        retire_in_epoch(s, gs, (uint32_t)epoch);
-        if (!note_holdings(s, gs, from, of_shard)) return;
+        retire_replica_in_epoch(s, gs, (uint32_t)epoch);
+        if (!record_peer_holdings(s, gs, from, shard_holdings)) return;
     }
 }

@@ -13,13 +13,13 @@
 
 #include "controller/controller.h"
 
-enum { STATUS_ASK_HOLDINGS = 3, STATUS_HOLDINGS };
+enum { STATUS_QUERY_HOLDINGS = 3, STATUS_HOLDINGS };
 
 /* Asks the voters of `target` for their holdings. */
-void holdings_ask(struct server *s, const struct meta_shard *target);
+void holdings_query_voters(struct server *s, const struct meta_shard *target);
 /* Handles a STATUS message of kind 3 or 4. Returns false if the message is malformed. */
-heard_fn holdings_message;
+peer_message_fn holdings_handle_message;
 /* Appends to `out` the holdings for the removed server `to`. */
-void holdings_put_for_removed(struct server *s, struct server_id to, struct buf *out);
+void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out);
 /* Handles the holdings with which `from` has refused this removed server. */
-void holdings_on_removed(struct server *s, struct server_id from, struct bytes holdings);
+void holdings_on_connection_refused(struct server *s, struct server_id from, struct bytes holdings);

@@ -10,49 +10,51 @@
 #include "shard/corruption.h"
 #include "store/corruption.h"
 
-enum { ASK_MS = 200, PATIENCE_MS = 3000, PATIENCE_ROUND_TRIPS = 8 };
+enum { QUERY_INTERVAL_MS = 200, REPLY_TIMEOUT_MS = 3000, REPLY_TIMEOUT_ROUND_TRIPS = 8 };
 
-struct integrity *integrity_of(struct server *s, struct group_state *gs)
+struct integrity_tracker *integrity_get_tracker(struct server *s, struct group_state *gs)
 {
-    struct integrity **in = &gs->controller->integrity;
+    struct integrity_tracker **tracker = &gs->controller->integrity;
 
-    if (*in == NULL) *in = mem_alloc_zeroed(s->mem, sizeof **in);
-    return *in;
+    if (*tracker == NULL) *tracker = mem_alloc_zeroed(s->mem, sizeof **tracker);
+    return *tracker;
 }
 
 void integrity_free(struct server *s, struct group_state *gs)
 {
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
 
-    if (in == NULL) return;
-    comparison_free(s, in);
+    if (tracker == NULL) return;
+    digest_comparison_free(s, tracker);
     survivors_free(s, gs);
-    mem_free(s->mem, in, sizeof *in);
+    mem_free(s->mem, tracker, sizeof *tracker);
 }
 
-uint64_t integrity_patience_ns(const struct server *s)
+uint64_t integrity_reply_timeout_ns(const struct server *s)
 {
-    return rtt_timeout_ns(PATIENCE_MS * NS_PER_MS, PATIENCE_ROUND_TRIPS, peers_rtt_max_ns(s));
+    return rtt_timeout_ns(REPLY_TIMEOUT_MS * NS_PER_MS, REPLY_TIMEOUT_ROUND_TRIPS,
+                          peers_rtt_max_ns(s));
 }
 
 /* ---- states ---- */
 
 static bool has_replica(const struct group_state *gs)
 {
-    return gs->shard != NULL && gs->controller->retiring == RETIRE_NOT;
+    return gs->shard != NULL && gs->controller->retire_phase == RETIRE_NONE;
 }
 
-enum integrity_state integrity_local(const struct server *s, const struct group_state *gs)
+enum integrity_state integrity_local_state(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    const struct integrity *in = gs->controller->integrity;
+    const struct integrity_tracker *tracker = gs->controller->integrity;
     const struct server_id self = s->identity.server;
     const enum integrity_state state = has_replica(gs) ? shard_integrity(gs->shard)
                                                        : INTEGRITY_ABSENT;
 
     if (integrity_needs_repair(state)) return state;
     if (record != NULL && meta_is_replica_withdrawn(record, self)) return INTEGRITY_REBUILDING;
-    if (record != NULL && meta_shard_has_member(record, self) && in != NULL && in->is_rebuilding)
+    if (record != NULL && meta_shard_has_member(record, self) && tracker != NULL &&
+        tracker->is_rebuilding)
         return INTEGRITY_REBUILDING;
     if (state == INTEGRITY_ABSENT || shard_applied_index(gs->shard).v == 0 ||
         !shard_are_sites_ready(gs->shard, &self, 1))
@@ -64,60 +66,66 @@ uint32_t integrity_count_unhealthy(const struct server *s)
 {
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct integrity *in = s->all_groups[i]->controller->integrity;
-        n += in != NULL && in->logged != INTEGRITY_HEALTHY;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        const struct integrity_tracker *tracker = s->all_groups[i]->controller->integrity;
+        n += tracker != NULL && tracker->logged_state != INTEGRITY_HEALTHY;
     }
     return n;
 }
 
-static bool is_current(const struct server *s, const struct integrity_note *note)
+static bool is_recent_problem(const struct server *s, const struct integrity_peer_state *entry)
 {
-    return note->state != INTEGRITY_HEALTHY && s->now.ns < note->at.ns + integrity_patience_ns(s);
+    return entry->state != INTEGRITY_HEALTHY &&
+           s->now.ns < entry->received_at.ns + integrity_reply_timeout_ns(s);
 }
 
-enum integrity_state integrity_of_peer(const struct server *s, const struct group_state *gs,
-                                       struct server_id id)
+enum integrity_state integrity_peer_replica_state(const struct server *s,
+                                                  const struct group_state *gs, struct server_id id)
 {
-    const struct integrity *in = gs->controller->integrity;
+    const struct integrity_tracker *tracker = gs->controller->integrity;
 
-    for (uint32_t i = 0; in != NULL && i < META_REPLICAS_MAX; i++)
-        if (in->notes[i].server.v == id.v && is_current(s, &in->notes[i]))
-            return in->notes[i].state;
+    for (uint32_t i = 0; tracker != NULL && i < META_REPLICAS_MAX; i++)
+        if (tracker->peer_states[i].server.v == id.v &&
+            is_recent_problem(s, &tracker->peer_states[i]))
+            return tracker->peer_states[i].state;
     return INTEGRITY_HEALTHY;
 }
 
-enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
-                                         struct server_id id)
+enum integrity_state integrity_replica_state(const struct server *s, const struct group_state *gs,
+                                             struct server_id id)
 {
-    return id.v == s->identity.server.v ? integrity_local(s, gs) : integrity_of_peer(s, gs, id);
+    return id.v == s->identity.server.v ? integrity_local_state(s, gs)
+                                        : integrity_peer_replica_state(s, gs, id);
 }
 
 /* Remembers the state of the replica on server `id`. Takes the place of that server's
  * previous note, or else of the oldest note. */
-static void note_peer(struct server *s, struct integrity *in, struct server_id id,
-                      enum integrity_state state)
+static void record_peer_state(struct server *s, struct integrity_tracker *tracker,
+                              struct server_id id, enum integrity_state state)
 {
-    struct integrity_note *note = &in->notes[0];
+    struct integrity_peer_state *entry = &tracker->peer_states[0];
 
-    for (uint32_t i = 1; i < META_REPLICAS_MAX && note->server.v != id.v; i++)
-        if (in->notes[i].server.v == id.v || in->notes[i].at.ns < note->at.ns) note = &in->notes[i];
-    if (note->server.v == id.v || state != INTEGRITY_HEALTHY)
-        *note = (struct integrity_note){id, state, s->now};
+    for (uint32_t i = 1; i < META_REPLICAS_MAX && entry->server.v != id.v; i++)
+        if (tracker->peer_states[i].server.v == id.v ||
+            tracker->peer_states[i].received_at.ns < entry->received_at.ns)
+            entry = &tracker->peer_states[i];
+    if (entry->server.v == id.v || state != INTEGRITY_HEALTHY)
+        *entry = (struct integrity_peer_state){id, state, s->now};
 }
 
-void integrity_probe_update(struct integrity_probe *probe, const struct integrity_status *status)
+void integrity_probe_update(struct integrity_scrub_probe *probe,
+                            const struct integrity_status *status)
 {
     if (probe->incarnation != status->incarnation)
-        *probe = (struct integrity_probe){.incarnation = status->incarnation,
-                                          .scrubs = status->scrubs_started + 1};
-    probe->has_ended |= status->scrubs_ended >= probe->scrubs;
+        *probe = (struct integrity_scrub_probe){.incarnation = status->incarnation,
+                                                .scrub_number = status->scrubs_started + 1};
+    probe->has_ended |= status->scrubs_ended >= probe->scrub_number;
 }
 
 /* ---- the log and the events ---- */
 
-static void report(struct server *s, const struct group_state *gs, bool is_problem,
-                   const char *text)
+static void log_integrity_event(struct server *s, const struct group_state *gs, bool is_problem,
+                                const char *text)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     const struct meta_keyspace *k = record == NULL ? NULL
@@ -133,29 +141,30 @@ static void report(struct server *s, const struct group_state *gs, bool is_probl
 }
 
 /* Counts and reports a change of the local replica's state. */
-static void note_local(struct server *s, struct group_state *gs, struct integrity *in,
-                       enum integrity_state state)
+static void record_local_state(struct server *s, struct group_state *gs,
+                               struct integrity_tracker *tracker, enum integrity_state state)
 {
-    const enum integrity_state before = in->logged;
+    const enum integrity_state before = tracker->logged_state;
 
-    in->logged = state == INTEGRITY_ABSENT ? INTEGRITY_HEALTHY : state;
-    if (in->logged == before) return;
-    in->ask_at = s->now;
+    tracker->logged_state = state == INTEGRITY_ABSENT ? INTEGRITY_HEALTHY : state;
+    if (tracker->logged_state == before) return;
+    tracker->next_query_at = s->now;
     if (state == INTEGRITY_DIVERGED) {
-        in->status.divergences++;
+        tracker->status.divergences++;
         s->stats.replicas_diverged++;
     } else if (integrity_needs_repair(state) && !integrity_needs_repair(before)) {
-        in->status.corruptions++;
+        tracker->status.corruptions++;
     }
-    if (integrity_problem(state) != NULL) report(s, gs, true, integrity_problem(state));
+    if (integrity_problem(state) != NULL)
+        log_integrity_event(s, gs, true, integrity_problem(state));
     if (state != INTEGRITY_HEALTHY) return;
     if (before == INTEGRITY_DISPUTED) {
-        report(s, gs, false, "a majority of the replicas agrees again");
+        log_integrity_event(s, gs, false, "a majority of the replicas agrees again");
         return;
     }
-    in->status.repairs++;
+    tracker->status.repairs++;
     s->stats.replicas_repaired++;
-    report(s, gs, false, "the replica was repaired");
+    log_integrity_event(s, gs, false, "the replica was repaired");
 }
 
 /* ---- messages ---- */
@@ -165,21 +174,22 @@ void integrity_send(struct server *s, struct server_id to, struct group_id group
 {
     size_t start;
 
-    if (to.v == s->identity.server.v || peer_feature(s, to) < META_FEATURE_REPAIR) return;
-    struct buf *body = peer_say(s, to, group, MESSAGE_INTEGRITY, &start);
+    if (to.v == s->identity.server.v || peer_feature_level(s, to) < META_FEATURE_REPAIR) return;
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_INTEGRITY, &start);
     if (body == NULL) return;
     integrity_encode(body, m);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
-static void ask_each(struct server *s, const struct group_state *gs, const struct server_id *ids,
-                     uint32_t n)
+static void send_query_to_each(struct server *s, const struct group_state *gs,
+                               const struct server_id *ids, uint32_t n)
 {
-    const struct integrity *in = gs->controller->integrity;
+    const struct integrity_tracker *tracker = gs->controller->integrity;
 
     for (uint32_t i = 0; i < n; i++) {
-        struct integrity_message m = {.kind = INTEGRITY_QUERY, .query.state = in->logged};
-        if (ids[i].v == in->source.v) m.query.scrubs = in->probe.scrubs;
+        struct integrity_message m = {.kind = INTEGRITY_QUERY,
+                                      .query.state = tracker->logged_state};
+        if (ids[i].v == tracker->repair_source.v) m.query.scrubs = tracker->probe.scrub_number;
         if (ids[i].v == shard_leader(gs->shard).v)
             m.query.snapshot_index = shard_awaited_snapshot_index(gs->shard).v;
         integrity_send(s, ids[i], gs->group, &m);
@@ -188,42 +198,42 @@ static void ask_each(struct server *s, const struct group_state *gs, const struc
 
 /* Announces the local state to the other replicas. A Raft group uses its own member list,
  * because the cluster metadata may be what is corrupt. */
-static void ask_replicas(struct server *s, const struct group_state *gs)
+static void query_other_replicas(struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     const struct raft_members members = shard_raft_status(gs->shard).config;
 
     if (!shard_is_leaderless(gs->shard)) {
-        ask_each(s, gs, members.voters, members.n_voters);
-        ask_each(s, gs, members.old, members.n_old);
-        ask_each(s, gs, members.learners, members.n_learners);
+        send_query_to_each(s, gs, members.voters, members.n_voters);
+        send_query_to_each(s, gs, members.old, members.n_old);
+        send_query_to_each(s, gs, members.learners, members.n_learners);
     } else if (record != NULL) {
-        ask_each(s, gs, record->voters, record->n_voters);
+        send_query_to_each(s, gs, record->voters, record->n_voters);
     }
 }
 
-static bool may_compare(const struct server *s, const struct group_state *gs)
+static bool can_run_comparison(const struct server *s, const struct group_state *gs)
 {
-    return group_state_leads(gs) && !shard_is_leaderless(gs->shard) &&
+    return group_state_is_leader(gs) && !shard_is_leaderless(gs->shard) &&
            s->meta.cluster.feature_level >= META_FEATURE_REPAIR;
 }
 
-struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
-                                        const struct integrity_query *ask)
+struct integrity_status integrity_execute_query(struct server *s, struct group_state *gs,
+                                                const struct integrity_query *query)
 {
-    struct integrity *in = integrity_of(s, gs);
-    struct integrity_status *status = &in->status;
+    struct integrity_tracker *tracker = integrity_get_tracker(s, gs);
+    struct integrity_status *status = &tracker->status;
 
-    if (ask->scrubs > status->scrubs_started && status->scrubs_started == status->scrubs_ended) {
+    if (query->scrubs > status->scrubs_started && status->scrubs_started == status->scrubs_ended) {
         status->scrubs_started++;
         if (has_replica(gs)) shard_scrub_start(gs->shard);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
-    if (ask->comparisons > status->comparisons_started) in->wants_comparison = true;
-    integrity_look(s, gs);
-    status->state = integrity_local(s, gs);
+    if (query->comparisons > status->comparisons_started) tracker->wants_comparison = true;
+    integrity_advance_checks(s, gs);
+    status->state = integrity_local_state(s, gs);
     status->incarnation = s->incarnation.v;
-    status->is_leader = may_compare(s, gs);
+    status->is_leader = can_run_comparison(s, gs);
     status->corrupt_records = has_replica(gs)
                                   ? store_corruption_status(shard_store(gs->shard)).count
                                   : 0;
@@ -235,97 +245,101 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     return *status;
 }
 
-static void on_ask(struct server *s, struct group_state *gs, struct server_id from,
-                   const struct integrity_message *m)
+static void handle_integrity_query(struct server *s, struct group_state *gs, struct server_id from,
+                                   const struct integrity_message *m)
 {
     struct integrity_message reply = {.kind = INTEGRITY_STATUS, .id = m->id};
 
-    if (m->id == 0) note_peer(s, integrity_of(s, gs), from, (enum integrity_state)m->query.state);
+    if (m->id == 0)
+        record_peer_state(s, integrity_get_tracker(s, gs), from,
+                          (enum integrity_state)m->query.state);
     if (m->query.snapshot_index != 0 && has_replica(gs)) {
         shard_send_snapshot(gs->shard, from, (struct log_index){m->query.snapshot_index}, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
-    reply.status = integrity_serve(s, gs, &m->query);
+    reply.status = integrity_execute_query(s, gs, &m->query);
     integrity_send(s, from, gs->group, &reply);
 }
 
-static void on_status(struct server *s, struct group_state *gs, struct server_id from,
-                      const struct integrity_status *status)
+static void handle_integrity_status(struct server *s, struct group_state *gs, struct server_id from,
+                                    const struct integrity_status *status)
 {
-    struct integrity *in = integrity_of(s, gs);
+    struct integrity_tracker *tracker = integrity_get_tracker(s, gs);
 
-    note_peer(s, in, from, (enum integrity_state)status->state);
-    if (from.v == in->source.v) integrity_probe_update(&in->probe, status);
-    survivors_on_status(gs, from, status);
-    integrity_look(s, gs);
+    record_peer_state(s, tracker, from, (enum integrity_state)status->state);
+    if (from.v == tracker->repair_source.v) integrity_probe_update(&tracker->probe, status);
+    survivors_on_integrity_status(gs, from, status);
+    integrity_advance_checks(s, gs);
 }
 
-bool integrity_message(struct server *s, const struct heard *heard)
+bool integrity_handle_message(struct server *s, const struct peer_message *message)
 {
     /* A server without a replica replies too, so it may have to create the state. */
-    struct group_state *gs = meta_shard(&s->meta, heard->group) != NULL
-                                 ? server_group_state(s, heard->group)
-                                 : server_group_state_find(s, heard->group);
+    struct group_state *gs = meta_shard(&s->meta, message->group) != NULL
+                                 ? server_group_state_ensure(s, message->group)
+                                 : server_group_state_find(s, message->group);
     struct integrity_message m;
 
-    if (!integrity_decode(heard->body, &m)) return false;
+    if (!integrity_decode(message->body, &m)) return false;
     if (m.kind == INTEGRITY_STATUS && m.id != 0) {
-        if (s->controller->on_status != NULL) s->controller->on_status(s, heard->from, &m);
+        if (s->controller->on_check_status != NULL)
+            s->controller->on_check_status(s, message->from, &m);
     } else if (gs == NULL || !s->wal_open) {
         return true;
     } else if (m.kind == INTEGRITY_QUERY) {
-        on_ask(s, gs, heard->from, &m);
+        handle_integrity_query(s, gs, message->from, &m);
     } else if (m.kind == INTEGRITY_STATUS) {
-        on_status(s, gs, heard->from, &m.status);
+        handle_integrity_status(s, gs, message->from, &m.status);
     } else if (has_replica(gs)) {
-        (void)integrity_of(s, gs);
-        comparison_message(s, gs, heard->from, &m);
-        integrity_look(s, gs);
+        (void)integrity_get_tracker(s, gs);
+        digest_comparison_handle_message(s, gs, message->from, &m);
+        integrity_advance_checks(s, gs);
     }
     return true;
 }
 
 /* ---- the periodic work ---- */
 
-static bool has_work(const struct server *s, const struct group_state *gs)
+static bool needs_integrity_tracker(const struct server *s, const struct group_state *gs)
 {
     if (has_replica(gs)) return shard_integrity(gs->shard) != INTEGRITY_HEALTHY;
-    return integrity_local(s, gs) == INTEGRITY_REBUILDING;
+    return integrity_local_state(s, gs) == INTEGRITY_REBUILDING;
 }
 
-static void follow_scrub(struct group_state *gs, struct integrity *in)
+static void record_scrub_end(struct group_state *gs, struct integrity_tracker *tracker)
 {
     if (!has_replica(gs) || !shard_is_scrubbing(gs->shard) || shard_is_halted(gs->shard))
-        in->status.scrubs_ended = in->status.scrubs_started;
+        tracker->status.scrubs_ended = tracker->status.scrubs_started;
 }
 
-void integrity_compare_all(struct server *s)
+void integrity_compare_all_shards(struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (!may_compare(s, gs)) continue;
+        if (!can_run_comparison(s, gs)) continue;
         const struct raft_members members = shard_raft_status(gs->shard).config;
         if (members.n_voters + members.n_learners == 1) continue;
-        integrity_of(s, gs)->wants_comparison = true;
-        group_state_touch(s, gs);
+        integrity_get_tracker(s, gs)->wants_comparison = true;
+        group_state_mark_dirty(s, gs);
     }
 }
 
-void integrity_look(struct server *s, struct group_state *gs)
+void integrity_advance_checks(struct server *s, struct group_state *gs)
 {
-    if (LIKELY(gs->controller->integrity == NULL && !has_work(s, gs))) return;
-    struct integrity *in = integrity_of(s, gs);
-    const enum integrity_state state = integrity_local(s, gs);
-    const bool changes = state != in->logged && state != INTEGRITY_ABSENT;
+    if (LIKELY(gs->controller->integrity == NULL && !needs_integrity_tracker(s, gs))) return;
+    struct integrity_tracker *tracker = integrity_get_tracker(s, gs);
+    const enum integrity_state state = integrity_local_state(s, gs);
+    const bool has_changed = state != tracker->logged_state && state != INTEGRITY_ABSENT;
 
-    follow_scrub(gs, in);
-    if (!may_compare(s, gs)) in->wants_comparison = false;
-    note_local(s, gs, in, state);
-    repair_look(s, gs, state);
-    comparison_look(s, gs);
-    const bool polls = integrity_needs_repair(state) || state == INTEGRITY_REBUILDING;
-    if (polls || in->comparison != NULL) group_state_watch(s, gs);
-    if ((!polls && !changes) || !has_replica(gs) || s->now.ns < in->ask_at.ns) return;
-    in->ask_at.ns = s->now.ns + ASK_MS * NS_PER_MS;
-    ask_replicas(s, gs);
+    record_scrub_end(gs, tracker);
+    if (!can_run_comparison(s, gs)) tracker->wants_comparison = false;
+    record_local_state(s, gs, tracker, state);
+    repair_advance(s, gs, state);
+    digest_comparison_advance(s, gs);
+    const bool must_poll = integrity_needs_repair(state) || state == INTEGRITY_REBUILDING;
+    if (must_poll || tracker->comparison != NULL) group_state_mark_active(s, gs);
+    if ((!must_poll && !has_changed) || !has_replica(gs) || s->now.ns < tracker->next_query_at.ns)
+        return;
+    tracker->next_query_at.ns = s->now.ns + QUERY_INTERVAL_MS * NS_PER_MS;
+    query_other_replicas(s, gs);
 }

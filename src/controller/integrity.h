@@ -25,16 +25,16 @@
 #include "shard/repair.h"
 
 /* Another replica's last announcement of a problem. */
-struct integrity_note {
+struct integrity_peer_state {
     struct server_id server;
     enum integrity_state state;
-    struct instant at;
+    struct instant received_at;
 };
 
 /* The scrub by which a server makes sure that another replica is healthy. */
-struct integrity_probe {
-    uint64_t incarnation; /* The other server's process, or 0 before its first reply. */
-    uint64_t scrubs;      /* The number of the scrub that is needed. */
+struct integrity_scrub_probe {
+    uint64_t incarnation;  /* The other server's process, or 0 before its first reply. */
+    uint64_t scrub_number; /* The number of the scrub that is needed. */
     bool has_ended;
 };
 
@@ -42,81 +42,84 @@ struct integrity_probe {
 struct refused_transfers {
     uint64_t version; /* The version of the shard's record. */
     uint64_t count;   /* The last value of shard_count_refused_transfers(). */
-    struct instant first, last;
+    struct instant first_at, last_at;
 };
 
-struct integrity {
+struct integrity_tracker {
     struct integrity_status status;
-    enum integrity_state logged; /* The local state that was last logged. */
-    struct instant ask_at;
-    struct integrity_note notes[META_REPLICAS_MAX];
+    enum integrity_state logged_state; /* The local state that was last logged. */
+    struct instant next_query_at;
+    struct integrity_peer_state peer_states[META_REPLICAS_MAX];
 
     /* ---- comparison.c ---- */
     bool wants_comparison;
-    struct comparison *comparison; /* The comparison that this server runs, or NULL. */
-    uint64_t compared_id;          /* The comparison that the local digest belongs to. */
-    struct instant recount_at;     /* The earliest time to compare in order to recount keys. */
+    struct digest_comparison *comparison; /* The comparison that this server runs, or NULL. */
+    uint64_t comparison_id;               /* The comparison that the local digest belongs to. */
+    struct instant recount_at; /* The earliest time to compare in order to recount keys. */
 
-    struct verification *verification; /* The state of survivors.c, or NULL. */
+    struct survivor_verification *verification; /* The state of survivors.c, or NULL. */
 
     /* ---- blocked_change.c ---- */
     struct refused_transfers refused;
     struct instant postponement_at; /* The earliest time for the next POSTPONE or RESUME. */
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
-    struct server_id source; /* The healthy replica that `probe` verifies, or 0. */
-    struct integrity_probe probe;
-    struct instant had_quorum; /* When enough healthy replicas were last reachable. */
+    struct server_id repair_source; /* The healthy replica that `probe` verifies, or 0. */
+    struct integrity_scrub_probe probe;
+    struct instant had_quorum_at; /* When enough healthy replicas were last reachable. */
     bool is_rebuilding;
 };
 
 /* ---- integrity.c ---- */
-heard_fn integrity_message; /* Handles MESSAGE_INTEGRITY. */
+peer_message_fn integrity_handle_message; /* Handles MESSAGE_INTEGRITY. */
 /* Continues the checks and the repair of the group's local replica. Call this before and
  * after the group is stepped, and periodically while the group is watched. */
-void integrity_look(struct server *s, struct group_state *gs);
+void integrity_advance_checks(struct server *s, struct group_state *gs);
 /* Compares the replicas of all shards that this server leads. */
-void integrity_compare_all(struct server *s);
+void integrity_compare_all_shards(struct server *s);
 /* Returns the group's state, which the first call allocates. */
-struct integrity *integrity_of(struct server *s, struct group_state *gs);
+struct integrity_tracker *integrity_get_tracker(struct server *s, struct group_state *gs);
 /* Frees the group's state. */
 void integrity_free(struct server *s, struct group_state *gs);
-/* Executes `ask` for the local replica, and returns the replica's status. */
-struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
-                                        const struct integrity_query *ask);
+/* Executes `query` for the local replica, and returns the replica's status. */
+struct integrity_status integrity_execute_query(struct server *s, struct group_state *gs,
+                                                const struct integrity_query *query);
 /* Sends `m` if server `to` is connected and supports the message. */
 void integrity_send(struct server *s, struct server_id to, struct group_id group,
                     const struct integrity_message *m);
 /* Returns the state of the local replica. */
-enum integrity_state integrity_local(const struct server *s, const struct group_state *gs);
+enum integrity_state integrity_local_state(const struct server *s, const struct group_state *gs);
 /* Returns the state of the replica on another server, as far as this server knows. */
-enum integrity_state integrity_of_peer(const struct server *s, const struct group_state *gs,
-                                       struct server_id id);
-/* Returns integrity_local() or integrity_of_peer(), whichever applies to server `id`. */
-enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
-                                         struct server_id id);
+enum integrity_state integrity_peer_replica_state(const struct server *s,
+                                                  const struct group_state *gs,
+                                                  struct server_id id);
+/* Returns integrity_local_state() or integrity_peer_replica_state(), whichever applies to server
+ * `id`. */
+enum integrity_state integrity_replica_state(const struct server *s, const struct group_state *gs,
+                                             struct server_id id);
 /* Returns whether a replica in this state has data that must be replaced. */
 static inline bool integrity_needs_repair(enum integrity_state state)
 {
     return state >= INTEGRITY_CORRUPT && state <= INTEGRITY_DIVERGED;
 }
 /* Updates `probe` with a status from the server that it verifies. */
-void integrity_probe_update(struct integrity_probe *probe, const struct integrity_status *status);
+void integrity_probe_update(struct integrity_scrub_probe *probe,
+                            const struct integrity_status *status);
 /* Returns how long to wait for the next message of a server that is being polled. */
-uint64_t integrity_patience_ns(const struct server *s);
+uint64_t integrity_reply_timeout_ns(const struct server *s);
 /* Returns the number of local replicas that need repair, are being rebuilt or are
  * disputed. */
 uint32_t integrity_count_unhealthy(const struct server *s);
 
 /* ---- comparison.c ---- */
 /* Starts, continues or ends the comparison that this server runs as the leader. */
-void comparison_look(struct server *s, struct group_state *gs);
+void digest_comparison_advance(struct server *s, struct group_state *gs);
 /* Handles a COMPARE or DIGEST message. */
-void comparison_message(struct server *s, struct group_state *gs, struct server_id from,
-                        const struct integrity_message *m);
+void digest_comparison_handle_message(struct server *s, struct group_state *gs,
+                                      struct server_id from, const struct integrity_message *m);
 /* Frees the comparison that this server runs, if any. */
-void comparison_free(struct server *s, struct integrity *in);
+void digest_comparison_free(struct server *s, struct integrity_tracker *integrity);
 
 /* ---- repair.c ---- */
 /* Takes the next step in the repair of the local replica, which is in `state`. */
-void repair_look(struct server *s, struct group_state *gs, enum integrity_state state);
+void repair_advance(struct server *s, struct group_state *gs, enum integrity_state state);

@@ -32,17 +32,17 @@ enum {
     PROPAGATION_MS = 1000,
 };
 
-struct change {
+struct keyspace_change_task {
     struct task task;
     /* Id of the keyspace that is being changed, or 0 until the meta leader's reply
      * supplies the id. */
     uint32_t keyspace;
     /* Log index of the keyspace command in the meta shard. Until this server has applied
      * that index, its metadata cannot show whether the change is complete. */
-    struct log_index begun;
+    struct log_index command_index;
     enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL } kind;
     /* The id of the resharding that the command started, until it has ended. Else 0. */
-    uint32_t resharding;
+    uint32_t reshard_id;
     /* The check that precedes a resharding, until the command is sent. Else NULL. */
     struct space_check *space;
     struct promotion_check promotion;
@@ -51,12 +51,12 @@ struct change {
     bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
-    struct instant propagation_end;
+    struct instant propagation_deadline;
 };
 
 /* ---- detecting completion ---- */
 
-void keyspaces_note(struct server *s, const struct effect *e)
+void keyspace_record_refused_create(struct server *s, const struct effect *e)
 {
     const struct bytes prefix = BYTES_OF("k/");
 
@@ -65,34 +65,35 @@ void keyspaces_note(struct server *s, const struct effect *e)
     const struct bytes name = {e->key.at + prefix.len, e->key.len - prefix.len};
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
     if (k == NULL || k->state != KEYSPACE_REFUSED) return;
-    s->controller->refused[s->controller->n_refused++ % KEYSPACES_REFUSED_KEPT] =
-        (struct keyspace_refused){k->id, k->n_conflicting_keys};
+    s->controller->refused_keyspaces[s->controller->n_refused_keyspaces++ % REFUSED_KEYSPACES_MAX] =
+        (struct refused_keyspace){k->id, k->n_conflicting_keys};
 }
 
-static const struct keyspace_refused *refusal_of(const struct server *s, uint32_t id)
+static const struct refused_keyspace *find_refused_create(const struct server *s, uint32_t id)
 {
-    for (uint32_t i = 0; i < KEYSPACES_REFUSED_KEPT; i++)
-        if (s->controller->refused[i].keyspace == id) return &s->controller->refused[i];
+    for (uint32_t i = 0; i < REFUSED_KEYSPACES_MAX; i++)
+        if (s->controller->refused_keyspaces[i].keyspace == id)
+            return &s->controller->refused_keyspaces[i];
     return NULL;
 }
 
-static void created(struct server *s, const struct change *w, const struct meta_keyspace *k,
-                    struct reply *reply)
+static void reply_create_result(struct server *s, const struct keyspace_change_task *change,
+                                const struct meta_keyspace *k, struct reply *reply)
 {
-    const struct keyspace_refused *refused = refusal_of(s, w->keyspace);
+    const struct refused_keyspace *refused = find_refused_create(s, change->keyspace);
 
     if (k != NULL)
         reply_ok(reply);
     else if (refused != NULL)
         reply_errorf(reply, error_by_code(ERROR_KEYSEXIST)->text,
-                     (unsigned long long)refused->keys);
+                     (unsigned long long)refused->n_conflicting_keys);
     else
         reply_error(reply,
                     "UNCERTAIN the keyspace does not exist: either keys in keyspace 'default' "
                     "have its name as their prefix, or it has already been dropped");
 }
 
-static bool all_settled(const struct server *s, uint32_t keyspace)
+static bool are_all_shards_settled(const struct server *s, uint32_t keyspace)
 {
     const struct meta_shard *shard;
 
@@ -101,43 +102,47 @@ static bool all_settled(const struct server *s, uint32_t keyspace)
     return true;
 }
 
-static bool all_have_heard(struct server *s, struct change *w)
+static bool has_change_propagated(struct server *s, struct keyspace_change_task *change)
 {
-    if (w->propagation_end.ns == 0)
-        w->propagation_end.ns = s->now.ns + server_timeout_ns(s, PROPAGATION_MS, 4);
-    return s->now.ns >= w->propagation_end.ns || propagation_is_done(s, &w->propagation);
+    if (change->propagation_deadline.ns == 0)
+        change->propagation_deadline.ns = s->now.ns + server_timeout_ns(s, PROPAGATION_MS, 4);
+    return s->now.ns >= change->propagation_deadline.ns ||
+           propagation_is_done(s, &change->propagation);
 }
 
-static bool has_ended(struct server *s, struct change *w, const struct meta_keyspace *k)
+static bool is_change_complete(struct server *s, struct keyspace_change_task *change,
+                               const struct meta_keyspace *k)
 {
-    switch (w->kind) {
+    switch (change->kind) {
     case CREATE:
         if (k == NULL) return true;
         if (k->state == KEYSPACE_CREATING) return false;
         /* The keyspace has been created. Wait until the Raft groups of its shards have
          * started, but only until the command's timeout, because a shard may lack a
          * majority. */
-        return !meta_has_unstarted_shard(&s->meta, w->keyspace) || s->now.ns >= w->task.deadline.ns;
+        return !meta_has_unstarted_shard(&s->meta, change->keyspace) ||
+               s->now.ns >= change->task.deadline.ns;
     case ALTER:
         if (k == NULL) return true;
         /* Leaving a region can take several membership changes. */
-        if (w->has_regions && meta_count_misplaced_shards(&s->meta, k) > 0) return false;
-        return all_settled(s, w->keyspace) && all_have_heard(s, w);
+        if (change->has_regions && meta_count_misplaced_shards(&s->meta, k) > 0) return false;
+        return are_all_shards_settled(s, change->keyspace) && has_change_propagated(s, change);
     case DROP: return k == NULL;
     case CANCEL:
-    case SWAP: return all_have_heard(s, w);
+    case SWAP: return has_change_propagated(s, change);
     }
     return true;
 }
 
 /* Writes an error reply and returns true if the command's resharding has been cancelled, or
  * if its result is no longer known. */
-static bool has_resharding_failed(const struct server *s, const struct change *w,
-                                  struct reply *reply)
+static bool reply_if_resharding_failed(const struct server *s,
+                                       const struct keyspace_change_task *change,
+                                       struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
 
-    if (r->id != w->resharding)
+    if (r->id != change->reshard_id)
         reply_error(reply, "UNCERTAIN the resharding has ended and another one has begun; "
                            "KEYSPACE INFO shows the result");
     else if (r->cancelled)
@@ -153,67 +158,69 @@ static bool has_resharding_failed(const struct server *s, const struct change *w
 
 /* Sends the command to the meta leader once the disks are known to have enough space.
  * Returns true if the command has been refused instead. */
-static bool check_space(struct server *s, struct change *w, struct reply *reply)
+static bool submit_after_space_check(struct server *s, struct keyspace_change_task *change,
+                                     struct reply *reply)
 {
-    const enum space_result result = space_check_step(s, w->space, reply);
+    const enum space_result result = space_check_step(s, change->space, reply);
 
-    if (result != SPACE_SUFFICIENT) return result == SPACE_LACKING;
-    struct request *r = w->promotion.command == NULL
-                            ? space_check_request(s, w->space, w->task.resp)
+    if (result != SPACE_SUFFICIENT) return result == SPACE_INSUFFICIENT;
+    struct request *r = change->promotion.command == NULL
+                            ? space_check_new_request(s, change->space, change->task.resp)
                             : NULL;
-    space_check_free(s, w->space);
-    w->space = NULL;
-    if (r == NULL) return promotion_check_step(s, &w->promotion, &w->task);
-    task_call(s, &w->task, r);
+    space_check_free(s, change->space);
+    change->space = NULL;
+    if (r == NULL) return promotion_check_step(s, &change->promotion, &change->task);
+    task_submit_request(s, &change->task, r);
     return false;
 }
 
-static bool change_step(struct server *s, struct task *t)
+static bool keyspace_change_step(struct server *s, struct task *t)
 {
-    struct change *w = (struct change *)(void *)t;
-    struct reply reply = {&t->answer->bytes, 2};
+    struct keyspace_change_task *change = (struct keyspace_change_task *)(void *)t;
+    struct reply reply = {&t->reply->bytes, 2};
     int64_t id;
 
-    if (w->space != NULL) return check_space(s, w, &reply);
-    if (w->promotion.command != NULL) return promotion_check_step(s, &w->promotion, t);
-    if (w->keyspace == 0) {
-        w->is_accepted = t->last.outcome == ERROR_NONE && t->last.bytes.len > 0 &&
-                         t->last.bytes.at[0] != '-';
-        if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
-        w->keyspace = (uint32_t)id;
-        w->resharding = (uint32_t)((uint64_t)id >> RESHARD_REPLY_SHIFT);
-        w->begun = t->last.index;
+    if (change->space != NULL) return submit_after_space_check(s, change, &reply);
+    if (change->promotion.command != NULL) return promotion_check_step(s, &change->promotion, t);
+    if (change->keyspace == 0) {
+        change->is_accepted = t->last_result.outcome == ERROR_NONE &&
+                              t->last_result.bytes.len > 0 && t->last_result.bytes.at[0] != '-';
+        if (!reply_read_int(t->last_result.bytes, &id) || id <= 0)
+            return task_reply_with_last_result(t);
+        change->keyspace = (uint32_t)id;
+        change->reshard_id = (uint32_t)((uint64_t)id >> RESHARD_REPLY_SHIFT);
+        change->command_index = t->last_result.meta_index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
-    if (w->resharding != 0 && warning_check_is_ready(s, &w->warnings))
-        warning_check_log(s, &w->warnings);
-    const struct meta_keyspace *k = meta_keyspace(&s->meta, w->keyspace);
-    if (reconcile_known(s).v < w->begun.v) return false;
-    if (w->resharding != 0) {
-        if (s->meta.reshard.id < w->resharding) return false;
-        if (has_resharding_failed(s, w, &reply)) return true;
+    if (change->reshard_id != 0 && warning_check_is_ready(s, &change->warnings))
+        warning_check_log(s, &change->warnings);
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, change->keyspace);
+    if (reconcile_meta_applied_index(s).v < change->command_index.v) return false;
+    if (change->reshard_id != 0) {
+        if (s->meta.reshard.id < change->reshard_id) return false;
+        if (reply_if_resharding_failed(s, change, &reply)) return true;
         if (s->meta.reshard.phase != RESHARD_IDLE) return false;
-        w->resharding = 0;
+        change->reshard_id = 0;
     }
-    if (!has_ended(s, w, k)) return false;
-    if (w->kind == CREATE && k == NULL) w->is_accepted = false;
-    if (w->kind == CREATE)
-        created(s, w, k, &reply);
+    if (!is_change_complete(s, change, k)) return false;
+    if (change->kind == CREATE && k == NULL) change->is_accepted = false;
+    if (change->kind == CREATE)
+        reply_create_result(s, change, k, &reply);
     else
         reply_ok(&reply);
     return true;
 }
 
-static void change_too_late(struct server *s, struct task *t)
+static void on_keyspace_change_timeout(struct server *s, struct task *t)
 {
-    const struct change *w = (const struct change *)(void *)t;
-    struct reply reply = {&t->answer->bytes, 2};
+    const struct keyspace_change_task *change = (const struct keyspace_change_task *)(void *)t;
+    struct reply reply = {&t->reply->bytes, 2};
 
     (void)s;
     reply_error(&reply,
-                w->resharding != 0 ? "UNCERTAIN the resharding has not finished yet; it "
-                                     "continues, and KEYSPACE INFO shows its progress"
-                : w->kind == ALTER
+                change->reshard_id != 0 ? "UNCERTAIN the resharding has not finished yet; it "
+                                          "continues, and KEYSPACE INFO shows its progress"
+                : change->kind == ALTER
                     ? "UNCERTAIN the change is committed but not yet in effect in every shard; "
                       "it continues, and the stricter rules apply until it completes; if a "
                       "shard's voters are permanently lost, use FAILOVER ... FORCE"
@@ -221,53 +228,55 @@ static void change_too_late(struct server *s, struct task *t)
                       "KEYSPACE INFO shows the result");
 }
 
-static void change_end(struct server *s, struct task *t)
+static void finish_keyspace_change(struct server *s, struct task *t)
 {
-    struct change *w = (struct change *)(void *)t;
+    struct keyspace_change_task *change = (struct keyspace_change_task *)(void *)t;
 
-    if (w->space != NULL) space_check_free(s, w->space);
-    promotion_check_end(s, &w->promotion);
-    if (w->is_accepted) warning_check_log(s, &w->warnings);
-    warning_check_free(s, &w->warnings);
-    propagation_close(s, &w->propagation);
+    if (change->space != NULL) space_check_free(s, change->space);
+    promotion_check_free(s, &change->promotion);
+    if (change->is_accepted) warning_check_log(s, &change->warnings);
+    warning_check_free(s, &change->warnings);
+    propagation_cancel(s, &change->propagation);
 }
 
-static const struct task_kind change_kind = {
-    .size = sizeof(struct change),
-    .step = change_step,
-    .too_late = change_too_late,
-    .end = change_end,
+static const struct task_kind keyspace_change_kind = {
+    .size = sizeof(struct keyspace_change_task),
+    .step = keyspace_change_step,
+    .on_timeout = on_keyspace_change_timeout,
+    .cleanup = finish_keyspace_change,
 };
 
-void keyspace_swap(struct server *s, struct client_ctx *c, const struct meta_command *order)
+void keyspace_run_swapdb(struct server *s, struct client_ctx *c, const struct meta_command *swap)
 {
-    struct change *w = task_new(s, c, &change_kind);
+    struct keyspace_change_task *change = task_new(s, c, &keyspace_change_kind);
 
-    w->kind = SWAP;
-    w->warnings.text = buf_new(s->mem);
-    warnings_for_swapdb(&s->meta, order->databases, &w->warnings.text);
-    task_call(s, &w->task, request_meta_command(s, c->resp, order));
-    task_start(s, &w->task);
+    change->kind = SWAP;
+    change->warnings.text = buf_new(s->mem);
+    warnings_for_swapdb(&s->meta, swap->databases, &change->warnings.text);
+    task_submit_request(s, &change->task, request_new_meta_command(s, c->resp, swap));
+    task_start(s, &change->task);
 }
 
-void keyspace_change(struct server *s, struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void keyspace_run_change_command(struct server *s, struct client_ctx *c,
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args)
 {
-    if (warnings_dry_run(s, c, command, args, n_args)) return;
+    if (warnings_handle_dry_run(s, c, command, args, n_args)) return;
 
-    struct change *w = task_new(s, c, &change_kind);
-    warning_check_begin(s, &w->warnings, args, n_args);
-    w->kind = command->id == COMMAND_KEYSPACE_CREATE   ? CREATE
-              : command->id == COMMAND_KEYSPACE_DROP   ? DROP
-              : command->id == COMMAND_KEYSPACE_CANCEL ? CANCEL
-                                                       : ALTER;
+    struct keyspace_change_task *change = task_new(s, c, &keyspace_change_kind);
+    warning_check_begin(s, &change->warnings, args, n_args);
+    change->kind = command->id == COMMAND_KEYSPACE_CREATE   ? CREATE
+                   : command->id == COMMAND_KEYSPACE_DROP   ? DROP
+                   : command->id == COMMAND_KEYSPACE_CANCEL ? CANCEL
+                                                            : ALTER;
     for (uint32_t i = 3; i < n_args; i += 2)
-        w->has_regions |= bytes_equal_nocase(args[i], "regions");
+        change->has_regions |= bytes_equal_nocase(args[i], "regions");
     if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
-        w->space = space_check_begin(s, args, n_args);
+        change->space = space_check_begin(s, args, n_args);
     const bool promotes = command->id == COMMAND_KEYSPACE_ALTER &&
-                          promotion_check_begin(s, &w->promotion, c->resp, args, n_args);
-    if (w->space == NULL && !promotes)
-        task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
-    task_start(s, &w->task);
+                          promotion_check_begin(s, &change->promotion, c->resp, args, n_args);
+    if (change->space == NULL && !promotes)
+        task_submit_request(s, &change->task,
+                            request_new_for_meta_leader(s, c->resp, args, n_args));
+    task_start(s, &change->task);
 }

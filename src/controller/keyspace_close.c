@@ -22,18 +22,18 @@ enum {
     REPORT_MS = 200,
     /* Maximum number of keys that one shard examines per event loop iteration, while
      * counting the keys that already have a new keyspace's prefix. */
-    COUNT_STEPS = 2048,
+    COUNT_KEYS_PER_ITERATION = 2048,
     /* Maximum number of key prefixes of deleted keyspaces that one shard reopens in one
      * event loop iteration. */
-    OPENED_AT_ONCE = 32,
+    REOPEN_BATCH_MAX = 32,
     /* KEYSPACE DROP waits for every shard to report that the shard has stopped accepting
      * keys. After this time, DROP stops waiting for a shard that has no majority. */
-    PASS_OVER_MS = 10000,
+    SKIP_SHARD_AFTER_MS = 10000,
 };
 
 /* The progress of closing one shard that this server leads. The shard stops accepting the
  * keys of one keyspace that is being created or dropped. */
-struct closing {
+struct shard_close_task {
     uint32_t keyspace;
     /* The keyspace's state (being created or being dropped) when the shard began to
      * close. */
@@ -46,69 +46,70 @@ struct closing {
     struct instant count_at, report_at;
     /* The request that reports to the meta leader that the shard is closed, while that
      * request has no reply yet. Otherwise NULL. */
-    struct request *report;
-    struct closing *next;
+    struct request *report_request;
+    struct shard_close_task *next;
 };
 
 /* A report to the meta leader that a shard has stopped accepting the keys of a keyspace
  * that is being created or dropped. */
-struct closing_report {
+struct close_report {
     struct group_id group;
     /* The reporting server, if the shard has no leader and so each replica (site) reports
      * separately. 0 for a shard with a leader, which needs only one report. */
     struct server_id site;
-    uint64_t keys;
+    uint64_t n_keys;
 };
 
 /* The reports that the meta leader has collected for one keyspace that is being created
  * or dropped. */
-struct settling {
+struct close_tracker {
     uint32_t keyspace;
     enum meta_keyspace_state state;
     struct instant since;
-    struct closing_report *reports;
+    struct close_report *reports;
     uint32_t n_reports, cap;
-    struct settling *next;
+    struct close_tracker *next;
 };
 
 /* ---- reports, at the shard's leader ---- */
 
-static struct closing *closing_find(struct server *s, uint32_t keyspace, struct group_id group)
+static struct shard_close_task *find_close_task(struct server *s, uint32_t keyspace,
+                                                struct group_id group)
 {
-    struct closing *c = s->controller->closings;
+    struct shard_close_task *c = s->controller->shard_closes;
 
     while (c != NULL && (c->keyspace != keyspace || c->gs->group.v != group.v))
         c = c->next;
     return c;
 }
 
-static void report_done(struct server *s, struct request *r, const struct forward_reply *reply,
-                        enum error_code o)
+static void on_close_report_reply(struct server *s, struct request *r,
+                                  const struct forward_reply *reply, enum error_code outcome)
 {
-    struct closing *c = s->controller->closings;
+    struct shard_close_task *c = s->controller->shard_closes;
 
     (void)reply;
     /* Errors are ignored, because the report to the meta leader is repeated every
      * REPORT_MS anyway. */
-    (void)o;
-    while (c != NULL && c->report != r)
+    (void)outcome;
+    while (c != NULL && c->report_request != r)
         c = c->next;
-    /* The struct closing that sent this report was freed before the reply arrived. */
+    /* The struct shard_close_task that sent this report was freed before the reply arrived. */
     if (c == NULL) return;
-    c->report = NULL;
+    c->report_request = NULL;
     c->report_at.ns = s->now.ns + REPORT_MS * NS_PER_MS;
 }
 
-static void report(struct server *s, struct closing *c)
+static void send_close_report(struct server *s, struct shard_close_task *c)
 {
-    const struct meta_command order = {.kind = META_COMMAND_CLOSED,
-                                       .keyspace = c->keyspace,
-                                       .group = c->gs->group,
-                                       .keys = c->count.keys};
-    struct request *r = request_meta_command(s, 2, &order);
+    const struct meta_command command = {.kind = META_COMMAND_CLOSED,
+                                         .keyspace = c->keyspace,
+                                         .group = c->gs->group,
+                                         .keys = c->count.keys};
+    struct request *r = request_new_meta_command(s, 2, &command);
 
-    r->done = report_done;
-    c->report = r;
+    r->on_done = on_close_report_reply;
+    c->report_request = r;
     request_submit(s, r);
 }
 
@@ -119,10 +120,10 @@ static void report(struct server *s, struct closing *c)
  * found, the count restarts later. An expired key is gone for certain only when its
  * deletion is logged, because a new leader with a different clock could consider the key
  * live. */
-static bool count_step(struct server *s, struct closing *c, struct bytes name)
+static bool count_prefixed_keys(struct server *s, struct shard_close_task *c, struct bytes name)
 {
     if (s->now.ns < c->count_at.ns) return false;
-    shard_count_prefix(c->gs->shard, name, s->wall, COUNT_STEPS, &c->count);
+    shard_count_prefix(c->gs->shard, name, s->wall, COUNT_KEYS_PER_ITERATION, &c->count);
     if (!c->count.done) return true;
     if (c->count.keys > 0 || c->count.expired == 0) return false;
     c->count = (struct shard_prefix_count){.done = false};
@@ -130,19 +131,19 @@ static bool count_step(struct server *s, struct closing *c, struct bytes name)
     return false;
 }
 
-static void close_shard(struct server *s, struct closing *c, struct bytes name,
+static void close_shard(struct server *s, struct shard_close_task *c, struct bytes name,
                         enum shard_close_level level)
 {
     if (shard_close_prefix(c->gs->shard, name, c->keyspace, level) == SHARD_ACCEPTED)
-        group_state_touch(s, c->gs);
+        group_state_mark_dirty(s, c->gs);
 }
 
 /* Returns whether the cross-shard transactions that delay a KEYSPACE CREATE or DROP have
  * finished in this shard. For a CREATE, a transaction that was prepared before the shard
  * closed the new prefix could still add a key with that prefix. For a DROP, all
  * transactions must be resolved, because other shards cannot query a dropped shard. */
-static bool are_transactions_over(const struct shard *shard,
-                                  const struct shard_closed_prefix *closed, bool creating)
+static bool have_transactions_finished(const struct shard *shard,
+                                       const struct shard_closed_prefix *closed, bool creating)
 {
     uint32_t prepared;
 
@@ -153,7 +154,8 @@ static bool are_transactions_over(const struct shard *shard,
 /* Takes the next step to make one shard stop accepting the keys of keyspace `k`, which is
  * being created or dropped, and to report that to the meta leader. Returns true if more
  * work is ready. */
-static bool closing_step(struct server *s, struct closing *c, const struct meta_keyspace *k)
+static bool advance_close_task(struct server *s, struct shard_close_task *c,
+                               const struct meta_keyspace *k)
 {
     const bool creating = k->state == KEYSPACE_CREATING;
     const struct bytes name = {(const uint8_t *)k->name.at, creating ? k->name.len : 0};
@@ -169,9 +171,9 @@ static bool closing_step(struct server *s, struct closing *c, const struct meta_
         close_shard(s, c, name, creating ? CLOSE_WRITES : CLOSE_ALL);
         return false;
     }
-    if (!are_transactions_over(shard, &closed, creating)) return false;
+    if (!have_transactions_finished(shard, &closed, creating)) return false;
     if (closed.level == CLOSE_WRITES) {
-        if (!c->count.done && count_step(s, c, name)) return true;
+        if (!c->count.done && count_prefixed_keys(s, c, name)) return true;
         if (!c->count.done) return false;
         /* The shard already refuses writes of keys with the new keyspace's prefix, and
          * has no such keys. Now refuse reads of such keys as well. The prefix will soon
@@ -183,39 +185,40 @@ static bool closing_step(struct server *s, struct closing *c, const struct meta_
         }
     }
     const bool committed = closed.change.v <= shard_applied_index(shard).v;
-    if (committed && c->report == NULL && s->now.ns >= c->report_at.ns) report(s, c);
+    if (committed && c->report_request == NULL && s->now.ns >= c->report_at.ns)
+        send_close_report(s, c);
     return false;
 }
 
 /* Returns whether the local replica is the leader of its Raft group. In MODE multi and
- * MODE paxos, each replica leads a Raft group of its own. Unlike group_state_leads(),
+ * MODE paxos, each replica leads a Raft group of its own. Unlike group_state_is_leader(),
  * this function returns true for such a replica even while the replica serves no requests
  * because it is joining or leaving the shard. */
-static bool leads(const struct group_state *gs)
+static bool leads_raft_group(const struct group_state *gs)
 {
-    return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
+    return gs != NULL && gs->shard != NULL && gs->controller->retire_phase == RETIRE_NONE &&
            shard_is_ready_leader(gs->shard);
 }
 
-static bool still_leads(const struct closing *c)
+static bool leads_in_same_term(const struct shard_close_task *c)
 {
-    return leads(c->gs) && shard_term(c->gs->shard).v == c->term.v;
+    return leads_raft_group(c->gs) && shard_term(c->gs->shard).v == c->term.v;
 }
 
-static bool closings_step(struct server *s)
+static bool advance_close_tasks(struct server *s)
 {
-    struct closing **at = &s->controller->closings;
+    struct shard_close_task **at = &s->controller->shard_closes;
     bool more = false;
 
     while (*at != NULL) {
-        struct closing *c = *at;
+        struct shard_close_task *c = *at;
         const struct meta_keyspace *k = meta_keyspace(&s->meta, c->keyspace);
-        if (k == NULL || k->state != c->state || !still_leads(c)) {
+        if (k == NULL || k->state != c->state || !leads_in_same_term(c)) {
             *at = c->next;
             mem_free(s->mem, c, sizeof *c);
             continue;
         }
-        more |= closing_step(s, c, k);
+        more |= advance_close_task(s, c, k);
         at = &c->next;
     }
     return more;
@@ -225,96 +228,99 @@ static bool closings_step(struct server *s)
 
 /* Returns whether the keyspace has been deleted. A keyspace id that the local metadata
  * has not yet assigned does not count as deleted. */
-static bool is_gone(const struct server *s, uint32_t keyspace)
+static bool is_keyspace_deleted(const struct server *s, uint32_t keyspace)
 {
     return keyspace < s->meta.cluster.next_keyspace_id && meta_keyspace(&s->meta, keyspace) == NULL;
 }
 
-struct opened {
+struct reopened_prefix {
     uint8_t len;
     uint8_t name[META_NAME_MAX];
 };
 
 /* Makes a shard of keyspace `default` accept keys again whose prefix belonged to a
  * keyspace that has been deleted. Returns true if more such prefixes may remain. */
-static bool open_step(struct server *s, struct group_state *gs)
+static bool reopen_deleted_prefixes(struct server *s, struct group_state *gs)
 {
-    struct opened found[OPENED_AT_ONCE];
+    struct reopened_prefix found[REOPEN_BATCH_MAX];
     struct key_position place = {0};
     struct shard_closed_prefix closed;
     struct bytes name;
     uint32_t n = 0, skip = 0;
 
-    while (n < OPENED_AT_ONCE &&
+    while (n < REOPEN_BATCH_MAX &&
            shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed)) {
-        if (!is_gone(s, closed.keyspace) || name.len == 0) continue;
+        if (!is_keyspace_deleted(s, closed.keyspace) || name.len == 0) continue;
         found[n].len = (uint8_t)name.len;
         memcpy(found[n++].name, name.at, name.len);
     }
     for (uint32_t i = 0; i < n; i++) {
         name = (struct bytes){found[i].name, found[i].len};
         if (shard_close_prefix(gs->shard, name, 0, CLOSE_NONE) != SHARD_ACCEPTED) return true;
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
-    return n == OPENED_AT_ONCE;
+    return n == REOPEN_BATCH_MAX;
 }
 
 /* ---- following the metadata ---- */
 
-static void closing_begin(struct server *s, const struct meta_keyspace *k, struct group_state *gs)
+static void start_close_task(struct server *s, const struct meta_keyspace *k,
+                             struct group_state *gs)
 {
-    if (closing_find(s, k->id, gs->group) != NULL) return;
-    struct closing *c = mem_alloc_zeroed(s->mem, sizeof *c);
+    if (find_close_task(s, k->id, gs->group) != NULL) return;
+    struct shard_close_task *c = mem_alloc_zeroed(s->mem, sizeof *c);
     c->keyspace = k->id;
     c->state = k->state;
     c->gs = gs;
     c->term = shard_term(gs->shard);
-    c->next = s->controller->closings;
-    s->controller->closings = c;
+    c->next = s->controller->shard_closes;
+    s->controller->shard_closes = c;
 }
 
-/* Returns the next shard of keyspace `of` that this server leads, or NULL. Starts at
+/* Returns the next shard of keyspace `keyspace_id` that this server leads, or NULL. Starts at
  * shard index `*i` and advances it. */
-static struct group_state *led_here(struct server *s, uint32_t of, uint32_t *i)
+static struct group_state *next_shard_led_here(struct server *s, uint32_t keyspace_id, uint32_t *i)
 {
     const struct meta_shard *shard;
 
-    while ((shard = meta_keyspace_shard_at(&s->meta, of, (*i)++)) != NULL) {
+    while ((shard = meta_keyspace_shard_at(&s->meta, keyspace_id, (*i)++)) != NULL) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (leads(gs)) return gs;
+        if (leads_raft_group(gs)) return gs;
     }
     return NULL;
 }
 
-static void look(struct server *s)
+static void start_closes_and_reopens(struct server *s)
 {
     struct group_state *gs;
 
     for (uint32_t k = 0; k < s->meta.n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = s->meta.keyspaces[k];
-        const uint32_t of = meta_keyspace_to_close(keyspace);
+        const uint32_t keyspace_id = meta_keyspace_to_close(keyspace);
         uint32_t i = 0;
-        while (of != 0 && (gs = led_here(s, of, &i)) != NULL)
-            closing_begin(s, keyspace, gs);
+        while (keyspace_id != 0 && (gs = next_shard_led_here(s, keyspace_id, &i)) != NULL)
+            start_close_task(s, keyspace, gs);
     }
-    const struct meta_keyspace *whole = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
+    const struct meta_keyspace *default_keyspace = meta_keyspace_by_name(&s->meta,
+                                                                         BYTES_OF("default"));
     uint32_t i = 0;
-    while (whole != NULL && (gs = led_here(s, whole->id, &i)) != NULL) {
+    while (default_keyspace != NULL &&
+           (gs = next_shard_led_here(s, default_keyspace->id, &i)) != NULL) {
         const struct term term = shard_term(gs->shard);
-        if (gs->controller->opened_version == s->meta.version &&
-            gs->controller->opened_term.v == term.v)
+        if (gs->controller->reopened_version == s->meta.version &&
+            gs->controller->reopened_term.v == term.v)
             continue;
-        if (open_step(s, gs)) continue;
-        gs->controller->opened_version = s->meta.version;
-        gs->controller->opened_term = term;
+        if (reopen_deleted_prefixes(s, gs)) continue;
+        gs->controller->reopened_version = s->meta.version;
+        gs->controller->reopened_term = term;
     }
 }
 
 /* ---- the meta leader ---- */
 
-static struct settling *settling_of(struct server *s, const struct meta_keyspace *k)
+static struct close_tracker *get_close_tracker(struct server *s, const struct meta_keyspace *k)
 {
-    struct settling *t = s->controller->settlings;
+    struct close_tracker *t = s->controller->close_trackers;
 
     while (t != NULL && (t->keyspace != k->id || t->state != k->state))
         t = t->next;
@@ -323,35 +329,35 @@ static struct settling *settling_of(struct server *s, const struct meta_keyspace
     t->keyspace = k->id;
     t->state = k->state;
     t->since = s->now;
-    t->next = s->controller->settlings;
-    s->controller->settlings = t;
+    t->next = s->controller->close_trackers;
+    s->controller->close_trackers = t;
     return t;
 }
 
-static void settling_free(struct server *s, struct settling *t)
+static void free_close_tracker(struct server *s, struct close_tracker *t)
 {
     mem_free(s->mem, t->reports, t->cap * sizeof *t->reports);
     mem_free(s->mem, t, sizeof *t);
 }
 
-static void forget_settled(struct server *s)
+static void free_finished_trackers(struct server *s)
 {
-    struct settling **at = &s->controller->settlings;
+    struct close_tracker **at = &s->controller->close_trackers;
 
     while (*at != NULL) {
-        struct settling *t = *at;
+        struct close_tracker *t = *at;
         const struct meta_keyspace *k = meta_keyspace(&s->meta, t->keyspace);
         if (k != NULL && k->state == t->state) {
             at = &t->next;
             continue;
         }
         *at = t->next;
-        settling_free(s, t);
+        free_close_tracker(s, t);
     }
 }
 
-static struct closing_report *report_of(struct settling *t, struct group_id group,
-                                        struct server_id site)
+static struct close_report *find_close_report(struct close_tracker *t, struct group_id group,
+                                              struct server_id site)
 {
     for (uint32_t i = 0; i < t->n_reports; i++)
         if (t->reports[i].group.v == group.v && t->reports[i].site.v == site.v)
@@ -362,113 +368,119 @@ static struct closing_report *report_of(struct settling *t, struct group_id grou
 /* Ignores a report unless the current cluster metadata says that the shard must close for
  * that keyspace. The meta leader therefore stores at most one report per closing shard,
  * or one per replica (site) of a leaderless shard. */
-void closings_report(struct server *s, struct server_id from, const struct meta_command *o)
+void keyspace_close_record_report(struct server *s, struct server_id from,
+                                  const struct meta_command *command)
 {
-    const struct meta_keyspace *k = meta_keyspace(&s->meta, o->keyspace);
-    const struct meta_shard *shard = meta_shard(&s->meta, o->group);
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, command->keyspace);
+    const struct meta_shard *shard = meta_shard(&s->meta, command->group);
 
     if (k == NULL || shard == NULL || meta_keyspace_to_close(k) == 0) return;
     if (shard->keyspace != meta_keyspace_to_close(k)) return;
     const struct server_id site = {meta_shard_is_leaderless(&s->meta, shard) ? from.v : 0};
-    struct settling *t = settling_of(s, k);
-    if (report_of(t, o->group, site) != NULL) return;
+    struct close_tracker *t = get_close_tracker(s, k);
+    if (find_close_report(t, command->group, site) != NULL) return;
     if (t->n_reports == t->cap) {
         const uint32_t cap = t->cap == 0 ? 4 : t->cap * 2;
         t->reports = mem_resize(s->mem, t->reports, t->cap * sizeof *t->reports,
                                 cap * sizeof *t->reports);
         t->cap = cap;
     }
-    t->reports[t->n_reports++] = (struct closing_report){o->group, site, o->keys};
+    t->reports[t->n_reports++] = (struct close_report){command->group, site, command->keys};
 }
 
-static uint32_t alive(const struct server *s, const struct server_id *ids, uint32_t n)
+static uint32_t count_alive_servers(const struct server *s, const struct server_id *ids, uint32_t n)
 {
-    uint32_t there = 0;
+    uint32_t n_alive = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        there += reconcile_alive(s, ids[i]);
-    return there;
+        n_alive += reconcile_is_server_alive(s, ids[i]);
+    return n_alive;
 }
 
-bool closings_can_commit(const struct server *s, const struct policy *policy,
-                         const struct meta_shard *shard)
+bool controller_shard_can_commit(const struct server *s, const struct policy *policy,
+                                 const struct meta_shard *shard)
 {
-    const bool alone = shard->n_voters == 1;
-    const uint32_t voters = alive(s, shard->voters, shard->n_voters);
-    const uint32_t all = voters + (alone ? alive(s, shard->learners, shard->n_learners) : 0);
-    const uint32_t members = shard->n_voters + (alone ? shard->n_learners : 0u);
+    const bool has_single_voter = shard->n_voters == 1;
+    const uint32_t voters = count_alive_servers(s, shard->voters, shard->n_voters);
+    const uint32_t n_alive =
+        voters +
+        (has_single_voter ? count_alive_servers(s, shard->learners, shard->n_learners) : 0);
+    const uint32_t members = shard->n_voters + (has_single_voter ? shard->n_learners : 0u);
 
     if (voters <= shard->n_voters / 2u) return false;
     if (policy->mode != MODE_PRIMARY || policy->ack == ACK_ASYNC) return true;
-    return policy->ack == ACK_ALL ? all == members : all > policy->ack;
+    return policy->ack == ACK_ALL ? n_alive == members : n_alive > policy->ack;
 }
 
 /* Returns whether every replica (site) of a leaderless shard has reported that it no
  * longer accepts the keys of the keyspace that is being created or dropped. Unreachable
- * replicas are waited for only while `patient` is set. A server that was skipped removes
- * its replica when it learns that the keyspace was dropped. */
-static bool all_sites_closed(const struct server *s, struct settling *t,
-                             const struct meta_shard *shard, bool patient)
+ * replicas are waited for only while `waits_for_unreachable` is set. A server that was skipped
+ * removes its replica when it learns that the keyspace was dropped. */
+static bool are_all_sites_closed(const struct server *s, struct close_tracker *t,
+                                 const struct meta_shard *shard, bool waits_for_unreachable)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (!meta_shard_may_have_replica(shard, id)) continue;
-        if (report_of(t, shard->group, id) != NULL) continue;
-        if (patient || reconcile_alive(s, id)) return false;
+        if (find_close_report(t, shard->group, id) != NULL) continue;
+        if (waits_for_unreachable || reconcile_is_server_alive(s, id)) return false;
     }
     return true;
 }
 
 /* Returns whether `shard` has stopped accepting the keys of keyspace `k` (see
  * meta_shard_closed_fn). A shard that cannot commit writes would never report that, so a DROP
- * skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from clients
+ * skips the shard after SKIP_SHARD_AFTER_MS. Such a shard accepts no writes, except from clients
  * on its side of a partition. */
-static bool is_closed(void *ctx, const struct meta_keyspace *k, const struct meta_shard *shard,
-                      uint64_t *keys)
+static bool is_shard_closed(void *ctx, const struct meta_keyspace *k,
+                            const struct meta_shard *shard, uint64_t *keys)
 {
     struct server *s = ctx;
-    struct settling *t = settling_of(s, k);
-    const bool patient = s->now.ns <= t->since.ns + server_timeout_ns(s, PASS_OVER_MS, 32);
+    struct close_tracker *t = get_close_tracker(s, k);
+    const bool waits_for_unreachable = s->now.ns <=
+                                       t->since.ns + server_timeout_ns(s, SKIP_SHARD_AFTER_MS, 32);
 
-    if (meta_shard_is_leaderless(&s->meta, shard)) return all_sites_closed(s, t, shard, patient);
-    const struct closing_report *r = report_of(t, shard->group, (struct server_id){0});
-    if (r != NULL) *keys = r->keys;
+    if (meta_shard_is_leaderless(&s->meta, shard))
+        return are_all_sites_closed(s, t, shard, waits_for_unreachable);
+    const struct close_report *r = find_close_report(t, shard->group, (struct server_id){0});
+    if (r != NULL) *keys = r->n_keys;
     if (r != NULL) return true;
-    return k->state == KEYSPACE_DROPPING && !closings_can_commit(s, &k->policy, shard) && !patient;
+    return k->state == KEYSPACE_DROPPING && !controller_shard_can_commit(s, &k->policy, shard) &&
+           !waits_for_unreachable;
 }
 
-bool closings_settle(struct server *s, struct meta_change *change)
+bool keyspace_close_finish_change(struct server *s, struct meta_change *change)
 {
-    const struct meta_observer judge = reconcile_judge(s);
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
 
-    return meta_complete_create_or_drop(&s->meta, &judge, is_closed, s, change);
+    return meta_complete_create_or_drop(&s->meta, &callbacks, is_shard_closed, s, change);
 }
 
 /* ---- entry points ---- */
 
-bool closings_on_iteration(struct server *s)
+bool keyspace_close_on_iteration(struct server *s)
 {
     if (s->phase != PHASE_RUNNING) return false;
-    if (s->controller->closings_seen != s->meta.version ||
-        s->now.ns >= s->controller->closings_at.ns) {
-        s->controller->closings_seen = s->meta.version;
-        s->controller->closings_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
-        forget_settled(s);
-        look(s);
+    if (s->controller->close_checked_version != s->meta.version ||
+        s->now.ns >= s->controller->next_close_check_at.ns) {
+        s->controller->close_checked_version = s->meta.version;
+        s->controller->next_close_check_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
+        free_finished_trackers(s);
+        start_closes_and_reopens(s);
     }
-    return closings_step(s);
+    return advance_close_tasks(s);
 }
 
-void closings_free(struct server *s)
+void keyspace_close_free(struct server *s)
 {
-    while (s->controller->closings != NULL) {
-        struct closing *c = s->controller->closings;
-        s->controller->closings = c->next;
+    while (s->controller->shard_closes != NULL) {
+        struct shard_close_task *c = s->controller->shard_closes;
+        s->controller->shard_closes = c->next;
         mem_free(s->mem, c, sizeof *c);
     }
-    while (s->controller->settlings != NULL) {
-        struct settling *t = s->controller->settlings;
-        s->controller->settlings = t->next;
-        settling_free(s, t);
+    while (s->controller->close_trackers != NULL) {
+        struct close_tracker *t = s->controller->close_trackers;
+        s->controller->close_trackers = t->next;
+        free_close_tracker(s, t);
     }
 }

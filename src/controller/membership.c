@@ -14,14 +14,14 @@
 enum {
     CAUGHT_UP_ENTRIES = 1000,
     /* Leadership returns to a preferred leader only after that server has been connected
-     * for this long. Only a few shards move per LEAD_EVERY_MS, so that a restart causes
+     * for this long. Only a few shards move per BALANCE_INTERVAL_MS, so that a restart causes
      * no burst of transfers. */
-    LEAD_STEADY_MS = 5000,
-    LEAD_EVERY_MS = 1000,
-    /* The number of leadership transfers allowed per LEAD_EVERY_MS is 1 plus the number
+    LEADER_CONNECTED_MS_MIN = 5000,
+    BALANCE_INTERVAL_MS = 1000,
+    /* The number of leadership transfers allowed per BALANCE_INTERVAL_MS is 1 plus the number
      * of shards divided by this value, so that thousands of shards are balanced as
      * quickly as hundreds. */
-    SHARDS_EACH_LEAD = 32,
+    SHARDS_PER_EXTRA_TRANSFER = 32,
 };
 
 /* ---- reporting settled shards ---- */
@@ -30,8 +30,8 @@ enum {
  * before it has received anything, so membership alone does not show that. An unreachable
  * learner is waited for only if it is new. The learners of the meta shard, which are all
  * non-voting servers, are never waited for. */
-static bool learners_are_filled(const struct server *s, const struct group_state *gs,
-                                const struct raft_info *info)
+static bool do_learners_have_data(const struct server *s, const struct group_state *gs,
+                                  const struct raft_info *info)
 {
     struct raft_peer_status peer;
 
@@ -39,7 +39,7 @@ static bool learners_are_filled(const struct server *s, const struct group_state
         const struct server_id id = info->config.learners[i];
         const bool known = raft_find_peer_status(shard_raft(gs->shard), id, &peer);
         if (known && peer.is_catching_up) return false;
-        if (!reconcile_alive(s, id)) continue;
+        if (!reconcile_is_server_alive(s, id)) continue;
         if (!known || peer.snapshotting || peer.match.v < info->config_index.v) return false;
     }
     return true;
@@ -48,8 +48,8 @@ static bool learners_are_filled(const struct server *s, const struct group_state
 /* Sets `out` to the membership that the cluster metadata asks for in the local Raft
  * group. In MODE multi and MODE paxos, each replica is its own Raft group, so this server
  * is the only member. */
-static void target_of(const struct server *s, const struct meta_shard *record,
-                      const struct raft_info *info, struct meta_target *out)
+static void get_target_membership(const struct server *s, const struct meta_shard *record,
+                                  const struct raft_info *info, struct meta_target *out)
 {
     meta_get_target_members(&s->meta, record, out);
     if (!meta_shard_is_leaderless(&s->meta, record)) return;
@@ -62,36 +62,37 @@ static void target_of(const struct server *s, const struct meta_shard *record,
 /* Returns whether this server leads the group and the Raft membership matches the one
  * that the metadata `record` asks for. The replicas on all other servers are then no
  * longer needed. */
-static bool has_arrived(struct server *s, struct group_state *gs, const struct meta_shard *record)
+static bool has_reached_target(struct server *s, struct group_state *gs,
+                               const struct meta_shard *record)
 {
     struct meta_target target;
-    if (!group_state_leads(gs)) return false;
+    if (!group_state_is_leader(gs)) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
-    target_of(s, record, &info, &target);
+    get_target_membership(s, record, &info, &target);
     return !info.joint && info.config_committed &&
-           meta_config_matches_target(&target, reconcile_policy(s, record), &info.config) &&
+           meta_config_matches_target(&target, reconcile_shard_policy(s, record), &info.config) &&
            (meta_shard_is_leaderless(&s->meta, record)
-                ? sites_have_settled(s, gs, record) && survivors_are_verified(s, gs, record)
-                : learners_are_filled(s, gs, &info));
+                ? sites_is_change_complete(s, gs, record) && survivors_are_verified(s, gs, record)
+                : do_learners_have_data(s, gs, &info));
 }
 
 void membership_report_settled(struct server *s)
 {
-    struct meta_command o = {.kind = META_COMMAND_SETTLED};
-    if (s->controller->telling) return;
-    for (uint32_t i = 0; i < s->n_slots && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
+    struct meta_command command = {.kind = META_COMMAND_SETTLED};
+    if (s->controller->has_command_in_flight) return;
+    for (uint32_t i = 0; i < s->n_groups && command.n_rows < META_COMMAND_ROWS_MAX; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (target == NULL || target->settled || !has_arrived(s, gs, target)) continue;
-        o.rows[o.n_rows++] = (struct meta_command_row){.group = target->group,
-                                                       .version = target->version};
+        if (target == NULL || target->settled || !has_reached_target(s, gs, target)) continue;
+        command.rows[command.n_rows++] = (struct meta_command_row){.group = target->group,
+                                                                   .version = target->version};
     }
-    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
+    if (command.n_rows > 0) (void)reconcile_send_meta_command(s, &command);
 }
 
 /* ---- changing the membership ---- */
 
-struct catching {
+struct follower_check {
     const struct server *server;
     const struct group_state *gs;
 };
@@ -99,7 +100,7 @@ struct catching {
 /* Returns whether a follower whose log matches up to `match` has an entry of the leader's
  * epoch. Until then, a forced failover may still make the follower discard its replica. As
  * a voter it could then neither vote nor be repaired, if it is needed for a quorum. */
-static bool has_entered_epoch(const struct catching *c, struct log_index match)
+static bool has_entry_of_leader_epoch(const struct follower_check *c, struct log_index match)
 {
     const struct shard *shard = c->gs->shard;
 
@@ -107,15 +108,16 @@ static bool has_entered_epoch(const struct catching *c, struct log_index match)
            c->server->config.mutant == MUTANT_promoted_before_epoch;
 }
 
-static bool caught_up(void *ctx, struct server_id id)
+static bool is_follower_caught_up(void *ctx, struct server_id id)
 {
-    const struct catching *c = ctx;
+    const struct follower_check *c = ctx;
     if (id.v == c->server->identity.server.v) return true;
     struct raft_peer_status peer;
     const struct raft_info info = shard_raft_status(c->gs->shard);
     return raft_find_peer_status(shard_raft(c->gs->shard), id, &peer) && peer.active &&
-           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) && !peer.needs_repair &&
-           !peer.snapshotting && peer.match.v > 0 && has_entered_epoch(c, peer.match) &&
+           !integrity_needs_repair(integrity_peer_replica_state(c->server, c->gs, id)) &&
+           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
+           has_entry_of_leader_epoch(c, peer.match) &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                      peer_rtt_ns(c->server, id)) >=
                info.last.v;
@@ -124,12 +126,12 @@ static bool caught_up(void *ctx, struct server_id id)
 bool membership_is_caught_up(const struct server *s, const struct group_state *gs,
                              struct server_id id)
 {
-    return caught_up(&(struct catching){s, gs}, id);
+    return is_follower_caught_up(&(struct follower_check){s, gs}, id);
 }
 
-static bool filling(void *ctx, struct server_id id)
+static bool is_follower_filling(void *ctx, struct server_id id)
 {
-    const struct catching *c = ctx;
+    const struct follower_check *c = ctx;
     struct raft_peer_status peer;
 
     return raft_find_peer_status(shard_raft(c->gs->shard), id, &peer) && peer.is_catching_up;
@@ -138,25 +140,26 @@ static bool filling(void *ctx, struct server_id id)
 /* If the `target` membership does not have this leader as a voter, transfers leadership
  * to a caught-up voter that stays. Returns whether a transfer was started. If no voter is
  * ready, the remaining voters elect a leader after this server has left. */
-static bool leave_lead(struct server *s, struct group_state *gs, const struct meta_target *target,
-                       const struct raft_info *info)
+static bool transfer_leadership_if_leaving(struct server *s, struct group_state *gs,
+                                           const struct meta_target *target,
+                                           const struct raft_info *info)
 {
-    struct catching c = {s, gs};
+    struct follower_check c = {s, gs};
     for (uint32_t i = 0; i < target->n_voters; i++)
         if (target->voters[i].v == s->identity.server.v) return false;
     for (uint32_t i = 0; i < target->n_voters; i++) {
         const struct server_id to = target->voters[i];
-        if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
-        if (disk_failover_avoids(s, gs, to)) continue;
+        if (!raft_members_has_voter(&info->config, to) || !is_follower_caught_up(&c, to)) continue;
+        if (disk_failover_should_not_lead(s, gs, to)) continue;
         shard_transfer_leadership(gs->shard, to, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         return true;
     }
     return false;
 }
 
 /* Returns whether the configuration `next` removes a replica that is leaving the shard. */
-static bool removes_replica(const struct meta_shard *record, const struct raft_members *now,
+static bool removes_replica(const struct meta_shard *record, const struct raft_members *current,
                             const struct raft_config *next)
 {
     for (uint8_t i = 0; i < record->n_old; i++) {
@@ -166,7 +169,7 @@ static bool removes_replica(const struct meta_shard *record, const struct raft_m
             stays |= next->voters[k].v == id.v;
         for (uint32_t k = 0; k < next->n_learners; k++)
             stays |= next->learners[k].v == id.v;
-        if (!stays && raft_members_contains(now, id)) return true;
+        if (!stays && raft_members_contains(current, id)) return true;
     }
     return false;
 }
@@ -174,53 +177,55 @@ static bool removes_replica(const struct meta_shard *record, const struct raft_m
 /* Callers need to call this function only for the groups that were processed in this
  * event loop iteration. Every event that can allow a membership change, including a
  * change to the shard's metadata record, causes the group to be processed. */
-void membership_step(struct server *s, struct group_state *gs)
+void membership_advance_change(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    survivors_step(s, gs, record);
+    survivors_advance_verification(s, gs, record);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
     if (meta_shard_is_leaderless(&s->meta, record)) {
-        sites_look(s, gs, record);
+        sites_update_withheld(s, gs, record);
         blocked_change_step(s, gs, record);
     }
-    if (!group_state_leads(gs)) return;
+    if (!group_state_is_leader(gs)) return;
     const struct raft_info info = shard_raft_status(gs->shard);
     if (info.joint || !info.config_committed || info.transferring) return;
-    struct catching c = {s, gs};
+    struct follower_check c = {s, gs};
     struct meta_target target;
     struct raft_config next;
-    target_of(s, record, &info, &target);
-    const struct policy *policy = reconcile_policy(s, record);
-    const struct meta_member_progress seen = {caught_up, filling, &c};
+    get_target_membership(s, record, &info, &target);
+    const struct policy *policy = reconcile_shard_policy(s, record);
+    const struct meta_member_progress seen = {is_follower_caught_up, is_follower_filling, &c};
     if (!meta_next_raft_config(&target, policy, &info.config, &seen, &next)) return;
-    if (leave_lead(s, gs, &target, &info)) return;
+    if (transfer_leadership_if_leaving(s, gs, &target, &info)) return;
     if (removes_replica(record, &info.config, &next) && !survivors_are_verified(s, gs, record)) {
         if (!meta_next_quorum_rules(policy, &info.config, &next)) return;
     }
     shard_change_config(gs->shard, &next, s->now);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 /* ---- balancing leaders ---- */
 
-static bool can_lead(const struct server *s, const struct group_state *gs,
-                     const struct raft_info *info, struct server_id id)
+static bool is_ready_to_lead(const struct server *s, const struct group_state *gs,
+                             const struct raft_info *info, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
-    struct catching c = {s, gs};
+    struct follower_check c = {s, gs};
 
     if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
         return false;
-    return p != NULL && p->way != NULL && !clocks_off(s, id) && !departure_is_announced(s, id) &&
-           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * NS_PER_MS &&
-           raft_members_has_voter(&info->config, id) && caught_up(&c, id);
+    return p != NULL && p->send_conn != NULL && !clock_sync_is_skewed(s, id) &&
+           !departure_is_announced(s, id) &&
+           s->now.ns >= peer_send_conn_opened_at(p).ns + LEADER_CONNECTED_MS_MIN * NS_PER_MS &&
+           raft_members_has_voter(&info->config, id) && is_follower_caught_up(&c, id);
 }
 
 /* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
  * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
-static struct server_id lead_in_earlier_region(const struct server *s, const struct group_state *gs,
-                                               const struct raft_info *info,
-                                               const struct policy *policy)
+static struct server_id find_leader_in_earlier_region(const struct server *s,
+                                                      const struct group_state *gs,
+                                                      const struct raft_info *info,
+                                                      const struct policy *policy)
 {
     struct server_id found = {0};
 
@@ -229,7 +234,7 @@ static struct server_id lead_in_earlier_region(const struct server *s, const str
     for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
         const struct server_id id = info->config.voters[i];
         const uint32_t row = regions_find_row(policy, meta_server_region(&s->meta, id));
-        if (row >= best || !can_lead(s, gs, info, id)) continue;
+        if (row >= best || !is_ready_to_lead(s, gs, info, id)) continue;
         best = row;
         found = id;
     }
@@ -239,35 +244,36 @@ static struct server_id lead_in_earlier_region(const struct server *s, const str
 /* Returns the server to which this leader should transfer leadership now, or 0 for none.
  * Normally that is the preferred leader, or else a voter in an earlier region. While the
  * local clock is wrong, any voter that is ready qualifies. */
-static struct server_id better_lead(const struct server *s, const struct group_state *gs)
+static struct server_id find_better_leader(const struct server *s, const struct group_state *gs)
 {
     const struct server_id none = {0}, self = s->identity.server;
-    if (!group_state_leads(gs)) return none;
+    if (!group_state_is_leader(gs)) return none;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-    if (target == NULL || (target->preferred_leader.v == self.v && !clocks_off(s, self)))
+    if (target == NULL || (target->preferred_leader.v == self.v && !clock_sync_is_skewed(s, self)))
         return none;
     const struct raft_info info = shard_raft_status(gs->shard);
     if (info.joint || info.transferring) return none;
     /* A new leader of a source would restart the resharding. */
-    if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE && !clocks_off(s, self))
+    if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE &&
+        !clock_sync_is_skewed(s, self))
         return none;
-    if (can_lead(s, gs, &info, target->preferred_leader)) return target->preferred_leader;
-    for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
-        if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
-    return lead_in_earlier_region(s, gs, &info, reconcile_policy(s, target));
+    if (is_ready_to_lead(s, gs, &info, target->preferred_leader)) return target->preferred_leader;
+    for (uint32_t i = 0; i < info.config.n_voters && clock_sync_is_skewed(s, self); i++)
+        if (is_ready_to_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
+    return find_leader_in_earlier_region(s, gs, &info, reconcile_shard_policy(s, target));
 }
 
 void membership_balance_leaders(struct server *s)
 {
-    uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;
-    if (s->now.ns < s->controller->lead_at.ns) return;
-    for (uint32_t i = 0; i < s->n_slots && left > 0; i++) {
+    uint32_t transfers_left = 1 + s->n_groups / SHARDS_PER_EXTRA_TRANSFER;
+    if (s->now.ns < s->controller->next_balance_at.ns) return;
+    for (uint32_t i = 0; i < s->n_groups && transfers_left > 0; i++) {
         struct group_state *gs = s->all_groups[i];
-        const struct server_id to = better_lead(s, gs);
+        const struct server_id to = find_better_leader(s, gs);
         if (to.v == 0) continue;
-        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * NS_PER_MS;
+        s->controller->next_balance_at.ns = s->now.ns + BALANCE_INTERVAL_MS * NS_PER_MS;
         shard_transfer_leadership(gs->shard, to, s->now);
-        group_state_touch(s, gs);
-        left--;
+        group_state_mark_dirty(s, gs);
+        transfers_left--;
     }
 }

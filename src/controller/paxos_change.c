@@ -13,12 +13,12 @@
 
 enum { PAUSE_MS_MAX = 1000, PAUSE_ROUND_TRIPS = 6, REPEAT_MS = 100 };
 
-static uint64_t epoch_of(const struct meta_shard *record)
+static uint64_t member_list_epoch(const struct meta_shard *record)
 {
     return record->version * 2 + record->settled + 1;
 }
 
-static uint32_t count_old(const struct meta_shard *record)
+static uint32_t count_old_voters(const struct meta_shard *record)
 {
     return record->settled ? 0 : record->n_old;
 }
@@ -27,12 +27,12 @@ static void send_paused(struct server *s, struct server_id to, struct group_id g
                         uint64_t epoch, bool wants_reply)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_PAUSED, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_PAUSED, &start);
 
     if (body == NULL) return;
     buf_put_u64(body, epoch);
     buf_put_u8(body, wants_reply);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
 /* Returns the i-th server of the record's voters, followed by its former voters. */
@@ -46,79 +46,81 @@ static bool have_members_paused(struct server *s, struct group_state *gs,
                                 const struct meta_shard *record)
 {
     struct paxos_change *change = &gs->controller->paxos_change;
-    const bool asks = s->now.ns >= change->ask_at.ns;
+    const bool must_send = s->now.ns >= change->resend_at.ns;
     bool all = true;
 
-    if (asks) change->ask_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
-    for (uint32_t i = 0; i < record->n_voters + count_old(record); i++) {
+    if (must_send) change->resend_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
+    for (uint32_t i = 0; i < record->n_voters + count_old_voters(record); i++) {
         const struct server_id id = member_at(record, i);
-        if (!outage_may_ask(s, id)) continue;
+        if (!outage_may_send_request(s, id)) continue;
         /* A member that has paused is still waiting for this replica's message. */
-        if (asks) send_paused(s, id, gs->group, change->epoch, true);
-        all = all && (change->paused & 1u << i) != 0;
+        if (must_send) send_paused(s, id, gs->group, change->epoch, true);
+        all = all && (change->paused_members & 1u << i) != 0;
     }
     return all;
 }
 
-static void take_members(struct server *s, struct group_state *gs, const struct meta_shard *record)
+static void install_member_list(struct server *s, struct group_state *gs,
+                                const struct meta_shard *record)
 {
     gs->controller->paxos_change = (struct paxos_change){0};
-    shard_set_paxos_members(gs->shard, epoch_of(record), record->voters, record->n_voters,
-                            record->old, count_old(record));
-    peers_tell(s, gs->shard);
-    group_state_retry(s, gs);
+    shard_set_paxos_members(gs->shard, member_list_epoch(record), record->voters, record->n_voters,
+                            record->old, count_old_voters(record));
+    peers_report_connected_to_shard(s, gs->shard);
+    group_state_schedule_retry(s, gs);
 }
 
-void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
+void paxos_change_apply_members(struct server *s, struct group_state *gs,
+                                const struct meta_shard *record)
 {
     struct paxos_change *change = &gs->controller->paxos_change;
 
     if (s->meta.cluster.feature_level < META_FEATURE_DEPARTURE ||
         s->config.mutant == MUTANT_paxos_change_unpaused ||
-        !shard_pause_writes(gs->shard, epoch_of(record), count_old(record) > 0)) {
-        take_members(s, gs, record);
+        !shard_pause_writes(gs->shard, member_list_epoch(record), count_old_voters(record) > 0)) {
+        install_member_list(s, gs, record);
         return;
     }
-    if (change->epoch != epoch_of(record))
+    if (change->epoch != member_list_epoch(record))
         *change = (struct paxos_change){
-            .epoch = epoch_of(record),
-            .ends = {s->now.ns + server_timeout_ns(s, PAUSE_MS_MAX, PAUSE_ROUND_TRIPS)}};
-    if (s->now.ns >= change->ends.ns ||
+            .epoch = member_list_epoch(record),
+            .deadline = {s->now.ns + server_timeout_ns(s, PAUSE_MS_MAX, PAUSE_ROUND_TRIPS)}};
+    if (s->now.ns >= change->deadline.ns ||
         (!shard_has_pending_writes(gs->shard) && have_members_paused(s, gs, record)))
-        take_members(s, gs, record);
+        install_member_list(s, gs, record);
     else
-        group_state_watch(s, gs);
+        group_state_mark_active(s, gs);
 }
 
-void paxos_change_step(struct server *s, struct group_state *gs)
+void paxos_change_continue_pause(struct server *s, struct group_state *gs)
 {
     if (LIKELY(gs->controller->paxos_change.epoch == 0)) return;
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    if (record != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT)
-        paxos_change_follow(s, gs, record);
+    if (record != NULL && gs->shard != NULL && gs->controller->retire_phase == RETIRE_NONE)
+        paxos_change_apply_members(s, gs, record);
     else
         gs->controller->paxos_change = (struct paxos_change){0};
 }
 
-bool paxos_change_message(struct server *s, const struct heard *heard)
+bool paxos_change_handle_paused(struct server *s, const struct peer_message *message)
 {
-    const struct meta_shard *record = meta_shard(&s->meta, heard->group);
-    struct group_state *gs = server_group_state_find(s, heard->group);
-    struct cursor in = cursor_of(heard->body);
+    const struct meta_shard *record = meta_shard(&s->meta, message->group);
+    struct group_state *gs = server_group_state_find(s, message->group);
+    struct cursor in = cursor_of(message->body);
     uint64_t epoch;
     uint8_t wants_reply;
 
     if (!get_u64(&in, &epoch) || !get_u8(&in, &wants_reply)) return false;
-    if (record == NULL || epoch_of(record) < epoch) return true;
+    if (record == NULL || member_list_epoch(record) < epoch) return true;
     if (gs != NULL && gs->shard != NULL && shard_is_acceptor(gs->shard)) {
         struct paxos_change *change = &gs->controller->paxos_change;
-        if (gs->controller->retiring == RETIRE_NOT) paxos_change_follow(s, gs, record);
-        for (uint32_t i = 0; i < record->n_voters + count_old(record); i++)
-            if (change->epoch == epoch && member_at(record, i).v == heard->from.v)
-                change->paused |= 1u << i;
-        paxos_change_step(s, gs);
+        if (gs->controller->retire_phase == RETIRE_NONE) paxos_change_apply_members(s, gs, record);
+        for (uint32_t i = 0; i < record->n_voters + count_old_voters(record); i++)
+            if (change->epoch == epoch && member_at(record, i).v == message->from.v)
+                change->paused_members |= 1u << i;
+        paxos_change_continue_pause(s, gs);
         if (change->epoch != 0 && shard_has_pending_writes(gs->shard)) return true;
     }
-    if (wants_reply != 0) send_paused(s, heard->from, heard->group, epoch, false);
+    if (wants_reply != 0) send_paused(s, message->from, message->group, epoch, false);
     return true;
 }

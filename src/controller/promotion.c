@@ -15,11 +15,11 @@ bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t 
     for (uint32_t i = 3; i + 1 < n_args; i += 2)
         promotes |= bytes_equal_nocase(args[i], "mirror") && bytes_equal_nocase(args[i + 1], "no");
     if (!promotes || k == NULL || k->state != KEYSPACE_ACTIVE || !k->policy.mirror) return false;
-    *c = (struct promotion_check){request_to_meta(s, resp, args, n_args), k->id, 0};
+    *c = (struct promotion_check){request_new_for_meta_leader(s, resp, args, n_args), k->id, 0};
     return true;
 }
 
-static struct request *status_request(struct server *s, struct group_id group)
+static struct request *new_mirror_status_request(struct server *s, struct group_id group)
 {
     /* The shard does not read the keyspace argument. */
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("STATUS"), BYTES_OF("")};
@@ -30,13 +30,13 @@ static struct request *status_request(struct server *s, struct group_id group)
                                                .adoption_round = cutover_adoption_round(&s->meta),
                                                .n_commands = 1});
     forward_put_command(&r->body, args, 3);
-    r->reads_only = r->at_leader = true;
+    r->reads_only = r->must_read_at_leader = true;
     r->read = READ_LINEARIZABLE;
     return r;
 }
 
 /* Finds the field "state" in a shard's reply. Returns false if the reply is an error. */
-static bool read_state(struct bytes reply, struct bytes *state)
+static bool parse_mirror_state(struct bytes reply, struct bytes *state)
 {
     struct cursor in = cursor_of(reply);
     struct bytes name;
@@ -54,24 +54,25 @@ bool promotion_check_step(struct server *s, struct promotion_check *c, struct ta
 {
     struct bytes state;
 
-    if (c->n_asked > 0) {
-        if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
-        if (!read_state(t->last.bytes, &state)) return task_pass(t);
+    if (c->n_queried > 0) {
+        if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
+        if (!parse_mirror_state(t->last_result.bytes, &state))
+            return task_reply_with_last_result(t);
         if (bytes_equal(state, bytes_of_str(mirror_state_name(MIRROR_SNAPSHOT))))
             return task_fail(t, ERROR_MIRROR_PARTIAL);
     }
-    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, c->keyspace, c->n_asked++);
-    struct request *r = shard != NULL ? status_request(s, shard->group) : c->command;
+    const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, c->keyspace, c->n_queried++);
+    struct request *r = shard != NULL ? new_mirror_status_request(s, shard->group) : c->command;
     if (shard == NULL) {
         c->command = NULL;
-        r->born = s->now;
+        r->created_at = s->now;
         r->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     }
-    task_call(s, t, r);
+    task_submit_request(s, t, r);
     return false;
 }
 
-void promotion_check_end(struct server *s, struct promotion_check *c)
+void promotion_check_free(struct server *s, struct promotion_check *c)
 {
     if (c->command != NULL) request_free(s, c->command);
 }

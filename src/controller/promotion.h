@@ -14,7 +14,7 @@ struct promotion_check {
     /* The KEYSPACE ALTER that waits for the check, or NULL if no check is running. */
     struct request *command;
     uint32_t keyspace;
-    uint32_t n_asked; /* The number of shards that have been asked. */
+    uint32_t n_queried; /* The number of shards that have been asked. */
 };
 
 /* Starts a check and returns true if the KEYSPACE ALTER in `args` promotes a mirror. */
@@ -24,4 +24,4 @@ bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t 
  * Returns true if the function has refused the command instead. */
 bool promotion_check_step(struct server *s, struct promotion_check *c, struct task *t);
 /* Frees a command that has not been submitted. */
-void promotion_check_end(struct server *s, struct promotion_check *c);
+void promotion_check_free(struct server *s, struct promotion_check *c);

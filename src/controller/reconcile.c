@@ -24,22 +24,22 @@
 #include "store/disk/engine_copy.h"
 
 enum {
-    PLAN_MS = 200,
-    ALIVE_MS = 3000,
+    PLAN_INTERVAL_MS = 200,
+    ALIVE_TIMEOUT_MS = 3000,
     CHANGED_SHARDS_MAX = 4096, /* After more changes, all shards are examined. */
 };
 
 /* ---- the in-memory metadata ---- */
 
-void reconcile_refuse_newer(struct server *s)
+void reconcile_exit_on_newer_meta(struct server *s)
 {
     server_exit(s, 1,
                 "the cluster metadata was written by a newer version of sennit, and this "
                 "version supports at most feature level %u; start the newer version",
-                s->config.feature);
+                s->config.feature_level);
 }
 
-static void note_changed_shard(struct server *s, const struct effect *e)
+static void record_changed_shard(struct server *s, const struct effect *e)
 {
     struct buf *changed = &s->controller->changed_shards;
     struct meta_record_key key;
@@ -49,55 +49,55 @@ static void note_changed_shard(struct server *s, const struct effect *e)
         buf_put_u32(changed, key.id);
 }
 
-static void apply_effect(struct server *s, const struct effect *e)
+static void apply_meta_effect(struct server *s, const struct effect *e)
 {
     if (users_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_apply_library_effect(s->scripts, e))
-        reconcile_refuse_newer(s);
-    keyspaces_note(s, e);
-    note_changed_shard(s, e);
+        reconcile_exit_on_newer_meta(s);
+    keyspace_record_refused_create(s, e);
+    record_changed_shard(s, e);
 }
 
-void reconcile_effect(void *ctx, const struct effect *e)
+void reconcile_on_meta_effect(void *ctx, const struct effect *e)
 {
     struct server *s = ctx;
     const struct meta_reshard before = s->meta.reshard;
 
-    apply_effect(s, e);
-    if (s->phase == PHASE_RUNNING) reshard_log_step(s, &before);
+    apply_meta_effect(s, e);
+    if (s->phase == PHASE_RUNNING) reshard_log_phase_change(s, &before);
 }
 
-void reconcile_reset(void *ctx)
+void reconcile_on_meta_reset(void *ctx)
 {
     struct server *s = ctx;
-    s->controller->meta_rebuild = true;
+    s->controller->needs_meta_rebuild = true;
 }
 
-static void learn_servers(struct server *s, const struct meta *view);
+static void learn_peer_addresses(struct server *s, const struct meta *view);
 
 /* Discards metadata that lacks a corrupt record. Acting on it could delete replicas or let
  * clients in without a password. The server waits for a snapshot instead. */
-static void discard_partial_view(struct server *s, struct group_state *gs)
+static void discard_incomplete_meta(struct server *s, struct group_state *gs)
 {
     server_log(s, LOG_ERROR,
                "corrupt cluster metadata: this server accepts no clients until another "
                "server has repaired it; see docs/operations/integrity.md");
     store_halt(shard_store(gs->shard));
-    learn_servers(s, &s->meta);
+    learn_peer_addresses(s, &s->meta);
     meta_free(&s->meta);
-    meta_init(&s->meta, s->mem, s->config.feature);
-    group_state_touch(s, gs);
+    meta_init(&s->meta, s->mem, s->config.feature_level);
+    group_state_mark_dirty(s, gs);
 }
 
-void reconcile_rebuild(struct server *s)
+void reconcile_rebuild_meta(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
-    s->controller->meta_rebuild = false;
+    s->controller->needs_meta_rebuild = false;
     if (gs == NULL || gs->shard == NULL) return;
     const uint64_t version = s->meta.version;
     library_set_clear(&s->scripts->functions);
     meta_free(&s->meta);
-    meta_init(&s->meta, s->mem, s->config.feature);
+    meta_init(&s->meta, s->mem, s->config.feature_level);
     struct store *store = shard_store(gs->shard);
     struct key_position from = {0}, at;
     uint32_t skip = 0;
@@ -106,19 +106,19 @@ void reconcile_rebuild(struct server *s)
     while (store_next_key(store, from, skip, &at, &key, &item)) {
         const struct effect e = {
             .kind = EFFECT_PUT, .type = item.type, .key = key, .value = item.value};
-        apply_effect(s, &e);
+        apply_meta_effect(s, &e);
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
     }
-    if (shard_is_corrupt(gs->shard)) discard_partial_view(s, gs);
+    if (shard_is_corrupt(gs->shard)) discard_incomplete_meta(s, gs);
     s->meta.version += version + 1;
     s->meta.version_non_shard = s->meta.version_keyspaces = s->meta.version;
     /* Any metadata record may have changed in the rebuild, so force a new comparison of
      * the local replicas with the metadata. */
-    s->controller->meta_seen = 0;
+    s->controller->reconciled_version = 0;
 }
 
-struct log_index reconcile_known(const struct server *s)
+struct log_index reconcile_meta_applied_index(const struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
@@ -129,7 +129,7 @@ struct log_index reconcile_known(const struct server *s)
 /* ---- local replicas ---- */
 
 /* Returns the replication settings for a replica of a MODE multi shard. */
-static struct causal_config causal_config_of(const struct server *s)
+static struct causal_config make_causal_config(const struct server *s)
 {
     return (struct causal_config){
         /* A replica that is created again has lost its predecessor's data. Its id must
@@ -147,7 +147,7 @@ static struct causal_config causal_config_of(const struct server *s)
 }
 
 /* Returns the settings for a replica of a MODE paxos shard. */
-static struct paxos_config paxos_config_of(struct server *s)
+static struct paxos_config make_paxos_config(struct server *s)
 {
     return (struct paxos_config){
         .self = s->identity.server,
@@ -160,19 +160,19 @@ static struct paxos_config paxos_config_of(struct server *s)
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group)
 {
     const struct server_limits *l = &s->config.limits;
-    const bool meta = group.v == META_GROUP;
+    const bool is_meta = group.v == META_GROUP;
     /* A checkpoint is normally written in parts, and replaying the log completes a partly
      * written checkpoint. Write checkpoints in one piece where no replay can do that:
      * during `sennit recover`, and for the meta shard, whose store is read before the log
      * is replayed. */
-    const bool whole = meta || s->config.recover != RECOVER_NOT;
+    const bool writes_in_one_piece = is_meta || s->config.recover != RECOVER_NONE;
     s->transfer_rate.bytes_per_s = l->transfer_bytes_per_s;
     struct shard_config c = {
         .rate = &s->transfer_rate,
         .counts = &keyspace_stats_of_group(s, group)->shards,
         .work = &s->work,
         .budget = &s->site_budget,
-        .notifications = meta ? NULL : &s->notifications,
+        .notifications = is_meta ? NULL : &s->notifications,
         .scripts = s->scripts,
         .meta = &s->meta,
         .without_entry_times = s->config.without_entry_times,
@@ -182,10 +182,10 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .mem = s->mem,
         /* The meta shard needs no read cache, because s->meta already keeps the cluster
          * metadata in memory. */
-        .read_cache = meta ? NULL : &s->kept,
-        .shared = s->config.recover == RECOVER_NOT ? &s->stores : NULL,
-        .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
-        .memtable_bytes_max = l->table_bytes_max,
+        .read_cache = is_meta ? NULL : &s->read_cache,
+        .shared = s->config.recover == RECOVER_NONE ? &s->stores : NULL,
+        .checkpoint_part_keys = writes_in_one_piece ? 0 : l->checkpoint_part_keys,
+        .memtable_bytes_max = l->memtable_bytes_max,
         .log_keep_bytes = l->wal_keep_bytes,
         .snapshot_piece_bytes = 128 * 1024,
         .snapshot_pieces_max = 8,
@@ -193,12 +193,12 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .snapshot_small_bytes = l->snapshot_small_bytes,
         .dedup_max = l->dedup_max,
         .dedup_keep_ns = l->dedup_keep_ns,
-        .on_effect = meta ? reconcile_effect : NULL,
-        .on_reset = meta ? reconcile_reset : NULL,
+        .on_effect = is_meta ? reconcile_on_meta_effect : NULL,
+        .on_reset = is_meta ? reconcile_on_meta_reset : NULL,
         .ctx = s,
         .clock_skew_ms = (int64_t)l->max_clock_skew_ms,
-        .causal = causal_config_of(s),
-        .paxos = paxos_config_of(s),
+        .causal = make_causal_config(s),
+        .paxos = make_paxos_config(s),
         .raft =
             {
                 .self = s->identity.server,
@@ -206,11 +206,11 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .heartbeat_ns = l->heartbeat_ns,
                 .rtts = &s->rtts,
                 .backpressure = peers_backpressure(s, group),
-                .is_unfit = disk_failover_is_unfit,
+                .is_unfit = disk_failover_is_disk_failing,
                 .unfit_ctx = s,
                 .idle_after_ns = l->idle_after_ns,
                 .campaign_order_seed = group.v,
-                .clock_drift_ns = l->drift_ns,
+                .clock_drift_ns = l->clock_drift_ns,
                 .append_entries_max = l->append_entries_max,
                 .append_bytes_max = l->append_bytes_max,
                 .inflight_max = 64,
@@ -219,26 +219,26 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .log_bytes_max = l->log_cache_bytes,
                 .seed = prng_next(&s->prng),
                 .mem = s->mem,
-                .boot_id = s->config.boot,
+                .boot_id = s->config.boot_id,
             },
     };
     mutant_settings_apply(&c, s->config.mutant);
     return c;
 }
 
-static bool is_in(const struct server_id *ids, uint32_t n, struct server_id id)
+static bool contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
 {
     for (uint32_t i = 0; i < n; i++)
         if (ids[i].v == id.v) return true;
     return false;
 }
 
-static bool placed_here(const struct server *s, const struct meta_shard *target)
+static bool is_placed_on_this_server(const struct server *s, const struct meta_shard *target)
 {
     return meta_shard_has_member(target, s->identity.server);
 }
 
-const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *target)
+const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *target)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, target->keyspace);
     return k == NULL ? NULL : &k->policy;
@@ -246,59 +246,61 @@ const struct policy *reconcile_policy(const struct server *s, const struct meta_
 
 /* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
  * server is the only member. */
-static struct raft_config first_config(const struct server *s, const struct meta_shard *target)
+static struct raft_config initial_raft_config(const struct server *s,
+                                              const struct meta_shard *target)
 {
-    const bool alone = meta_shard_is_leaderless(&s->meta, target);
-    struct raft_config c = {.n_voters = alone ? 1 : target->n_voters};
+    const bool is_only_member = meta_shard_is_leaderless(&s->meta, target);
+    struct raft_config c = {.n_voters = is_only_member ? 1 : target->n_voters};
 
-    c.rules = meta_raft_rules(reconcile_policy(s, target), c.n_voters);
+    c.rules = meta_raft_rules(reconcile_shard_policy(s, target), c.n_voters);
     for (uint32_t i = 0; i < c.n_voters; i++)
-        c.voters[i] = alone ? s->identity.server : target->voters[i];
+        c.voters[i] = is_only_member ? s->identity.server : target->voters[i];
     return c;
 }
 
 /* Returns whether this server is an initial voter of a shard whose Raft group is not yet
  * known to have started. Each initial voter creates the group independently, with
  * identical state. */
-static bool begins(const struct server *s, const struct meta_shard *target)
+static bool is_initial_voter(const struct server *s, const struct meta_shard *target)
 {
     return target != NULL && meta_shard_is_unstarted(target) &&
-           is_in(target->voters, target->n_voters, s->identity.server);
+           contains_server(target->voters, target->n_voters, s->identity.server);
 }
 
-static void make_replica(struct server *s, struct group_id group, const struct meta_shard *target)
+static void create_replica(struct server *s, struct group_id group, const struct meta_shard *target)
 {
-    struct group_state *gs = server_group_state(s, group);
+    struct group_state *gs = server_group_state_ensure(s, group);
     if (gs->shard != NULL) return;
     const struct shard_config config = reconcile_shard_config(s, group);
     gs->shard = shard_new(&config, s->now);
-    const bool first = !retire_return(s, gs) && begins(s, target);
+    const bool is_initial = !retire_restore_from_tombstone(s, gs) && is_initial_voter(s, target);
     const bool is_site = target != NULL && meta_shard_is_leaderless(&s->meta, target);
     /* A lost store may have had a tombstone with this replica's last vote. */
-    if (!first && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
+    if (!is_initial && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
         shard_mark_needs_repair(gs->shard);
-    if (is_site) shard_set_policy(gs->shard, reconcile_policy(s, target));
-    if (first || is_site) {
-        const struct raft_config members = first_config(s, target);
+    if (is_site) shard_set_policy(gs->shard, reconcile_shard_policy(s, target));
+    if (is_initial || is_site) {
+        const struct raft_config members = initial_raft_config(s, target);
         shard_bootstrap(gs->shard, &members, target->epoch,
-                        first && (is_site || target->founder.v == s->identity.server.v));
+                        is_initial && (is_site || target->founder.v == s->identity.server.v));
     }
     shard_start(gs->shard, s->now);
-    peers_tell(s, gs->shard);
-    group_state_touch(s, gs);
+    peers_report_connected_to_shard(s, gs->shard);
+    group_state_mark_dirty(s, gs);
 }
 
-static void learn_servers(struct server *s, const struct meta *view)
+static void learn_peer_addresses(struct server *s, const struct meta *view)
 {
     for (uint32_t i = 0; i < view->n_servers; i++) {
         const struct meta_server *other = view->servers[i];
-        if (other->id.v != s->identity.server.v) peer_learn(s, other->id, other->peer_address.at);
+        if (other->id.v != s->identity.server.v)
+            peer_set_meta_address(s, other->id, other->peer_address.at);
     }
 }
 
 /* Returns whether every entry in the local log of the meta shard has been applied. Only
  * then is a server that is missing from the metadata known not to be a member. */
-static bool view_is_whole(const struct server *s)
+static bool is_meta_log_fully_applied(const struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     if (gs == NULL || gs->shard == NULL || !s->meta.has_cluster) return false;
@@ -308,120 +310,123 @@ static bool view_is_whole(const struct server *s)
 
 /* Requests a checkpoint of the meta shard, so that after a restart this server knows the
  * metadata without contacting a leader. */
-static void keep_view(struct server *s)
+static void request_meta_checkpoint(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     if (gs == NULL || gs->shard == NULL || !s->meta.has_cluster) return;
     shard_request_checkpoint(gs->shard);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 /* Reacts to a higher cluster feature level by disconnecting servers that do not support
  * the level. Such a server, restarted with an older version, would not understand the new
  * messages. */
-static void follow_level(struct server *s)
+static void apply_feature_level(struct server *s)
 {
     const uint32_t level = s->meta.cluster.feature_level;
 
-    if (level == s->controller->feature_seen) return;
-    if (s->controller->feature_seen != 0)
+    if (level == s->controller->enforced_feature) return;
+    if (s->controller->enforced_feature != 0)
         server_log(s, LOG_INFO, "the cluster is now at feature level %u", level);
-    s->controller->feature_seen = level;
-    peers_refuse_old(s);
+    s->controller->enforced_feature = level;
+    peers_refuse_outdated(s);
 }
 
-static void follow_servers(struct server *s, uint64_t seen)
+static void reconcile_peers(struct server *s, uint64_t since_version)
 {
-    if (s->meta.version_non_shard > seen) learn_servers(s, &s->meta);
-    if (s->controller->peers_seen == s->meta.version_non_shard || !view_is_whole(s)) return;
-    s->controller->peers_seen = s->meta.version_non_shard;
-    peers_forget_strangers(s);
+    if (s->meta.version_non_shard > since_version) learn_peer_addresses(s, &s->meta);
+    if (s->controller->peers_reconciled_version == s->meta.version_non_shard ||
+        !is_meta_log_fully_applied(s))
+        return;
+    s->controller->peers_reconciled_version = s->meta.version_non_shard;
+    peers_remove_non_members(s);
 }
 
 /* Acts on the record of a shard. A shard that does not concern this server gets no group
  * state, so that the periodic work does not grow with the shards of the whole cluster. */
-static void follow_shard(struct server *s, const struct meta_shard *target)
+static void reconcile_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
-    if (placed_here(s, target)) make_replica(s, target->group, target);
+    if (is_placed_on_this_server(s, target)) create_replica(s, target->group, target);
     const bool needs_state = target->n_withdrawn > 0 ||
                              s->config.mutant == MUTANT_state_for_foreign_shards;
-    struct group_state *gs = needs_state ? server_group_state(s, target->group)
+    struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
-    if (meta_shard_is_leaderless(&s->meta, target)) sites_follow(s, gs, target);
+    if (meta_shard_is_leaderless(&s->meta, target)) sites_apply_shard_record(s, gs, target);
     if (gs->shard != NULL) shard_load_evict_options(gs->shard);
-    group_state_retry(s, gs);
+    group_state_schedule_retry(s, gs);
 }
 
-/* Acts on the shards that the changes since metadata version `seen` may affect. Each
+/* Acts on the shards that the changes since metadata version `since_version` may affect. Each
  * change adds 1 to the version, which shows whether `changed_shards` lists them all. */
-static void follow_shards(struct server *s, uint64_t seen)
+static void reconcile_changed_shards(struct server *s, uint64_t since_version)
 {
     struct buf *changed = &s->controller->changed_shards;
-    const bool others = s->meta.version_non_shard > seen;
+    const bool others = s->meta.version_non_shard > since_version;
 
-    if (!others && changed->len / sizeof(uint32_t) == s->meta.version - seen) {
-        follow_shard(s, meta_shard(&s->meta, (struct group_id){META_GROUP}));
+    if (!others && changed->len / sizeof(uint32_t) == s->meta.version - since_version) {
+        reconcile_shard(s, meta_shard(&s->meta, (struct group_id){META_GROUP}));
         for (size_t at = 0; at < changed->len; at += sizeof(uint32_t)) {
             const struct group_id group = {load_u32le(changed->at + at)};
-            follow_shard(s, meta_shard(&s->meta, group));
+            reconcile_shard(s, meta_shard(&s->meta, group));
         }
     } else {
         for (uint32_t i = 0; i < s->meta.n_shards; i++) {
             const struct meta_shard *target = s->meta.shards[i];
-            if (others || target->changed_at_version > seen || target->group.v == META_GROUP)
-                follow_shard(s, target);
+            if (others || target->changed_at_version > since_version ||
+                target->group.v == META_GROUP)
+                reconcile_shard(s, target);
         }
         const struct meta_shard *former;
         for (uint32_t i = 0;
              (former = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
-            follow_shard(s, former);
+            reconcile_shard(s, former);
     }
     buf_free(changed);
 }
 
-static void follow_changes(struct server *s)
+static void reconcile_with_new_meta(struct server *s)
 {
-    const uint64_t seen = s->controller->meta_seen;
+    const uint64_t since_version = s->controller->reconciled_version;
 
-    s->controller->meta_seen = s->meta.version;
+    s->controller->reconciled_version = s->meta.version;
     if (meta_server_was_removed(&s->meta, s->identity.server)) {
         s->removed = true;
         return;
     }
-    keep_view(s);
-    follow_level(s);
-    keyspace_stats_follow(s);
-    follow_servers(s, seen);
-    follow_shards(s, seen);
+    request_meta_checkpoint(s);
+    apply_feature_level(s);
+    keyspace_stats_on_meta_change(s);
+    reconcile_peers(s, since_version);
+    reconcile_changed_shards(s, since_version);
     /* The metadata change may have moved keys between shards, so route the waiting
      * requests again. */
-    reroute_follow_metadata(s);
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    reroute_on_metadata_change(s);
+    for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->route->request_queues != NULL)
             requests_group_on_iteration(s, s->all_groups[i]);
 }
 
-void reconcile_follow(struct server *s)
+void reconcile_apply_meta_changes(struct server *s)
 {
-    functions_follow(s);
-    users_follow(s);
-    if (s->meta.version != s->controller->meta_seen) follow_changes(s);
+    functions_resume_if_current(s);
+    users_enforce_saved_changes(s);
+    if (s->meta.version != s->controller->reconciled_version) reconcile_with_new_meta(s);
     if (s->phase == PHASE_OPENING && s->users->are_known && !s->removed) {
         s->phase = PHASE_RUNNING;
-        server_act(s, SERVER_READY);
+        server_add_action(s, SERVER_READY);
     }
 }
 
 /* Learns server addresses from meta shard entries that are not yet known to be committed.
  * Waiting for the commit could deadlock, because committing needs a leader, and electing
  * a leader needs the addresses. A wrong address only causes a refused connection. */
-static void learn_from_log(struct server *s, const struct group_state *gs)
+static void learn_peers_from_meta_log(struct server *s, const struct group_state *gs)
 {
     struct meta hint;
     const struct raft_info info = shard_raft_status(gs->shard);
-    meta_init(&hint, s->mem, s->config.feature);
+    meta_init(&hint, s->mem, s->config.feature_level);
     for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
         struct raft_entry entry;
         struct effect e;
@@ -431,65 +436,66 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
         while (effect_decode(&in, &e) == EFFECT_OK)
             if (!bytes_equal(e.key, META_USERS_KEY) && !meta_apply(&hint, &e)) break;
     }
-    learn_servers(s, &hint);
+    learn_peer_addresses(s, &hint);
     meta_free(&hint);
 }
 
 /* Unlike other replicas, the meta shard's replica is created unconditionally. The cluster
  * metadata normally says where replicas belong, but that metadata is read from this
  * replica. */
-void reconcile_begin(struct server *s)
+void reconcile_load_meta(struct server *s)
 {
-    struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
+    struct group_state *gs = server_group_state_ensure(s, (struct group_id){META_GROUP});
     if (gs->shard == NULL) {
         struct meta_shard first = {.founder = {1}, .n_voters = 1};
         first.voters[0] = s->identity.server;
-        make_replica(s, gs->group, s->identity.server.v == 1 ? &first : NULL);
+        create_replica(s, gs->group, s->identity.server.v == 1 ? &first : NULL);
     }
-    reconcile_rebuild(s);
+    reconcile_rebuild_meta(s);
     s->scripts->functions_stale = true;
-    learn_from_log(s, gs);
+    learn_peers_from_meta_log(s, gs);
 }
 
 /* ---- the health of servers ---- */
 
-static enum meta_health health_of(const struct server *s, struct server_id id)
+static enum meta_health server_health(const struct server *s, struct server_id id)
 {
     const uint64_t lost_ns = s->config.limits.replace_after_ns;
     const struct peer *p = peer_find(s, id);
     if (id.v == s->identity.server.v) return HEALTH_ALIVE;
-    if (p != NULL && p->way != NULL && s->now.ns < p->heard.ns + ALIVE_MS * NS_PER_MS)
+    if (p != NULL && p->send_conn != NULL &&
+        s->now.ns < p->last_contact.ns + ALIVE_TIMEOUT_MS * NS_PER_MS)
         return HEALTH_ALIVE;
-    return absence_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_UNREACHABLE;
+    return absence_duration_ns(s, id) >= lost_ns ? HEALTH_LOST : HEALTH_UNREACHABLE;
 }
 
-bool reconcile_alive(const struct server *s, struct server_id id)
+bool reconcile_is_server_alive(const struct server *s, struct server_id id)
 {
-    return health_of(s, id) == HEALTH_ALIVE;
+    return server_health(s, id) == HEALTH_ALIVE;
 }
 
-static enum meta_health judge_health(void *ctx, struct server_id id)
+static enum meta_health get_server_health(void *ctx, struct server_id id)
 {
-    return health_of(ctx, id);
+    return server_health(ctx, id);
 }
 
-static struct server_id judge_leader(void *ctx, struct group_id group)
+static struct server_id get_shard_leader(void *ctx, struct group_id group)
 {
     const struct group_state *gs = server_group_state_find(ctx, group);
 
     if (gs == NULL) return (struct server_id){0};
-    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->hint;
+    return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->leader_hint;
 }
 
-static bool judge_unfit(void *ctx, struct server_id id)
+static bool is_server_clock_wrong(void *ctx, struct server_id id)
 {
-    return clocks_off(ctx, id);
+    return clock_sync_is_skewed(ctx, id);
 }
 
-static bool judge_delays_removal(void *ctx, struct server_id id)
+static bool should_delay_server_removal(void *ctx, struct server_id id)
 {
     struct server *s = ctx;
-    struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
+    struct group_state *gs = server_group_state_ensure(s, (struct group_id){META_GROUP});
     const struct raft_info info = shard_raft_status(gs->shard);
 
     /* A repair makes a learner the voter without a change of the shard's record (repair.c). */
@@ -499,7 +505,7 @@ static bool judge_delays_removal(void *ctx, struct server_id id)
            departure_delays_removal(s, id);
 }
 
-struct meta_observer reconcile_judge(struct server *s)
+struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     const struct meta_region_bugs bugs = {
         .uses_unlisted_regions = s->config.mutant == MUTANT_region_spills,
@@ -508,36 +514,37 @@ struct meta_observer reconcile_judge(struct server *s)
         .keeps_old_home = s->config.mutant == MUTANT_region_home_kept,
     };
 
-    return (struct meta_observer){judge_health, judge_leader, s,
-                                  judge_unfit,  bugs,         judge_delays_removal};
+    return (struct meta_observer){
+        get_server_health,          get_shard_leader, s, is_server_clock_wrong, bugs,
+        should_delay_server_removal};
 }
 
 /* ---- reports to the meta leader ---- */
 
-static void told(struct server *s, struct request *r, const struct forward_reply *reply,
-                 enum error_code o)
+static void on_meta_command_reply(struct server *s, struct request *r,
+                                  const struct forward_reply *reply, enum error_code outcome)
 {
     (void)r;
     (void)reply;
-    /* Errors are ignored, because the callers of reconcile_tell() send their report again
-     * until the cluster metadata reflects the report. */
-    (void)o;
-    s->controller->telling = false;
+    /* Errors are ignored, because the callers of reconcile_send_meta_command() send their report
+     * again until the cluster metadata reflects the report. */
+    (void)outcome;
+    s->controller->has_command_in_flight = false;
 }
 
-bool reconcile_tell(struct server *s, const struct meta_command *order)
+bool reconcile_send_meta_command(struct server *s, const struct meta_command *command)
 {
-    if (s->controller->telling) return false;
-    struct request *r = request_meta_command(s, 2, order);
-    s->controller->telling = true;
-    r->done = told;
+    if (s->controller->has_command_in_flight) return false;
+    struct request *r = request_new_meta_command(s, 2, command);
+    s->controller->has_command_in_flight = true;
+    r->on_done = on_meta_command_reply;
     request_submit(s, r);
     return true;
 }
 
 /* Reports this server's addresses, zone and region to the meta leader if they differ from
  * the metadata. */
-static void tell_moved(struct server *s)
+static void report_changed_addresses(struct server *s)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -549,30 +556,30 @@ static void tell_moved(struct server *s)
     buf_free(&effects);
     if (!moved && !region_differs) return;
 
-    const struct meta_command order = {.kind = moved ? META_COMMAND_MOVED : META_COMMAND_REGION,
-                                       .server = s->identity.server,
-                                       .client = s->config.advertise_client,
-                                       .peer = s->config.advertise_peer,
-                                       .zone = s->config.zone,
-                                       .region = s->config.region};
-    (void)reconcile_tell(s, &order);
+    const struct meta_command command = {.kind = moved ? META_COMMAND_MOVED : META_COMMAND_REGION,
+                                         .server = s->identity.server,
+                                         .client = s->config.advertise_client,
+                                         .peer = s->config.advertise_peer,
+                                         .zone = s->config.zone,
+                                         .region = s->config.region};
+    (void)reconcile_send_meta_command(s, &command);
 }
 
 void reconcile_on_iteration(struct server *s)
 {
-    if (s->controller->meta_rebuild) reconcile_rebuild(s);
-    reconcile_follow(s);
+    if (s->controller->needs_meta_rebuild) reconcile_rebuild_meta(s);
+    reconcile_apply_meta_changes(s);
     retire_on_iteration(s);
     if (s->phase == PHASE_STOPPING) return;
-    if (s->now.ns < s->controller->plan_at.ns) {
-        settled_on_iteration(s);
+    if (s->now.ns < s->controller->next_plan_at.ns) {
+        settled_reports_on_iteration(s);
         return;
     }
-    s->controller->plan_at.ns = s->now.ns + PLAN_MS * NS_PER_MS;
-    meta_leader_plan(s);
+    s->controller->next_plan_at.ns = s->now.ns + PLAN_INTERVAL_MS * NS_PER_MS;
+    meta_leader_propose_next_change(s);
     if (s->phase == PHASE_RUNNING) {
-        tell_moved(s);
-        force_on_iteration(s);
+        report_changed_addresses(s);
+        forced_failover_on_iteration(s);
         membership_report_settled(s);
     }
     membership_balance_leaders(s);

@@ -25,30 +25,30 @@ enum {
 
 /* Returns how badly a replica in this state can serve: 0 for all keys, 1 for some keys,
  * and 2 for none. */
-static int rank_of(enum integrity_state state)
+static int integrity_severity(enum integrity_state state)
 {
     return state <= INTEGRITY_DISPUTED ? 0 : state == INTEGRITY_CORRUPT ? 1 : 2;
 }
 
 /* Returns whether server `id` has departed (route/departure.h), but keeps its replica of the
  * meta shard until the remaining replicas are healthy (survivors.h). */
-static bool awaits_removal(const struct server *s, const struct group_state *gs,
-                           struct server_id id)
+static bool is_awaiting_removal(const struct server *s, const struct group_state *gs,
+                                struct server_id id)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
 
     return gs->group.v == META_GROUP && server != NULL && server->state == SERVER_LEAVING &&
-           departure_is_announced(s, id) && peer_reachable(s, id);
+           departure_is_announced(s, id) && peer_is_reachable(s, id);
 }
 
 /* Returns the state of another replica, or INTEGRITY_ABSENT if its server cannot help. */
-static enum integrity_state state_of(const struct server *s, const struct group_state *gs,
-                                     struct server_id id)
+static enum integrity_state usable_peer_state(const struct server *s, const struct group_state *gs,
+                                              struct server_id id)
 {
-    if (!(outage_may_ask(s, id) || awaits_removal(s, gs, id)) ||
-        peer_feature(s, id) < META_FEATURE_REPAIR)
+    if (!(outage_may_send_request(s, id) || is_awaiting_removal(s, gs, id)) ||
+        peer_feature_level(s, id) < META_FEATURE_REPAIR)
         return INTEGRITY_ABSENT;
-    return integrity_of_peer(s, gs, id);
+    return integrity_peer_replica_state(s, gs, id);
 }
 
 /* ---- MODE raft, MODE primary and the meta shard ---- */
@@ -63,13 +63,14 @@ static struct server_id find_successor(const struct server *s, const struct grou
     struct raft_peer_status peer;
 
     for (uint32_t i = 0; i < n; i++) {
-        const enum integrity_state other = state_of(s, gs, ids[i]);
-        if (rank_of(other) >= rank_of(state) || !raft_find_peer_status(raft, ids[i], &peer))
+        const enum integrity_state other = usable_peer_state(s, gs, ids[i]);
+        if (integrity_severity(other) >= integrity_severity(state) ||
+            !raft_find_peer_status(raft, ids[i], &peer))
             continue;
         if (!peer.active || peer.needs_repair || peer.snapshotting || peer.match.v == 0 ||
             peer.match.v + CAUGHT_UP_ENTRIES < raft_last_index(raft).v)
             continue;
-        if (disk_failover_avoids(s, gs, ids[i])) continue;
+        if (disk_failover_should_not_lead(s, gs, ids[i])) continue;
         best = ids[i];
         state = other;
     }
@@ -78,8 +79,8 @@ static struct server_id find_successor(const struct server *s, const struct grou
 
 /* Exchanges the roles of this leader and a learner. The next leader restores the roles
  * from the shard's record once this replica is healthy (membership.c). */
-static void swap_with_learner(struct server *s, struct group_state *gs,
-                              const struct raft_members *members, struct server_id learner)
+static void swap_roles_with_learner(struct server *s, struct group_state *gs,
+                                    const struct raft_members *members, struct server_id learner)
 {
     struct raft_config next;
 
@@ -92,50 +93,52 @@ static void swap_with_learner(struct server *s, struct group_state *gs,
 }
 
 /* Gives up leadership. Returns false if no better replica can take over. */
-static bool leave_leadership(struct server *s, struct group_state *gs, enum integrity_state state,
-                             const struct raft_info *info)
+static bool transfer_to_healthier_replica(struct server *s, struct group_state *gs,
+                                          enum integrity_state state, const struct raft_info *info)
 {
     const struct raft_members *m = &info->config;
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
 
     if (s->config.mutant == MUTANT_corrupt_leader_stays) return false;
     const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
     const struct server_id learner = find_successor(s, gs, state, m->learners, m->n_learners);
     if (voter.v == 0 && learner.v == 0) return false;
     /* Act at the pace of the announcements, so that the successor knows this state. */
-    if (info->transferring || s->now.ns < in->ask_at.ns) return true;
+    if (info->transferring || s->now.ns < tracker->next_query_at.ns) return true;
     if (voter.v != 0)
         shard_transfer_leadership(gs->shard, voter, s->now);
     else if (!info->joint && info->config_committed &&
              raft_members_has_voter(m, s->identity.server))
-        swap_with_learner(s, gs, m, learner);
-    group_state_touch(s, gs);
+        swap_roles_with_learner(s, gs, m, learner);
+    group_state_mark_dirty(s, gs);
     return true;
 }
 
 /* Returns whether a healthier replica serves the shard, or is about to. */
-static bool repair_member(struct server *s, struct group_state *gs, enum integrity_state state)
+static bool repair_raft_replica(struct server *s, struct group_state *gs,
+                                enum integrity_state state)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
     const bool has_source = info.role != RAFT_LEADER && info.leader.v != 0 &&
-                            state_of(s, gs, info.leader) == INTEGRITY_HEALTHY;
+                            usable_peer_state(s, gs, info.leader) == INTEGRITY_HEALTHY;
 
     shard_await_snapshot(gs->shard, has_source ? info.leader : (struct server_id){0});
     /* No other data is left, for example after `sennit recover`. */
     if (state == INTEGRITY_DIVERGED && info.config.n_voters + info.config.n_learners == 1)
         shard_set_comparison_result(gs->shard, RAFT_DIGEST_NONE);
-    return has_source || (info.role == RAFT_LEADER && leave_leadership(s, gs, state, &info));
+    return has_source ||
+           (info.role == RAFT_LEADER && transfer_to_healthier_replica(s, gs, state, &info));
 }
 
 /* ---- MODE multi and MODE paxos ---- */
 
 /* Returns whether the replica on server `id` is healthy and can serve our clients. */
-static bool can_take_over(struct server *s, struct group_state *gs, struct server_id id)
+static bool can_replica_take_over(struct server *s, struct group_state *gs, struct server_id id)
 {
     struct causal_peer_status site;
 
-    if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_ask(s, id);
-    if (state_of(s, gs, id) != INTEGRITY_HEALTHY) return false;
+    if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_send_request(s, id);
+    if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_is_acceptor(gs->shard)) return true;
     /* A withdrawal could never end, and would hide the writes that only this replica has. */
     if (shard_is_stranded(gs->shard)) return false;
@@ -154,14 +157,15 @@ static bool has_old_majority(const struct server *s, const struct group_state *g
     uint32_t halted = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        halted += integrity_of_server(s, gs, ids[i]) == INTEGRITY_HALTED;
+        halted += integrity_replica_state(s, gs, ids[i]) == INTEGRITY_HALTED;
     return 2 * halted < n;
 }
 
-/* Chooses in->source. Returns whether the shard can work without its corrupt replicas. */
-static bool choose_source(struct server *s, struct group_state *gs, const struct meta_shard *record)
+/* Chooses in->repair_source. Returns whether the shard can work without its corrupt replicas. */
+static bool choose_repair_source(struct server *s, struct group_state *gs,
+                                 const struct meta_shard *record)
 {
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
     const struct server_id partner = s->config.mutant == MUTANT_partner_ignored
                                          ? (struct server_id){0}
                                          : meta_withdrawal_partner(&s->meta, record,
@@ -172,13 +176,13 @@ static bool choose_source(struct server *s, struct group_state *gs, const struct
     for (uint8_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
         if (id.v == s->identity.server.v || (partner.v != 0 && id.v != partner.v)) continue;
-        staying += !integrity_needs_repair(integrity_of_peer(s, gs, id));
-        if (!can_take_over(s, gs, id)) continue;
+        staying += !integrity_needs_repair(integrity_peer_replica_state(s, gs, id));
+        if (!can_replica_take_over(s, gs, id)) continue;
         healthy++;
-        if (source.v == 0 || id.v == in->source.v) source = id;
+        if (source.v == 0 || id.v == tracker->repair_source.v) source = id;
     }
-    if (source.v != in->source.v) in->probe = (struct integrity_probe){0};
-    in->source = source;
+    if (source.v != tracker->repair_source.v) tracker->probe = (struct integrity_scrub_probe){0};
+    tracker->repair_source = source;
     if (!shard_is_acceptor(gs->shard) || partner.v != 0) return healthy > 0;
     return 2 * healthy > staying && has_old_majority(s, gs, record);
 }
@@ -191,19 +195,19 @@ static bool may_change_metadata(const struct server *s)
            meta->shard != NULL && shard_leader(meta->shard).v != 0;
 }
 
-static void send_command(struct server *s, const struct meta_shard *record,
-                         enum meta_command_kind kind)
+static void send_repair_command(struct server *s, const struct meta_shard *record,
+                                enum meta_command_kind kind)
 {
     const struct meta_command command = {.kind = kind,
                                          .group = record->group,
                                          .server = s->identity.server,
                                          .version = record->version};
 
-    if (may_change_metadata(s)) (void)reconcile_tell(s, &command);
+    if (may_change_metadata(s)) (void)reconcile_send_meta_command(s, &command);
 }
 
 /* Returns whether the local replica is a new MODE multi replica that has not caught up. */
-static bool is_joining(const struct server *s, const struct group_state *gs)
+static bool is_site_joining(const struct server *s, const struct group_state *gs)
 {
     return !shard_are_sites_ready(gs->shard, &s->identity.server, 1);
 }
@@ -211,37 +215,37 @@ static bool is_joining(const struct server *s, const struct group_state *gs)
 /* Deletes a joining replica, which this server then creates again. A withdrawal is not
  * possible, because it must wait for the membership change that waits for this replica. A
  * withdrawal is also not needed, because the replica has accepted no write from a client. */
-static void restart_join(struct server *s, struct group_state *gs)
+static void restart_site_join(struct server *s, struct group_state *gs)
 {
     gs->controller->integrity->is_rebuilding = true;
-    retire_begin(s, gs);
-    group_state_touch(s, gs);
+    retire_replica(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 /* Withdraws this server once a scrub has confirmed that another replica is healthy. Cancels
  * the withdrawal if the other replicas fail before they have this replica's data. Returns
  * whether the repair can proceed. */
-static bool repair_site(struct server *s, struct group_state *gs)
+static bool repair_leaderless_replica(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
 
     if (record == NULL) return false;
-    const bool has_quorum = choose_source(s, gs, record);
-    if (has_quorum || in->had_quorum.ns == 0) in->had_quorum = s->now;
-    if (s->now.ns < in->ask_at.ns) return has_quorum;
-    if (in->source.v != 0) gs->route->hint = in->source;
+    const bool has_quorum = choose_repair_source(s, gs, record);
+    if (has_quorum || tracker->had_quorum_at.ns == 0) tracker->had_quorum_at = s->now;
+    if (s->now.ns < tracker->next_query_at.ns) return has_quorum;
+    if (tracker->repair_source.v != 0) gs->route->leader_hint = tracker->repair_source;
     if (!meta_is_replica_withdrawn(record, s->identity.server)) {
-        if (!has_quorum || !in->probe.has_ended) return has_quorum;
+        if (!has_quorum || !tracker->probe.has_ended) return has_quorum;
         if (s->config.mutant == MUTANT_acceptor_wiped)
-            retire_begin(s, gs);
-        else if (is_joining(s, gs))
-            restart_join(s, gs);
+            retire_replica(s, gs);
+        else if (is_site_joining(s, gs))
+            restart_site_join(s, gs);
         else
-            send_command(s, record, META_COMMAND_WITHDRAW);
+            send_repair_command(s, record, META_COMMAND_WITHDRAW);
     } else if (!record->settled && meta_shard_may_have_replica(record, s->identity.server) &&
-               s->now.ns > in->had_quorum.ns + integrity_patience_ns(s)) {
-        send_command(s, record, META_COMMAND_READMIT);
+               s->now.ns > tracker->had_quorum_at.ns + integrity_reply_timeout_ns(s)) {
+        send_repair_command(s, record, META_COMMAND_READMIT);
     }
     return has_quorum;
 }
@@ -256,9 +260,10 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
     for (uint8_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
         if (id.v == s->identity.server.v) continue;
-        if (!outage_may_ask(s, id)) return;
+        if (!outage_may_send_request(s, id)) return;
         /* A healthy Raft replica becomes a source as soon as it is the leader. */
-        if (!shard_is_leaderless(gs->shard) && state_of(s, gs, id) == INTEGRITY_HEALTHY) return;
+        if (!shard_is_leaderless(gs->shard) && usable_peer_state(s, gs, id) == INTEGRITY_HEALTHY)
+            return;
     }
     store_accept_orphan_pages(shard_store(gs->shard));
 }
@@ -267,19 +272,19 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
 static void continue_rebuild(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
 
     if (meta_is_replica_withdrawn(record, s->identity.server)) {
-        in->is_rebuilding = true;
-        in->had_quorum = s->now;
-        if (gs->shard == NULL && record->settled && s->now.ns >= in->ask_at.ns) {
-            in->ask_at.ns = s->now.ns + NS_PER_SEC / 5;
-            send_command(s, record, META_COMMAND_READMIT);
+        tracker->is_rebuilding = true;
+        tracker->had_quorum_at = s->now;
+        if (gs->shard == NULL && record->settled && s->now.ns >= tracker->next_query_at.ns) {
+            tracker->next_query_at.ns = s->now.ns + NS_PER_SEC / 5;
+            send_repair_command(s, record, META_COMMAND_READMIT);
         }
-    } else if (record->settled && group_state_leads(gs)) {
-        in->is_rebuilding = shard_is_acceptor(gs->shard) &&
-                            !shard_has_caught_up(gs->shard, in->had_quorum);
-        if (s->now.ns >= in->ask_at.ns) group_state_touch(s, gs);
+    } else if (record->settled && group_state_is_leader(gs)) {
+        tracker->is_rebuilding = shard_is_acceptor(gs->shard) &&
+                                 !shard_has_caught_up(gs->shard, tracker->had_quorum_at);
+        if (s->now.ns >= tracker->next_query_at.ns) group_state_mark_dirty(s, gs);
     }
 }
 
@@ -293,48 +298,51 @@ static bool is_replaced_during_recovery(struct server *s, struct group_state *gs
 
     for (uint8_t i = 0; record != NULL && i < record->n_voters; i++)
         has_healthy |= record->voters[i].v != s->identity.server.v &&
-                       state_of(s, gs, record->voters[i]) == INTEGRITY_HEALTHY;
+                       usable_peer_state(s, gs, record->voters[i]) == INTEGRITY_HEALTHY;
     gs->controller->integrity->status.is_blocked = !has_healthy;
-    return has_healthy || s->now.ns < s->started.ns + integrity_patience_ns(s);
+    return has_healthy || s->now.ns < s->started.ns + integrity_reply_timeout_ns(s);
 }
 
 /* ---- all modes ---- */
 
-static void set_service(struct server *s, struct group_state *gs, enum shard_service service)
+static void set_replica_service(struct server *s, struct group_state *gs,
+                                enum shard_service service)
 {
     if (service == shard_service(gs->shard)) return;
     shard_set_service(gs->shard, service);
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    if (record != NULL && shard_is_leaderless(gs->shard)) sites_look(s, gs, record);
-    group_state_retry(s, gs);
+    if (record != NULL && shard_is_leaderless(gs->shard)) sites_update_withheld(s, gs, record);
+    group_state_schedule_retry(s, gs);
 }
 
-void repair_look(struct server *s, struct group_state *gs, enum integrity_state state)
+void repair_advance(struct server *s, struct group_state *gs, enum integrity_state state)
 {
-    struct integrity *in = gs->controller->integrity;
+    struct integrity_tracker *tracker = gs->controller->integrity;
 
     if (!integrity_needs_repair(state)) {
-        in->status.is_blocked = false;
-        in->source.v = 0;
+        tracker->status.is_blocked = false;
+        tracker->repair_source.v = 0;
         if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
         if (gs->shard != NULL && shard_is_recovering(gs->shard)) {
-            set_service(
+            set_replica_service(
                 s, gs, is_replaced_during_recovery(s, gs) ? SERVICE_WITHHELD : SERVICE_LAST_RESORT);
             return;
         }
         if (gs->shard == NULL || shard_service(gs->shard) == SERVICE_NORMAL) return;
         shard_await_snapshot(gs->shard, (struct server_id){0});
-        set_service(s, gs, SERVICE_NORMAL);
+        set_replica_service(s, gs, SERVICE_NORMAL);
         return;
     }
     const bool is_site = shard_is_leaderless(gs->shard);
-    const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
-    const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
-    const bool has_spare = is_site && survivors_have_spare(s, gs);
-    if (!proceeds && !has_spare) accept_orphan_pages(s, gs);
-    in->status.is_blocked = !(proceeds || has_spare) || (is_site && !may_change_metadata(s));
-    set_service(s, gs,
-                is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
-                : has_spare                                ? SERVICE_NORMAL
-                                                           : SERVICE_LAST_RESORT);
+    const bool proceeds = is_site ? repair_leaderless_replica(s, gs)
+                                  : repair_raft_replica(s, gs, state);
+    const bool is_replaced = is_site ? tracker->repair_source.v != 0 : proceeds;
+    const bool has_leaving_source = is_site && survivors_have_leaving_source(s, gs);
+    if (!proceeds && !has_leaving_source) accept_orphan_pages(s, gs);
+    tracker->status.is_blocked = !(proceeds || has_leaving_source) ||
+                                 (is_site && !may_change_metadata(s));
+    set_replica_service(s, gs,
+                        is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
+                        : has_leaving_source                       ? SERVICE_NORMAL
+                                                                   : SERVICE_LAST_RESORT);
 }

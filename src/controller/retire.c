@@ -35,11 +35,11 @@
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 
-enum { STATUS_ASK = 1, STATUS_OUT };
+enum { STATUS_QUERY_MEMBERSHIP = 1, STATUS_NOT_MEMBER };
 enum {
-    ASK_MS = 2000,
-    KEEP_BYTES = 1 << 20,
-    HOLDINGS_ASK_MS = 250,
+    RETIRE_CHECK_INTERVAL_MS = 2000,
+    ROLLBACK_READ_BYTES = 1 << 20,
+    HOLDINGS_QUERY_INTERVAL_MS = 250,
     /* The replicas wait this long for holdings, from the time at which the last of them began
      * or finished waiting. */
     HOLDINGS_WAIT_MS = 10000,
@@ -47,97 +47,99 @@ enum {
 
 struct tombstone_job {
     struct kv_job job;
-    uint8_t key[TOMBSTONE_KEY_BYTES];
-    struct buf promises;
+    uint8_t key[REPLICA_TOMBSTONE_KEY_BYTES];
+    struct buf hard_state;
 };
 
-static int tombstone_run(struct kv_job *job, struct kv_txn *txn)
+static int run_tombstone_job(struct kv_job *job, struct kv_txn *txn)
 {
     struct tombstone_job *j = (struct tombstone_job *)(void *)job;
-    return job->ops->put(txn, (struct bytes){j->key, sizeof j->key}, buf_bytes(&j->promises));
+    return job->ops->put(txn, (struct bytes){j->key, sizeof j->key}, buf_bytes(&j->hard_state));
 }
 
-bool retire_return(const struct server *s, struct group_state *gs)
+bool retire_restore_from_tombstone(const struct server *s, struct group_state *gs)
 {
-    struct bytes promises;
+    struct bytes hard_state;
 
-    if (!tombstone_find(s, gs->group, &promises)) return false;
-    shard_restore_hard_state(gs->shard, promises);
+    if (!replica_tombstone_find(s, gs->group, &hard_state)) return false;
+    shard_restore_hard_state(gs->shard, hard_state);
     return true;
 }
 
-static void give_job(struct server *s, struct group_state *gs, struct kv_job *job)
+static void submit_retire_job(struct server *s, struct group_state *gs, struct kv_job *job)
 {
     gs->controller->retire_job = job;
-    group_state_job(s, gs, job);
+    group_state_submit_job(s, gs, job);
 }
 
-static void tombstone_free(struct server *s, struct kv_job *job)
+static void free_tombstone_job(struct server *s, struct kv_job *job)
 {
     struct tombstone_job *j = (struct tombstone_job *)(void *)job;
 
-    buf_free(&j->promises);
+    buf_free(&j->hard_state);
     mem_free(s->mem, j, sizeof *j);
 }
 
 static void write_tombstone(struct server *s, struct group_state *gs)
 {
     struct tombstone_job *j = mem_alloc_zeroed(s->mem, sizeof *j);
-    j->job = (struct kv_job){.run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
-    tombstone_key(gs->group, j->key);
-    j->promises = buf_new(s->mem);
-    shard_save_hard_state(gs->shard, &j->promises);
-    gs->controller->retiring = RETIRE_BURY;
-    give_job(s, gs, &j->job);
+    j->job = (struct kv_job){.run = run_tombstone_job, .writes = true, .ops = s->config.kv.ops};
+    replica_tombstone_key(gs->group, j->key);
+    j->hard_state = buf_new(s->mem);
+    shard_save_hard_state(gs->shard, &j->hard_state);
+    gs->controller->retire_phase = RETIRE_WRITE_TOMBSTONE;
+    submit_retire_job(s, gs, &j->job);
 }
 
-static void end(struct server *s, struct group_state *gs)
+static void finish_replica_removal(struct server *s, struct group_state *gs)
 {
     const struct wal_record forget = {.kind = WAL_REMOVE_GROUP, .group = gs->group};
     wal_append(s->wal, &forget);
     heap_remove(&s->group_state_timers, &gs->timer);
-    heap_remove(&s->due, &gs->due);
+    heap_remove(&s->expiry_heap, &gs->expiry_node);
     shard_free(gs->shard);
     gs->shard = NULL;
     s->controller->n_retired++;
-    gs->controller->retiring = RETIRE_NOT;
+    gs->controller->retire_phase = RETIRE_NONE;
     gs->withheld = gs->is_site_learner = false;
-    gs->controller->keep_from.v = gs->controller->keep_upto.v = gs->controller->released.v = 0;
-    gs->controller->epoch = 0;
-    gs->controller->comparison = (struct log_comparison){0};
-    gs->route->hint.v = 0;
+    gs->controller->rollback_from.v = gs->controller->rollback_upto.v =
+        gs->controller->pending_trim_index.v = 0;
+    gs->controller->retire_epoch = 0;
+    gs->controller->retire_comparison = (struct log_comparison){0};
+    gs->route->leader_hint.v = 0;
     /* Recheck the replies that were waiting for this replica, now that the replica is
      * gone. */
-    pending_replies_check(s, gs);
-    requests_replica_gone(s, gs);
+    pending_replies_check_conditions(s, gs);
+    requests_on_replica_removed(s, gs);
     /* Force a new comparison of the local replicas with the cluster metadata, because the
      * shard may have been assigned to this server again during the removal. */
-    s->controller->meta_seen = 0;
+    s->controller->reconciled_version = 0;
     server_log(s, LOG_INFO, "removed the replica of shard %u from this server", gs->group.v);
 }
 
 /* Continues removing a replica. Reads the next log entries that must be saved in
- * rollback/ (keep_from to keep_upto), one file at a time. Once all files are written,
+ * rollback/ (rollback_from to rollback_upto), one file at a time. Once all files are written,
  * goes on to the next removal step. */
-static void keep_more(struct server *s, struct group_state *gs)
+static void save_next_rollback_entries(struct server *s, struct group_state *gs)
 {
-    gs->controller->retiring = RETIRE_WAIT;
-    if (gs->controller->n_keeping > 0) return;
-    if (gs->controller->keep_from.v == 0 ||
-        gs->controller->keep_from.v > gs->controller->keep_upto.v) {
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
+    if (gs->controller->n_rollback_writes > 0) return;
+    if (gs->controller->rollback_from.v == 0 ||
+        gs->controller->rollback_from.v > gs->controller->rollback_upto.v) {
         if (s->removed)
-            gs->controller->retiring = RETIRE_KEPT;
+            gs->controller->retire_phase = RETIRE_DATA_RETAINED;
         else
             write_tombstone(s, gs);
         return;
     }
-    gs->controller->retiring = RETIRE_KEEP;
+    gs->controller->retire_phase = RETIRE_SAVE_ROLLBACK;
     gs->loading = true;
-    wal_read(s->wal, gs->group.v, gs->group, gs->controller->keep_from, gs->controller->keep_upto,
-             KEEP_BYTES);
+    wal_read(s->wal, gs->group.v, gs->group, gs->controller->rollback_from,
+             gs->controller->rollback_upto, ROLLBACK_READ_BYTES);
 }
 
-void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_result *done)
+void retire_on_wal_read(struct server *s, struct group_state *gs,
+                        const struct wal_read_result *done)
 {
     struct raft_entry *entries = mem_alloc(s->mem, (done->n_records + 1) * sizeof *entries);
     struct raft_entry e;
@@ -147,47 +149,48 @@ void retire_loaded(struct server *s, struct group_state *gs, const struct wal_re
         if (shard_decode_wal_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND &&
             !shard_entry_is_replicated(gs->shard, &e))
             entries[n++] = e;
-    if (n > 0) rollback_keep(s, gs, entries, n, gs->controller->comparison.lost_from);
+    if (n > 0)
+        rollback_save_entries(s, gs, entries, n, gs->controller->retire_comparison.lost_from);
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
     if (done->failed || done->n_records == 0) {
         server_log(s, LOG_ERROR,
                    "cannot save discarded entries %llu to %llu of shard %u: a new epoch "
                    "replaced them and the write-ahead log can no longer be read there, "
                    "so they are not in rollback/",
-                   (unsigned long long)gs->controller->keep_from.v,
-                   (unsigned long long)gs->controller->keep_upto.v, gs->group.v);
-        gs->controller->keep_from.v = gs->controller->keep_upto.v + 1;
+                   (unsigned long long)gs->controller->rollback_from.v,
+                   (unsigned long long)gs->controller->rollback_upto.v, gs->group.v);
+        gs->controller->rollback_from.v = gs->controller->rollback_upto.v + 1;
     } else {
-        gs->controller->keep_from.v = done->records[done->n_records - 1].index.v + 1;
+        gs->controller->rollback_from.v = done->records[done->n_records - 1].index.v + 1;
     }
-    keep_more(s, gs);
+    save_next_rollback_entries(s, gs);
 }
 
-void retire_step(struct server *s, struct group_state *gs)
+void retire_advance_removal(struct server *s, struct group_state *gs)
 {
-    switch (gs->controller->retiring) {
-    case RETIRE_NOT: return;
+    switch (gs->controller->retire_phase) {
+    case RETIRE_NONE: return;
     /* retire_on_holdings() or a timeout continues the removal. */
-    case RETIRE_ASK: return;
+    case RETIRE_QUERY_HOLDINGS: return;
     /* The removal waits until the replica has no storage job, log read or rollback file
      * in progress. */
-    case RETIRE_WAIT:
-        if (!shard_has_storage_job(gs->shard) && !gs->loading) keep_more(s, gs);
+    case RETIRE_WAIT_FOR_IO:
+        if (!shard_has_storage_job(gs->shard) && !gs->loading) save_next_rollback_entries(s, gs);
         return;
-    /* A log read is in progress, and retire_loaded() continues the removal. */
-    case RETIRE_KEEP: return;
-    /* This server has left the cluster, and retire_all() will exit the process. */
-    case RETIRE_KEPT: return;
-    /* A storage job is running, and retire_job_done() continues the removal. */
-    case RETIRE_BURY:
-    case RETIRE_DROP: return;
+    /* A log read is in progress, and retire_on_wal_read() continues the removal. */
+    case RETIRE_SAVE_ROLLBACK: return;
+    /* This server has left the cluster, and retire_all_replicas() will exit the process. */
+    case RETIRE_DATA_RETAINED: return;
+    /* A storage job is running, and retire_on_job_done() continues the removal. */
+    case RETIRE_WRITE_TOMBSTONE:
+    case RETIRE_DELETE_DATA: return;
     }
 }
 
 /* Logs an error that the entries up to index `upto` of a replica that is being removed
  * cannot be saved in rollback/. Those entries are already gone, because the write-ahead
  * log retains only a limited amount (setting wal-keep). */
-static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto)
+static void log_unsaved_entries(struct server *s, struct group_state *gs, uint64_t upto)
 {
     s->stats.discarded_unknown++;
     server_log(s, LOG_ERROR,
@@ -200,12 +203,12 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
 /* Saves in rollback/ the log entries of a MODE multi replica (site) that no other replica
  * is known to have. These can include entries that came from other replicas and that this
  * replica had yet to pass on. */
-static void keep_unreplicated(struct server *s, struct group_state *gs)
+static void save_unreplicated_entries(struct server *s, struct group_state *gs)
 {
     if (!shard_may_have_unreplicated(gs->shard)) return;
     if (shard_has_lost_checkpoint(gs->shard)) {
-        gs->controller->keep_from = wal_first_index(s->wal, gs->group);
-        gs->controller->keep_upto = wal_last_index(s->wal, gs->group);
+        gs->controller->rollback_from = wal_first_index(s->wal, gs->group);
+        gs->controller->rollback_upto = wal_last_index(s->wal, gs->group);
         return;
     }
     const struct raft_entry *orphans;
@@ -217,56 +220,59 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
 
     if (oldest.v == 0) oldest.v = shard_applied_index(gs->shard).v + 1;
     if (!is_complete || first.v < oldest.v)
-        tell_unknown(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
+        log_unsaved_entries(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
     if (first.v < oldest.v) first = oldest;
     if (first.v <= shard_raft_status(gs->shard).last.v)
-        rollback_keep_behind(s, gs, (struct log_index){first.v - 1}, (struct log_comparison){0});
-    if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans, (struct log_index){0});
+        rollback_save_entries_after(s, gs, (struct log_index){first.v - 1},
+                                    (struct log_comparison){0});
+    if (n_orphans > 0) rollback_save_entries(s, gs, orphans, n_orphans, (struct log_index){0});
 }
 
 /* Returns whether a forced failover (a new epoch) may have discarded even committed entries of
  * the replica, and the Raft core has not found out which. */
-static bool is_left_behind(const struct group_state *gs, const struct raft_info *info)
+static bool may_have_lost_committed_entries(const struct group_state *gs,
+                                            const struct raft_info *info)
 {
     return info->is_diverged ? info->divergence_point_unknown
-                             : term_epoch(info->last_term) < gs->controller->epoch;
+                             : term_epoch(info->last_term) < gs->controller->retire_epoch;
 }
 
 /* Returns whether the replica has entries that were acknowledged before their commit (MODE
  * primary), and that are not known to be committed. */
-static bool has_unconfirmed(const struct group_state *gs, const struct raft_info *info)
+static bool has_unconfirmed_entries(const struct group_state *gs, const struct raft_info *info)
 {
     return !info->is_diverged && info->last.v > info->commit.v &&
            raft_replies_before_commit(shard_raft(gs->shard));
 }
 
 /* Saves in rollback/ the entries of a Raft log that the members are not known to have. */
-static void keep_unconfirmed(struct server *s, struct group_state *gs)
+static void save_unconfirmed_entries(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
-    const struct log_comparison c = gs->controller->comparison;
+    const struct log_comparison c = gs->controller->retire_comparison;
 
-    if (is_left_behind(gs, &info)) {
+    if (may_have_lost_committed_entries(gs, &info)) {
         /* The entry at index 1 is the same on all replicas of a group. */
-        if (info.base.v > 1 && c.retained_upto.v < info.base.v) tell_unknown(s, gs, info.base.v);
-        rollback_keep_behind(s, gs, info.base, c);
-    } else if (has_unconfirmed(gs, &info)) {
-        rollback_keep_behind(s, gs, info.commit, c);
+        if (info.base.v > 1 && c.retained_upto.v < info.base.v)
+            log_unsaved_entries(s, gs, info.base.v);
+        rollback_save_entries_after(s, gs, info.base, c);
+    } else if (has_unconfirmed_entries(gs, &info)) {
+        rollback_save_entries_after(s, gs, info.commit, c);
     }
 }
 
 /* Saves the replica's writes that may be lost, and goes on to the next removal step. */
-static void keep_lost(struct server *s, struct group_state *gs)
+static void save_possibly_lost_writes(struct server *s, struct group_state *gs)
 {
     if (shard_is_leaderless(gs->shard))
-        keep_unreplicated(s, gs);
+        save_unreplicated_entries(s, gs);
     else
-        keep_unconfirmed(s, gs);
-    gs->controller->retiring = RETIRE_WAIT;
-    group_state_retry(s, gs);
+        save_unconfirmed_entries(s, gs);
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
+    group_state_schedule_retry(s, gs);
 }
 
-static bool awaits_holdings(const struct server *s, struct group_state *gs)
+static bool must_wait_for_holdings(const struct server *s, struct group_state *gs)
 {
     /* The members have acknowledged the writes of a site that has left its shard. But the
      * site that acknowledged a removed server's write may have been removed too. */
@@ -275,124 +281,125 @@ static bool awaits_holdings(const struct server *s, struct group_state *gs)
                shard_awaits_site_holdings(gs->shard) &&
                s->config.mutant != MUTANT_site_rollback_unasked;
     const struct raft_info info = shard_raft_status(gs->shard);
-    return info.last.v > 1 && !gs->controller->comparison.is_final &&
-           (is_left_behind(gs, &info) || has_unconfirmed(gs, &info));
+    return info.last.v > 1 && !gs->controller->retire_comparison.is_final &&
+           (may_have_lost_committed_entries(gs, &info) || has_unconfirmed_entries(gs, &info));
 }
 
 void retire_on_holdings(struct server *s, struct group_state *gs)
 {
-    if (awaits_holdings(s, gs)) return;
-    keep_lost(s, gs);
-    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
+    if (must_wait_for_holdings(s, gs)) return;
+    save_possibly_lost_writes(s, gs);
+    s->controller->holdings_deadline.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
 
 /* Stops the group's local replica, and starts removing it. */
-static void stop(struct server *s, struct group_state *gs)
+static void stop_replica(struct server *s, struct group_state *gs)
 {
     struct shard_out out = {0};
 
-    gs->controller->retiring = RETIRE_WAIT;
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
     gs->withheld = true;
     gs->is_site_learner = false;
     shard_take_discarded(gs->shard, &out);
-    rollback_keep_discarded(s, gs, &out);
-    vouch_end(s, gs);
-    group_state_retry(s, gs);
+    rollback_save_discarded(s, gs, &out);
+    idle_heartbeat_remove_group(s, gs);
+    group_state_schedule_retry(s, gs);
 }
 
-/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `may_ask`
+/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `may_query`
  * is set, first waits for the members' holdings. */
-static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch, bool may_ask)
+static void stop_replica_and_save_writes(struct server *s, struct group_state *gs, uint32_t epoch,
+                                         bool may_query)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
     struct controller_group *c = gs->controller;
 
-    if (epoch > c->epoch) c->epoch = epoch;
-    if (term_epoch(info.term) > c->epoch) c->epoch = term_epoch(info.term);
-    /* The Raft core has found the first lost entry, and keep_from follows that entry. */
-    if (info.is_diverged && !info.divergence_point_unknown) c->comparison.lost_from.v = 1;
-    stop(s, gs);
-    if (!may_ask || !awaits_holdings(s, gs)) {
-        keep_lost(s, gs);
+    if (epoch > c->retire_epoch) c->retire_epoch = epoch;
+    if (term_epoch(info.term) > c->retire_epoch) c->retire_epoch = term_epoch(info.term);
+    /* The Raft core has found the first lost entry, and rollback_from follows that entry. */
+    if (info.is_diverged && !info.divergence_point_unknown) c->retire_comparison.lost_from.v = 1;
+    stop_replica(s, gs);
+    if (!may_query || !must_wait_for_holdings(s, gs)) {
+        save_possibly_lost_writes(s, gs);
         return;
     }
-    c->retiring = RETIRE_ASK;
-    s->controller->holdings_ask_at = s->now;
-    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
+    c->retire_phase = RETIRE_QUERY_HOLDINGS;
+    s->controller->holdings_query_at = s->now;
+    s->controller->holdings_deadline.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
 
 /* Returns whether the metadata shows that the shard no longer exists. After a kill, a removed
  * server's metadata may end before the shard's creation. */
-static bool is_dropped(const struct server *s, const struct group_state *gs)
+static bool is_shard_dropped(const struct server *s, const struct group_state *gs)
 {
     return meta_shard(&s->meta, gs->group) == NULL &&
            (!s->removed || gs->group.v < s->meta.cluster.next_group_id);
 }
 
-static void begin(struct server *s, struct group_state *gs, bool may_ask)
+static void start_replica_removal(struct server *s, struct group_state *gs, bool may_query)
 {
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
+    if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     const struct meta_cutover *cutover = meta_reshard_cutover_of_source(&s->meta, gs->group);
 
-    if (!is_dropped(s, gs))
-        stop_and_keep(s, gs, target != NULL ? target->epoch : 0, may_ask);
+    if (!is_shard_dropped(s, gs))
+        stop_replica_and_save_writes(s, gs, target != NULL ? target->epoch : 0, may_query);
     else if (cutover != NULL && meta_keyspace(&s->meta, cutover->keyspace) != NULL)
         /* A resharding has replaced the shard, and the keyspace may lack these writes. */
-        stop_and_keep(s, gs, cutover->epoch, false);
+        stop_replica_and_save_writes(s, gs, cutover->epoch, false);
     else
-        stop(s, gs);
+        stop_replica(s, gs);
 }
 
-void retire_begin(struct server *s, struct group_state *gs)
+void retire_replica(struct server *s, struct group_state *gs)
 {
-    begin(s, gs, s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS);
+    start_replica_removal(s, gs, s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS);
 }
 
-void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
+void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
 {
-    if (epoch > gs->controller->epoch) {
-        gs->controller->epoch = epoch;
-        if (gs->controller->retiring == RETIRE_ASK)
-            gs->controller->comparison = (struct log_comparison){0};
+    if (epoch > gs->controller->retire_epoch) {
+        gs->controller->retire_epoch = epoch;
+        if (gs->controller->retire_phase == RETIRE_QUERY_HOLDINGS)
+            gs->controller->retire_comparison = (struct log_comparison){0};
     }
-    begin(s, gs, true);
+    start_replica_removal(s, gs, true);
 }
 
 /* Repeats the requests for holdings, and ends the wait for them when the time is up. */
-static void await_holdings(struct server *s)
+static void poll_member_holdings(struct server *s)
 {
     struct controller *c = s->controller;
 
-    if (c->holdings_until.ns == 0 || s->now.ns < c->holdings_ask_at.ns) return;
-    const bool is_over = s->now.ns >= c->holdings_until.ns;
+    if (c->holdings_deadline.ns == 0 || s->now.ns < c->holdings_query_at.ns) return;
+    const bool has_timed_out = s->now.ns >= c->holdings_deadline.ns;
     bool is_waiting = false;
-    c->holdings_ask_at.ns = s->now.ns + HOLDINGS_ASK_MS * NS_PER_MS;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    c->holdings_query_at.ns = s->now.ns + HOLDINGS_QUERY_INTERVAL_MS * NS_PER_MS;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL || gs->controller->retiring != RETIRE_ASK) continue;
+        if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_QUERY_HOLDINGS) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (is_over || is_dropped(s, gs)) {
-            keep_lost(s, gs);
+        if (has_timed_out || is_shard_dropped(s, gs)) {
+            save_possibly_lost_writes(s, gs);
         } else {
-            if (target != NULL) holdings_ask(s, target);
+            if (target != NULL) holdings_query_voters(s, target);
             is_waiting = true;
         }
     }
-    if (!is_waiting) c->holdings_until.ns = 0;
+    if (!is_waiting) c->holdings_deadline.ns = 0;
 }
 
-void retire_all(struct server *s)
+void retire_all_replicas(struct server *s)
 {
-    bool kept = true;
+    bool all_saved = true;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || gs->group.v == META_GROUP) continue;
-        retire_begin(s, gs);
-        kept = kept && gs->controller->retiring == RETIRE_KEPT;
+        retire_replica(s, gs);
+        all_saved = all_saved && gs->controller->retire_phase == RETIRE_DATA_RETAINED;
     }
-    if (kept)
+    if (all_saved)
         server_exit(s, (int)s->config.limits.removed_exit_code,
                     "this server was removed from the cluster or replaced by another "
                     "server. Its data directory can be deleted, but check rollback/ "
@@ -400,40 +407,41 @@ void retire_all(struct server *s)
                     "empty data directory and --join");
 }
 
-bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error)
+bool retire_on_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error)
 {
     if (gs->controller->retire_job != job) return false;
     gs->controller->retire_job = NULL;
-    if (gs->controller->retiring == RETIRE_BURY) {
-        tombstone_free(s, job);
+    if (gs->controller->retire_phase == RETIRE_WRITE_TOMBSTONE) {
+        free_tombstone_job(s, job);
         if (error != 0)
             /* Writing the record of the removed replica (tombstone) failed, so go back to
              * the step that writes the record. */
-            gs->controller->retiring = RETIRE_WAIT;
+            gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
         else {
-            gs->controller->retiring = RETIRE_DROP;
-            give_job(s, gs, store_drop_job(shard_store(gs->shard)));
+            gs->controller->retire_phase = RETIRE_DELETE_DATA;
+            submit_retire_job(s, gs, store_drop_job(shard_store(gs->shard)));
         }
     } else {
         store_job_done(shard_store(gs->shard), job, error);
         if (error == 0)
-            end(s, gs);
+            finish_replica_removal(s, gs);
         else
-            gs->controller->retiring = RETIRE_WAIT;
+            gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
     }
-    group_state_retry(s, gs);
+    group_state_schedule_retry(s, gs);
     return true;
 }
 
-void retire_free(struct server *s, struct group_state *gs)
+void retire_free_tombstone_job(struct server *s, struct group_state *gs)
 {
-    if (gs->controller->retiring == RETIRE_BURY && gs->controller->retire_job != NULL)
-        tombstone_free(s, gs->controller->retire_job);
+    if (gs->controller->retire_phase == RETIRE_WRITE_TOMBSTONE &&
+        gs->controller->retire_job != NULL)
+        free_tombstone_job(s, gs->controller->retire_job);
 }
 
 /* ---- deciding that a replica must be removed ---- */
 
-struct status {
+struct retire_status_message {
     uint8_t kind;
     struct log_index index;
     /* In the leader's reply to a replica that asked whether it may be removed: the index
@@ -442,11 +450,11 @@ struct status {
     struct term last_term;
 };
 
-static void say(struct server *s, struct server_id to, struct group_id group,
-                const struct status *m)
+static void send_retire_status(struct server *s, struct server_id to, struct group_id group,
+                               const struct retire_status_message *m)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_STATUS, &start);
     if (body == NULL) return;
     buf_put_u8(body, m->kind);
     buf_put_u64(body, m->index.v);
@@ -454,22 +462,22 @@ static void say(struct server *s, struct server_id to, struct group_id group,
         buf_put_u64(body, m->last.v);
         buf_put_u64(body, m->last_term.v);
     }
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
-static bool status_decode(struct bytes body, struct status *out)
+static bool decode_retire_status(struct bytes body, struct retire_status_message *out)
 {
     struct cursor in = cursor_of(body);
 
-    *out = (struct status){0};
+    *out = (struct retire_status_message){0};
     if (!get_u8(&in, &out->kind) || !get_u64(&in, &out->index.v)) return false;
     if (cursor_remaining(&in) == 0) return true;
     return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) &&
            cursor_remaining(&in) == 0;
 }
 
-static void answer_ask(struct server *s, struct group_state *gs, struct server_id from,
-                       struct log_index last)
+static void handle_membership_query(struct server *s, struct group_state *gs, struct server_id from,
+                                    struct log_index last)
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     if (gs->shard == NULL || !shard_is_ready_leader(gs->shard) || target == NULL) return;
@@ -480,7 +488,7 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     /* The replica on server `from` asks whether it may be removed, but its last log entry
      * is not committed yet. Send no reply now; the replica will ask again. */
     if (last.v > info.commit.v && last.v <= info.last.v) return;
-    struct status out = {.kind = STATUS_OUT, .index = info.config_index};
+    struct retire_status_message out = {.kind = STATUS_NOT_MEMBER, .index = info.config_index};
     if (last.v > 0 && last.v <= info.commit.v) {
         /* Send this log's term at index `last`, from which the asking replica learns
          * whether its last entry was committed. If that index has been trimmed from this
@@ -490,66 +498,70 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
         out.last = last;
         out.last_term = raft_term_at(shard_raft(gs->shard), at);
     }
-    say(s, from, gs->group, &out);
+    send_retire_status(s, from, gs->group, &out);
 }
 
-bool retire_message(struct server *s, const struct heard *heard)
+bool retire_handle_status(struct server *s, const struct peer_message *message)
 {
-    const uint8_t kind = heard->body.len > 0 ? heard->body.at[0] : 0;
-    if (kind == STATUS_ASK_HOLDINGS || kind == STATUS_HOLDINGS) return holdings_message(s, heard);
-    const struct server_id from = heard->from;
-    const struct group_id group = heard->group;
-    struct status m;
-    if (!status_decode(heard->body, &m)) return false;
+    const uint8_t kind = message->body.len > 0 ? message->body.at[0] : 0;
+    if (kind == STATUS_QUERY_HOLDINGS || kind == STATUS_HOLDINGS)
+        return holdings_handle_message(s, message);
+    const struct server_id from = message->from;
+    const struct group_id group = message->group;
+    struct retire_status_message m;
+    if (!decode_retire_status(message->body, &m)) return false;
     struct group_state *gs = server_group_state_find(s, group);
     if (gs == NULL) return true;
-    if (m.kind == STATUS_ASK) {
-        answer_ask(s, gs, from, m.index);
+    if (m.kind == STATUS_QUERY_MEMBERSHIP) {
+        handle_membership_query(s, gs, from, m.index);
         return true;
     }
-    if (m.kind != STATUS_OUT) return false;
+    if (m.kind != STATUS_NOT_MEMBER) return false;
     const struct meta_shard *target = meta_shard(&s->meta, group);
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || target == NULL ||
+    if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE || target == NULL ||
         meta_shard_has_member(target, s->identity.server))
         return true;
     const struct raft_info info = shard_raft_status(gs->shard);
     /* If the replica missed a forced failover (a new epoch), its log indexes cannot be
      * compared with the leader's. */
-    const bool left_behind = term_epoch(info.last_term) < target->epoch;
+    const bool missed_epoch = term_epoch(info.last_term) < target->epoch;
     const bool is_older = m.index.v < raft_committed_membership_index(shard_raft(gs->shard)).v;
-    if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
+    if ((is_older && !missed_epoch) || info.role == RAFT_LEADER) return true;
     const bool committed = m.last.v > 0 && m.last.v == info.last.v &&
                            m.last_term.v == info.last_term.v;
     if (committed)
-        stop(s, gs);
+        stop_replica(s, gs);
     else
-        retire_begin(s, gs);
+        retire_replica(s, gs);
     return true;
 }
 
-static void ask(struct server *s, struct group_state *gs, const struct meta_shard *target)
+static void send_membership_query(struct server *s, struct group_state *gs,
+                                  const struct meta_shard *target)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
-    const struct status ask = {.kind = STATUS_ASK, .index = info.last};
+    const struct retire_status_message query = {.kind = STATUS_QUERY_MEMBERSHIP,
+                                                .index = info.last};
 
     for (uint32_t v = 0; v < target->n_voters; v++)
-        say(s, target->voters[v], gs->group, &ask);
+        send_retire_status(s, target->voters[v], gs->group, &query);
 }
 
 /* Removes a site that the shard's record no longer lists. A site whose writes may be lost
  * stays until a member has replied, however long that takes. */
-static void retire_site(struct server *s, struct group_state *gs, const struct meta_shard *target)
+static void retire_unlisted_site(struct server *s, struct group_state *gs,
+                                 const struct meta_shard *target)
 {
-    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
-        holdings_ask(s, target);
+    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS && must_wait_for_holdings(s, gs))
+        holdings_query_voters(s, target);
     else
-        retire_begin(s, gs);
+        retire_replica(s, gs);
 }
 
 /* Returns whether this server's copy of the cluster metadata is at least as new as before
  * the last restart. An older copy may lack the record that assigned a replica to this
  * server, and must not be used to remove replicas. */
-static bool view_is_regained(const struct server *s)
+static bool has_meta_caught_up_after_restart(const struct server *s)
 {
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
@@ -561,31 +573,32 @@ bool retire_is_unlisted_site(const struct server *s, const struct group_state *g
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
 
     return target != NULL && meta_shard_is_leaderless(&s->meta, target) &&
-           !meta_shard_may_have_replica(target, s->identity.server) && view_is_regained(s);
+           !meta_shard_may_have_replica(target, s->identity.server) &&
+           has_meta_caught_up_after_restart(s);
 }
 
 void retire_on_iteration(struct server *s)
 {
     bool all_placed = true;
 
-    await_holdings(s);
-    if (!s->meta.has_cluster || s->now.ns < s->controller->retire_at.ns) return;
-    s->controller->retire_at.ns = s->now.ns + ASK_MS * NS_PER_MS;
-    if (s->controller->retire_seen == s->meta.version) return;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    poll_member_holdings(s);
+    if (!s->meta.has_cluster || s->now.ns < s->controller->next_retire_check_at.ns) return;
+    s->controller->next_retire_check_at.ns = s->now.ns + RETIRE_CHECK_INTERVAL_MS * NS_PER_MS;
+    if (s->controller->retire_checked_version == s->meta.version) return;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) continue;
+        if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) continue;
         if (gs->group.v == META_GROUP) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
         if (target != NULL && meta_shard_has_member(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
-            if (gs->group.v < s->meta.cluster.next_group_id) retire_begin(s, gs);
+            if (gs->group.v < s->meta.cluster.next_group_id) retire_replica(s, gs);
         } else if (!meta_shard_is_leaderless(&s->meta, target)) {
-            ask(s, gs, target);
+            send_membership_query(s, gs, target);
         } else if (retire_is_unlisted_site(s, gs)) {
-            retire_site(s, gs, target);
+            retire_unlisted_site(s, gs, target);
         }
     }
-    if (all_placed) s->controller->retire_seen = s->meta.version;
+    if (all_placed) s->controller->retire_checked_version = s->meta.version;
 }

@@ -12,7 +12,7 @@
  * entry is "discarded" if the shard certainly lacks the entry, and otherwise "unknown".
  *
  * The host or the simulator writes the file, retries until that succeeds, and calls
- * server_rollback_done(). Until then the shard's log is not trimmed, the shard runs no
+ * rollback_on_file_written(). Until then the shard's log is not trimmed, the shard runs no
  * storage job (a snapshot could replace the log), and the replica is not removed.
  *
  *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u8 whether
@@ -40,7 +40,7 @@
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 
-static void put_text(struct buf *out, const char *name, struct bytes text)
+static void append_json_string_field(struct buf *out, const char *name, struct bytes text)
 {
     static const char hex[] = "0123456789abcdef";
 
@@ -58,7 +58,7 @@ static void put_text(struct buf *out, const char *name, struct bytes text)
     buf_put_u8(out, '"');
 }
 
-static const char *change_name(const struct effect *e)
+static const char *effect_change_name(const struct effect *e)
 {
     if (e->field.len > 0 && e->field.at[0] == PART_TTLS) return "deadline";
     switch (e->kind) {
@@ -80,28 +80,29 @@ static const char *change_name(const struct effect *e)
 /* Appends the JSON fields that describe a change to one element of a collection. A hash
  * field or a member of a set or sorted set is identified by its name. Other elements are
  * identified by the raw bytes of their position in the collection. */
-static void put_field(struct buf *out, const struct effect *e)
+static void append_element_fields(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
     const uint8_t part = e->field.at[0];
-    const bool is_deadline = part == PART_TTLS;
+    const bool is_expiry = part == PART_TTLS;
 
     if (e->type == ITEM_CHUNKED_STRING) {
         buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_key_offset(e->field));
-        put_text(out, "value", e->value);
+        append_json_string_field(out, "value", e->value);
         return;
     }
     if (e->kind == EFFECT_REMOVE_RANGE) {
-        put_text(out, "from", e->field);
-        put_text(out, "to",
-                 part == PART_EXPIRY ? (struct bytes){e->value.at, FIELD_TTL_PREFIX_BYTES}
-                                     : e->value);
+        append_json_string_field(out, "from", e->field);
+        append_json_string_field(
+            out, "to",
+            part == PART_EXPIRY ? (struct bytes){e->value.at, FIELD_TTL_PREFIX_BYTES} : e->value);
         return;
     }
-    put_text(out, "field",
-             part == PART_FIELDS || part == PART_SCORES || is_deadline ? tree_key_member(e->field)
-                                                                       : e->field);
-    if (is_deadline)
+    append_json_string_field(out, "field",
+                             part == PART_FIELDS || part == PART_SCORES || is_expiry
+                                 ? tree_key_member(e->field)
+                                 : e->field);
+    if (is_expiry)
         buf_putf(out, ",\"deadline_ms\":%lld", has_value ? (long long)load_u64be(e->value.at) : 0);
     else if (has_value && e->type == ITEM_ZSET && !isfinite(score_decode(e->value.at)))
         /* JSON has no number for infinity or NaN, so write such a score as a string. */
@@ -109,23 +110,23 @@ static void put_field(struct buf *out, const struct effect *e)
     else if (has_value && e->type == ITEM_ZSET)
         buf_putf(out, ",\"score\":%.17g", score_decode(e->value.at));
     else if (has_value)
-        put_text(out, "value", e->value);
+        append_json_string_field(out, "value", e->value);
 }
 
-static void put_effect(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
-                       const struct effect *e)
+static void append_effect_line(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
+                               const struct effect *e)
 {
     const struct term t = entry->term;
 
     buf_putf(out, "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
              shard, term_epoch(t), (unsigned long long)term_number(t),
-             (unsigned long long)entry->index.v, change_name(e));
-    put_text(out, "key", e->key);
+             (unsigned long long)entry->index.v, effect_change_name(e));
+    append_json_string_field(out, "key", e->key);
     if (e->field.len > 0)
-        put_field(out, e);
+        append_element_fields(out, e);
     else if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)
-        put_text(out, "value", e->value);
-    if (e->kind == EFFECT_RENAME) put_text(out, "to", e->value);
+        append_json_string_field(out, "value", e->value);
+    if (e->kind == EFFECT_RENAME) append_json_string_field(out, "to", e->value);
     if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
     if (e->expires_at_ms != 0) buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->expires_at_ms);
     buf_putf(out, ",\"outcome\":\"%s\"}\n", entry->is_lost ? "discarded" : "unknown");
@@ -133,25 +134,25 @@ static void put_effect(struct buf *out, uint32_t shard, const struct rollback_en
 
 /* Appends one line for an effect, or one line for each element of a batch. Appends nothing
  * if `out` is NULL. Returns the number of lines. */
-static uint64_t put_lines(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
-                          const struct effect *e)
+static uint64_t append_effect_lines(struct buf *out, uint32_t shard,
+                                    const struct rollback_entry *entry, const struct effect *e)
 {
     struct batch_walk walk;
-    struct effect one;
+    struct effect element;
     uint64_t n = 0;
 
     if ((e->flags & EFFECT_SYSTEM) != 0) return 0;
-    for (batch_walk_begin(&walk, e); batch_walk_next(&walk, &one); n++)
-        if (out != NULL) put_effect(out, shard, entry, &one);
+    for (batch_walk_begin(&walk, e); batch_walk_next(&walk, &element); n++)
+        if (out != NULL) append_effect_line(out, shard, entry, &element);
     return n;
 }
 
-bool server_rollback_shard(struct cursor *in, uint32_t *shard)
+bool rollback_decode_shard_id(struct cursor *in, uint32_t *shard)
 {
     return get_u32(in, shard);
 }
 
-bool server_rollback_entry(struct cursor *in, struct rollback_entry *out)
+bool rollback_decode_entry(struct cursor *in, struct rollback_entry *out)
 {
     uint8_t is_lost;
     uint32_t len;
@@ -163,15 +164,15 @@ bool server_rollback_entry(struct cursor *in, struct rollback_entry *out)
     return get_bytes(in, len, &out->payload);
 }
 
-bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
+bool rollback_format_next_entry(struct cursor *in, uint32_t shard, struct buf *out)
 {
     struct rollback_entry entry;
     struct effect e;
 
-    if (!server_rollback_entry(in, &entry)) return false;
+    if (!rollback_decode_entry(in, &entry)) return false;
     struct cursor effects = entry_effects_cursor(entry.payload, NULL);
     while (effect_decode(&effects, &e) == EFFECT_OK)
-        put_lines(out, shard, &entry, &e);
+        append_effect_lines(out, shard, &entry, &e);
     return true;
 }
 
@@ -182,11 +183,12 @@ static uint64_t count_changes(struct bytes payload)
     uint64_t n = 0;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
-        n += put_lines(NULL, 0, NULL, &e);
+        n += append_effect_lines(NULL, 0, NULL, &e);
     return n;
 }
 
-static void add_event(struct server *s, struct group_id group, uint64_t changes, const char *file)
+static void add_writes_discarded_event(struct server *s, struct group_id group, uint64_t changes,
+                                       const char *file)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
     /* A shard that a resharding has replaced no longer names its keyspace. */
@@ -205,8 +207,8 @@ static void add_event(struct server *s, struct group_id group, uint64_t changes,
         s->identity.name, (unsigned long long)changes, changes == 1 ? "" : "s", k->name.at, file);
 }
 
-void rollback_keep(struct server *s, struct group_state *gs, const struct raft_entry *entries,
-                   uint32_t n, struct log_index lost_from)
+void rollback_save_entries(struct server *s, struct group_state *gs,
+                           const struct raft_entry *entries, uint32_t n, struct log_index lost_from)
 {
     struct buf raw = buf_new(s->mem);
     const uint64_t discarded_before = s->stats.discarded_entries;
@@ -227,29 +229,30 @@ void rollback_keep(struct server *s, struct group_state *gs, const struct raft_e
     snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", gs->group.v,
              (unsigned long long)entries[n - 1].term.v, (unsigned long long)entries[0].index.v,
              (unsigned long long)entries[n - 1].index.v);
-    struct server_action *a = server_act(s, SERVER_ROLLBACK);
+    struct server_action *a = server_add_action(s, SERVER_ROLLBACK);
     a->group = gs->group;
-    a->bytes = server_keep(s, buf_bytes(&raw));
-    a->text =
-        (const char *)server_keep(s, (struct bytes){(const uint8_t *)name, strlen(name) + 1}).at;
-    gs->controller->n_keeping++;
+    a->bytes = server_copy_for_action(s, buf_bytes(&raw));
+    a->text = (const char *)server_copy_for_action(
+                  s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
+                  .at;
+    gs->controller->n_rollback_writes++;
     server_log(s, LOG_WARNING,
                "discarding %u log entries of shard %u that the other replicas may lack: "
                "saving them to rollback/%s",
                n, gs->group.v, name);
-    add_event(s, gs->group, s->stats.discarded_entries - discarded_before, name);
+    add_writes_discarded_event(s, gs->group, s->stats.discarded_entries - discarded_before, name);
     buf_free(&raw);
 }
 
-void rollback_keep_discarded(struct server *s, struct group_state *gs, const struct shard_out *out)
+void rollback_save_discarded(struct server *s, struct group_state *gs, const struct shard_out *out)
 {
     if (out->n_discarded > 0)
-        rollback_keep(s, gs, out->discarded, out->n_discarded,
-                      (struct log_index){out->discarded_are_lost ? 1 : 0});
+        rollback_save_entries(s, gs, out->discarded, out->n_discarded,
+                              (struct log_index){out->discarded_are_lost ? 1 : 0});
 }
 
-void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from,
-                          struct log_comparison c)
+void rollback_save_entries_after(struct server *s, struct group_state *gs, struct log_index from,
+                                 struct log_comparison c)
 {
     const struct raft *raft = shard_raft(gs->shard);
     uint32_t n = 0;
@@ -261,34 +264,34 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
     struct raft_entry *entries = mem_alloc(s->mem, bytes);
     for (uint64_t i = from.v + 1; i <= info.last.v; i++) {
         if (!raft_entry_at(raft, (struct log_index){i}, &entries[n])) {
-            gs->controller->keep_from.v = from.v + 1;
-            gs->controller->keep_upto.v = i;
+            gs->controller->rollback_from.v = from.v + 1;
+            gs->controller->rollback_upto.v = i;
         } else if (entries[n].kind == RAFT_COMMAND &&
                    !shard_entry_is_replicated(gs->shard, &entries[n])) {
             n++;
         }
     }
-    if (n > 0) rollback_keep(s, gs, entries, n, c.lost_from);
+    if (n > 0) rollback_save_entries(s, gs, entries, n, c.lost_from);
     mem_free(s->mem, entries, bytes);
 }
 
-void rollback_keep_replaced(struct server *s, struct group_state *gs, struct log_comparison c)
+void rollback_save_replaced(struct server *s, struct group_state *gs, struct log_comparison c)
 {
     if (s->config.mutant == MUTANT_rollback_uncompared)
         c = (struct log_comparison){.lost_from = {1}};
-    rollback_keep_behind(s, gs, shard_raft_status(gs->shard).commit, c);
+    rollback_save_entries_after(s, gs, shard_raft_status(gs->shard).commit, c);
 }
 
-void server_rollback_done(struct server *s, struct group_id group)
+void rollback_on_file_written(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
 
     if (s->phase == PHASE_ENDED) return;
-    check(gs != NULL && gs->controller->n_keeping > 0);
-    gs->controller->n_keeping--;
+    check(gs != NULL && gs->controller->n_rollback_writes > 0);
+    gs->controller->n_rollback_writes--;
     /* Until the next checkpoint, a restart would save the entries again. By then the operator
      * may have repeated the writes and deleted the file. A recovery ends with a checkpoint. */
-    if (gs->controller->retiring == RETIRE_NOT && !shard_is_recovering(gs->shard))
+    if (gs->controller->retire_phase == RETIRE_NONE && !shard_is_recovering(gs->shard))
         shard_request_checkpoint(gs->shard);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }

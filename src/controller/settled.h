@@ -12,7 +12,7 @@
 #include "wire/meta_command.h"
 
 /* Accepts a SETTLED command. Writes all collected reports to `change` if they are due. */
-void settled_receive(struct server *s, const struct meta_command *report,
-                     struct meta_change *change);
+void settled_reports_receive(struct server *s, const struct meta_command *report,
+                             struct meta_change *change);
 /* Proposes a log entry with the collected reports if they are due. */
-void settled_on_iteration(struct server *s);
+void settled_reports_on_iteration(struct server *s);

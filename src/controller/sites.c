@@ -25,22 +25,23 @@ static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
 
 /* Records which writes this server's replica had when it stopped serving requests. This
  * server's clients now go to another replica, and must not see older data there. */
-static void note_site_left(struct server *s, struct group_state *gs)
+static void record_last_served_position(struct server *s, struct group_state *gs)
 {
-    gs->route->site_left = shard_session_position(gs->shard);
-    s->route->any_site_left = true;
-    group_state_touch(s, gs);
+    gs->route->site_final_position = shard_session_position(gs->shard);
+    s->route->any_site_stopped = true;
+    group_state_mark_dirty(s, gs);
 }
 
-/* Like note_site_left(), for a replica that cannot log. Its last durable write is enough, because
- * the other replicas have everything that it has received (disk_failover.c). That position
- * advances if the disk completes earlier writes. */
-static void note_last_durable_write(struct server *s, struct group_state *gs)
+/* Like record_last_served_position(), for a replica that cannot log. Its last durable write is
+ * enough, because the other replicas have everything that it has received (disk_failover.c). That
+ * position advances if the disk completes earlier writes. */
+static void record_last_durable_write(struct server *s, struct group_state *gs)
 {
     if (shard_is_acceptor(gs->shard)) return;
     const struct shard_position last = shard_position_at(gs->shard, (struct log_index){0});
-    if (last.index.v > gs->route->site_left.index.v) gs->route->site_left = last;
-    s->route->any_site_left = true;
+    if (last.index.v > gs->route->site_final_position.index.v)
+        gs->route->site_final_position = last;
+    s->route->any_site_stopped = true;
 }
 
 static bool is_voter(const struct meta_shard *record, struct server_id id)
@@ -50,42 +51,44 @@ static bool is_voter(const struct meta_shard *record, struct server_id id)
     return false;
 }
 
-void sites_look(struct server *s, struct group_state *gs, const struct meta_shard *record)
+void sites_update_withheld(struct server *s, struct group_state *gs,
+                           const struct meta_shard *record)
 {
     const struct server_id self = s->identity.server;
 
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
+    if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
     gs->is_site_learner = meta_shard_has_member(record, self) && !is_voter(record, self);
     const bool ready = shard_are_sites_ready(gs->shard, &self, 1);
     const bool withheld = !meta_shard_has_member(record, self) || !ready || gs->is_site_learner ||
                           gs->route->disks.is_withheld ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
-    if (!withheld) gs->route->site_left = (struct shard_position){0};
-    if (gs->route->disks.is_withheld) note_last_durable_write(s, gs);
+    if (!withheld) gs->route->site_final_position = (struct shard_position){0};
+    if (gs->route->disks.is_withheld) record_last_durable_write(s, gs);
     if (gs->withheld == withheld) return;
     if (withheld && ready && !gs->route->disks.is_withheld &&
         meta_shard_may_have_replica(record, self))
-        note_site_left(s, gs);
+        record_last_served_position(s, gs);
     /* A replica that is still receiving its data, or is leaving the shard, must not serve
      * requests. While `withheld` is set, requests go to a replica on another server. */
     gs->withheld = withheld;
-    group_state_retry(s, gs);
+    group_state_schedule_retry(s, gs);
 }
 
-void sites_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
+void sites_apply_shard_record(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record)
 {
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
     /* A withdrawn server must act even if it has no replica (repair.c). */
-    if (record->n_withdrawn > 0) group_state_watch(s, gs);
+    if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
     if (gs->shard == NULL) return;
-    shard_set_policy(gs->shard, reconcile_policy(s, record));
+    shard_set_policy(gs->shard, reconcile_shard_policy(s, record));
     for (uint8_t i = 0; i < record->n_voters; i++)
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
         ids[n++] = record->old[i];
-    if (shard_is_acceptor(gs->shard)) paxos_change_follow(s, gs, record);
+    if (shard_is_acceptor(gs->shard)) paxos_change_apply_members(s, gs, record);
     /* Pass the list of the shard's replicas to the local MODE multi replica (site) only
      * if the list includes this server. Given a list without this server, the local
      * replica would forget which of its writes the other replicas have. */
@@ -93,40 +96,41 @@ void sites_follow(struct server *s, struct group_state *gs, const struct meta_sh
         shard_set_sites(gs->shard, record->version * 2 + record->settled, ids, n);
     /* The shard's list of replicas may have new servers. Report to the local replica
      * which servers are connected. */
-    peers_tell(s, gs->shard);
-    sites_look(s, gs, record);
+    peers_report_connected_to_shard(s, gs->shard);
+    sites_update_withheld(s, gs, record);
 }
 
-void sites_refused(struct server *s, const struct group_state *gs, const struct shard_out *out)
+void sites_log_refused_write(struct server *s, const struct group_state *gs,
+                             const struct shard_out *out)
 {
     char name[META_LABEL_MAX];
 
     if (out->clock_ahead_peer.v != 0)
-        notice_event(s, NOTICE_EARLY, out->clock_ahead_peer.v, LOG_WARNING,
-                     "writes from server %s have timestamps far in the future: its MODE "
-                     "multi writes are applied here only when that time is reached; "
-                     "correct the wrong clock (see docs/operations/troubleshooting.md)",
-                     meta_server_label(&s->meta, out->clock_ahead_peer, name));
+        notice_log_event(s, NOTICE_CLOCK_AHEAD, out->clock_ahead_peer.v, LOG_WARNING,
+                         "writes from server %s have timestamps far in the future: its MODE "
+                         "multi writes are applied here only when that time is reached; "
+                         "correct the wrong clock (see docs/operations/troubleshooting.md)",
+                         meta_server_label(&s->meta, out->clock_ahead_peer, name));
     if (out->malformed_peer.v != 0)
-        notice_event(s, NOTICE_SENSELESS, out->malformed_peer.v, LOG_ERROR,
-                     "malformed write from server %s in shard %u: this replica applies neither "
-                     "that write nor any later write from that server; please report this bug",
-                     meta_server_label(&s->meta, out->malformed_peer, name), gs->group.v);
+        notice_log_event(s, NOTICE_MALFORMED_WRITE, out->malformed_peer.v, LOG_ERROR,
+                         "malformed write from server %s in shard %u: this replica applies neither "
+                         "that write nor any later write from that server; please report this bug",
+                         meta_server_label(&s->meta, out->malformed_peer, name), gs->group.v);
 }
 
-static bool is_given_up(const struct server *s, struct server_id id)
+static bool is_leaving_and_unreachable(const struct server *s, struct server_id id)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
 
-    return !outage_hears(s, id) && (server == NULL || server->state == SERVER_LEAVING);
+    return !outage_has_recent_contact(s, id) && (server == NULL || server->state == SERVER_LEAVING);
 }
 
 /* Returns whether a MODE paxos membership change is complete. The first reachable new
  * member that is not corrupt must sweep the hash slots, which means a Paxos round for each slot with data.
  * After that, a majority of the new members has every value that a majority of the old
  * members had accepted. */
-static bool acceptors_have_settled(struct server *s, struct group_state *gs,
-                                   const struct meta_shard *record)
+static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
+                                     const struct meta_shard *record)
 {
     struct server_id sweeper = {0};
 
@@ -134,32 +138,35 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     if (gs->controller->paxos_change.epoch != 0) return false;
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {
         const struct server_id id = record->voters[i];
-        if (outage_hears(s, id) && !integrity_needs_repair(integrity_of_server(s, gs, id)))
+        if (outage_has_recent_contact(s, id) &&
+            !integrity_needs_repair(integrity_replica_state(s, gs, id)))
             sweeper = id;
     }
     if (sweeper.v != s->identity.server.v) return false;
-    if (gs->controller->swept_version == record->version &&
-        shard_is_slot_sweep_done(gs->shard, gs->controller->sweep))
+    if (gs->controller->sweep_version == record->version &&
+        shard_is_slot_sweep_done(gs->shard, gs->controller->sweep_id))
         return true;
     if (shard_is_sweeping_slots(gs->shard)) return false;
-    gs->controller->swept_version = record->version;
-    gs->controller->sweep = shard_start_slot_sweep(gs->shard, record->slot_first,
-                                                   record->slot_last);
-    group_state_touch(s, gs);
+    gs->controller->sweep_version = record->version;
+    gs->controller->sweep_id = shard_start_slot_sweep(gs->shard, record->slot_first,
+                                                      record->slot_last);
+    group_state_mark_dirty(s, gs);
     return false;
 }
 
-bool sites_have_settled(struct server *s, struct group_state *gs, const struct meta_shard *record)
+bool sites_is_change_complete(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record)
 {
-    struct server_id there[META_REPLICAS_MAX];
+    struct server_id reachable[META_REPLICAS_MAX];
     uint32_t n = 0;
 
     if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0) return true;
-    if (shard_is_acceptor(gs->shard)) return acceptors_have_settled(s, gs, record);
+    if (shard_is_acceptor(gs->shard)) return is_paxos_change_complete(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
-        if (!shard_has_all_writes_of(gs->shard, record->old[i]) && !is_given_up(s, record->old[i]))
+        if (!shard_has_all_writes_of(gs->shard, record->old[i]) &&
+            !is_leaving_and_unreachable(s, record->old[i]))
             return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
-        if (outage_hears(s, record->voters[i])) there[n++] = record->voters[i];
-    return shard_are_sites_ready(gs->shard, there, n);
+        if (outage_has_recent_contact(s, record->voters[i])) reachable[n++] = record->voters[i];
+    return shard_are_sites_ready(gs->shard, reachable, n);
 }

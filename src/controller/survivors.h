@@ -27,12 +27,13 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record);
 /* Ends an outdated verification, and continues the work of a corrupt MODE multi or MODE
  * paxos survivor. `record` may be NULL. Call this periodically while the group is watched. */
-void survivors_step(struct server *s, struct group_state *gs, const struct meta_shard *record);
+void survivors_advance_verification(struct server *s, struct group_state *gs,
+                                    const struct meta_shard *record);
 /* Returns whether the local MODE multi or MODE paxos replica is a survivor, and a leaving
  * replica is reachable and may be healthy. */
-bool survivors_have_spare(const struct server *s, const struct group_state *gs);
+bool survivors_have_leaving_source(const struct server *s, const struct group_state *gs);
 /* Handles another replica's reply to ASK. */
-void survivors_on_status(struct group_state *gs, struct server_id from,
-                         const struct integrity_status *status);
+void survivors_on_integrity_status(struct group_state *gs, struct server_id from,
+                                   const struct integrity_status *status);
 /* Frees the group's verification, if any. */
 void survivors_free(struct server *s, struct group_state *gs);

@@ -15,7 +15,7 @@ bool users_apply_effect(struct server *s, const struct effect *e)
 {
     if (e->kind != EFFECT_PUT || !bytes_equal(e->key, META_USERS_KEY)) return false;
     if (!meta_users_is_valid(e->value)) {
-        reconcile_refuse_newer(s);
+        reconcile_exit_on_newer_meta(s);
         return true;
     }
     s->users->committed.len = 0;
@@ -26,7 +26,7 @@ bool users_apply_effect(struct server *s, const struct effect *e)
 /* ---- enforcing changes ---- */
 
 /* Returns whether a restart would find the record that is being saved. */
-static bool is_saved(struct server *s, struct group_state *meta)
+static bool is_users_record_saved(struct server *s, struct group_state *meta)
 {
     const struct users *u = s->users;
     bool must_step = false;
@@ -35,19 +35,20 @@ static bool is_saved(struct server *s, struct group_state *meta)
     if (u->enforced.len == 0) return false;
     const bool is_logged = shard_commit_is_logged(meta->shard, u->saving_index, s->durable,
                                                   &must_step);
-    if (must_step) group_state_touch(s, meta);
+    if (must_step) group_state_mark_dirty(s, meta);
     return is_logged;
 }
 
-static void enforce_if_saved(struct server *s, struct group_state *meta)
+static void enforce_users_if_saved(struct server *s, struct group_state *meta)
 {
     struct users *u = s->users;
 
     if (u->saving.len == 0) return;
-    if (!is_saved(s, meta) && s->store_lacks == 0 && s->config.mutant != MUTANT_users_unsaved)
+    if (!is_users_record_saved(s, meta) && s->store_errno == 0 &&
+        s->config.mutant != MUTANT_users_unsaved)
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
-        reconcile_refuse_newer(s);
+        reconcile_exit_on_newer_meta(s);
         return;
     }
     server_log(s, LOG_INFO, "enforcing revision %llu of the users (%u users)",
@@ -58,7 +59,7 @@ static void enforce_if_saved(struct server *s, struct group_state *meta)
 
 /* Starts to save the newest record. A record that is being saved is not replaced, so that
  * a stream of changes cannot postpone all of them. */
-static void save_if_changed(struct server *s, struct group_state *meta)
+static void save_users_if_changed(struct server *s, struct group_state *meta)
 {
     struct users *u = s->users;
 
@@ -68,59 +69,59 @@ static void save_if_changed(struct server *s, struct group_state *meta)
     buf_put(&u->saving, u->committed.at, u->committed.len);
     u->saving_index = shard_applied_index(meta->shard);
     shard_request_checkpoint(meta->shard);
-    group_state_touch(s, meta);
-    enforce_if_saved(s, meta);
+    group_state_mark_dirty(s, meta);
+    enforce_users_if_saved(s, meta);
 }
 
 /* ---- startup ---- */
 
-static void position_received(struct server *s, struct request *r,
-                              const struct forward_reply *reply, enum error_code error)
+static void on_meta_position_reply(struct server *s, struct request *r,
+                                   const struct forward_reply *reply, enum error_code error)
 {
     (void)r;
     if (error != ERROR_NONE || reply->position.index.v == 0) return;
-    s->users->catch_up = CATCH_UP_ANSWERED;
+    s->users->catch_up = CATCH_UP_INDEX_KNOWN;
     s->users->catch_up_index = reply->position.index;
 }
 
 /* Returns whether this server enforces the changes that it missed while it was down, or
  * has waited long enough for them. */
-static bool has_caught_up(struct server *s)
+static bool have_users_caught_up(struct server *s)
 {
     struct users *u = s->users;
 
     if (u->committed.len == 0 || s->meta.n_servers == 1) return true;
     if (u->catch_up == CATCH_UP_NEW) {
         struct request *r = meta_position_request(s);
-        u->catch_up = CATCH_UP_ASKING;
-        u->catch_up_began = s->now;
+        u->catch_up = CATCH_UP_REQUESTED;
+        u->catch_up_started_at = s->now;
         r->origin = FROM_SERVER;
-        r->done = position_received;
+        r->on_done = on_meta_position_reply;
         request_submit(s, r);
     }
-    return s->now.ns >= u->catch_up_began.ns + server_timeout_ns(s, CATCH_UP_MS, 8) ||
-           (u->catch_up == CATCH_UP_ANSWERED && u->enforced_index.v >= u->catch_up_index.v);
+    return s->now.ns >= u->catch_up_started_at.ns + server_timeout_ns(s, CATCH_UP_MS, 8) ||
+           (u->catch_up == CATCH_UP_INDEX_KNOWN && u->enforced_index.v >= u->catch_up_index.v);
 }
 
-static bool knows_users(struct server *s, const struct shard *meta)
+static bool are_users_known(struct server *s, const struct shard *meta)
 {
     if (s->config.mutant == MUTANT_users_unknown) return s->meta.has_cluster;
-    return meta_server(&s->meta, s->identity.server) != NULL && has_caught_up(s) &&
+    return meta_server(&s->meta, s->identity.server) != NULL && have_users_caught_up(s) &&
            s->users->enforced_index.v >= shard_raft_status(meta).commit.v;
 }
 
-void users_follow(struct server *s)
+void users_enforce_saved_changes(struct server *s)
 {
     struct users *u = s->users;
     struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
-    if (meta == NULL || meta->shard == NULL || s->controller->meta_rebuild) return;
+    if (meta == NULL || meta->shard == NULL || s->controller->needs_meta_rebuild) return;
     /* After a restart, the log may have newer users than the checkpoint. */
     if (u->enforced_index.v == 0 &&
         shard_applied_index(meta->shard).v < shard_raft_status(meta->shard).commit.v)
         return;
-    enforce_if_saved(s, meta);
-    save_if_changed(s, meta);
+    enforce_users_if_saved(s, meta);
+    save_users_if_changed(s, meta);
     if (u->saving.len == 0) u->enforced_index = shard_applied_index(meta->shard);
-    if (UNLIKELY(!u->are_known)) u->are_known = knows_users(s, meta->shard);
+    if (UNLIKELY(!u->are_known)) u->are_known = are_users_known(s, meta->shard);
 }

@@ -29,4 +29,4 @@
 bool users_apply_effect(struct server *s, const struct effect *e);
 /* Enforces the changes that have been saved, and sets s->users->are_known when the server
  * may accept clients. Called in every event loop iteration. */
-void users_follow(struct server *s);
+void users_enforce_saved_changes(struct server *s);

@@ -14,7 +14,8 @@
 
 /* Returns this server's part of the activity of a keyspace. A `prefix` that is not empty
  * restricts the locks and requests to that key prefix. */
-static struct status_activity measure(struct server *s, uint32_t keyspace, struct bytes prefix)
+static struct status_activity measure_keyspace_activity(struct server *s, uint32_t keyspace,
+                                                        struct bytes prefix)
 {
     const struct keyspace_stats *stats = keyspace_stats_of(s, keyspace);
     struct status_activity a = {
@@ -35,13 +36,13 @@ static struct status_activity measure(struct server *s, uint32_t keyspace, struc
     return a;
 }
 
-void warnings_put_activity(struct server *s, const struct report *request, struct buf *out)
+void warnings_encode_activity(struct server *s, const struct report *request, struct buf *out)
 {
     struct cursor in = cursor_of(request->records);
     struct status_record record;
 
     if (!status_record_find(&in, STATUS_RECORD_ACTIVITY, &record)) return;
-    record.as.activity = measure(s, request->keyspace, record.as.activity.prefix);
+    record.as.activity = measure_keyspace_activity(s, request->keyspace, record.as.activity.prefix);
     status_record_put(out, &record);
 }
 
@@ -68,20 +69,22 @@ void warning_check_begin(struct server *s, struct warning_check *c, const struct
     const bool is_new = t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT;
     request.as.activity = (struct status_activity){.prefix = is_new ? args[2] : BYTES_OF("")};
     status_record_put(&records, &request);
-    c->gather = gather_open_with(s, REPORT_GET_ACTIVITY, t->source, buf_bytes(&records));
+    c->gather = gather_start_with_records(s, REPORT_GET_ACTIVITY, t->source, buf_bytes(&records));
     buf_free(&records);
 
-    const struct status_activity own = measure(s, t->source, request.as.activity.prefix);
+    const struct status_activity own = measure_keyspace_activity(s, t->source,
+                                                                 request.as.activity.prefix);
     add_activity(&c->activity, &own);
 }
 
 bool warning_check_is_ready(struct server *s, struct warning_check *c)
 {
-    return c->gather == NULL || gather_ended(s, c->gather);
+    return c->gather == NULL || gather_is_complete(s, c->gather);
 }
 
 /* Adds the keys and the data size of the largest replica of each shard. */
-static void add_sizes(const struct server *s, const struct gather *g, struct keyspace_activity *sum)
+static void add_keyspace_sizes(const struct server *s, const struct gather *g,
+                               struct keyspace_activity *sum)
 {
     const struct meta_shard *shard;
 
@@ -89,7 +92,7 @@ static void add_sizes(const struct server *s, const struct gather *g, struct key
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, g->keyspace, i)) != NULL; i++) {
         struct report_row largest = {.keys = 0};
         for (uint32_t p = 0; p < g->n_parts; p++) {
-            const struct report_row *row = gather_row(&g->parts[p], shard->group);
+            const struct report_row *row = gather_find_row(&g->parts[p], shard->group);
             if (row != NULL && row->keys >= largest.keys) largest = *row;
         }
         sum->keys += largest.keys;
@@ -99,7 +102,7 @@ static void add_sizes(const struct server *s, const struct gather *g, struct key
 }
 
 /* Completes c->text with the replies that have arrived. */
-static void finish(struct server *s, struct warning_check *c)
+static void finish_warning_check(struct server *s, struct warning_check *c)
 {
     struct status_record record;
 
@@ -109,7 +112,7 @@ static void finish(struct server *s, struct warning_check *c)
         if (status_record_find(&in, STATUS_RECORD_ACTIVITY, &record))
             add_activity(&c->activity, &record.as.activity);
     }
-    add_sizes(s, c->gather, &c->activity);
+    add_keyspace_sizes(s, c->gather, &c->activity);
     warnings_for_activity(&c->transition, &c->activity, &c->text);
 }
 
@@ -128,7 +131,7 @@ void warning_check_log(struct server *s, struct warning_check *c)
 {
     struct bytes line;
 
-    finish(s, c);
+    finish_warning_check(s, c);
     for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);) {
         const char *text = (const char *)line.at;
         server_log(s, LOG_WARNING, "side effect of an administrative command: %.*s", (int)line.len,
@@ -142,7 +145,7 @@ void warning_check_log(struct server *s, struct warning_check *c)
 
 void warning_check_free(struct server *s, struct warning_check *c)
 {
-    if (c->gather != NULL) gather_close(s, c->gather);
+    if (c->gather != NULL) gather_release(s, c->gather);
     c->gather = NULL;
     buf_free(&c->text);
 }
@@ -157,13 +160,13 @@ struct dry_run {
 static bool dry_run_step(struct server *s, struct task *t)
 {
     struct warning_check *c = &((struct dry_run *)(void *)t)->check;
-    struct reply reply = {&t->answer->bytes, t->resp};
+    struct reply reply = {&t->reply->bytes, t->resp};
     struct bytes line;
     uint32_t n = 0;
 
     if (reply.out->len > 0) return true; /* The command is invalid. */
     if (!warning_check_is_ready(s, c)) return false;
-    finish(s, c);
+    finish_warning_check(s, c);
     for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);)
         n++;
     reply_array(&reply, n);
@@ -172,14 +175,15 @@ static bool dry_run_step(struct server *s, struct task *t)
     return true;
 }
 
-static void dry_run_end(struct server *s, struct task *t)
+static void free_dry_run(struct server *s, struct task *t)
 {
     warning_check_free(s, &((struct dry_run *)(void *)t)->check);
 }
 
 /* Evaluates the command on this server's metadata, and discards the change. If the command
  * fails, appends the error reply to `out`. */
-static void validate(struct server *s, const struct bytes *args, uint32_t n_args, struct buf *out)
+static void validate_command_locally(struct server *s, const struct bytes *args, uint32_t n_args,
+                                     struct buf *out)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -193,18 +197,18 @@ static void validate(struct server *s, const struct bytes *args, uint32_t n_args
     buf_free(&effects);
 }
 
-bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
-                      const struct bytes *args, uint32_t n_args)
+bool warnings_handle_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     static const struct task_kind kind = {
-        .size = sizeof(struct dry_run), .step = dry_run_step, .end = dry_run_end};
+        .size = sizeof(struct dry_run), .step = dry_run_step, .cleanup = free_dry_run};
 
     /* The last argument of SERVER REPLACE is the name of a server. */
     if (n_args < 4 || command->id == COMMAND_SERVER_REPLACE ||
         !bytes_equal_nocase(args[n_args - 1], "dryrun"))
         return false;
     struct dry_run *d = task_new(s, c, &kind);
-    validate(s, args, n_args - 1, &d->task.answer->bytes);
+    validate_command_locally(s, args, n_args - 1, &d->task.reply->bytes);
     warning_check_begin(s, &d->check, args, n_args - 1);
     task_start(s, &d->task);
     return true;

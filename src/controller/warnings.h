@@ -32,7 +32,7 @@ void warning_check_log(struct server *s, struct warning_check *c);
 void warning_check_free(struct server *s, struct warning_check *c);
 
 /* If the client's command has DRYRUN, replies with its warnings and returns true. */
-bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
-                      const struct bytes *args, uint32_t n_args);
+bool warnings_handle_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args);
 /* Appends this server's reply to the REPORT_GET_ACTIVITY `request`, as a status record. */
-void warnings_put_activity(struct server *s, const struct report *request, struct buf *out);
+void warnings_encode_activity(struct server *s, const struct report *request, struct buf *out);

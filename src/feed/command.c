@@ -13,7 +13,7 @@ static void reply_mode_error(struct server *s, struct client_ctx *c, struct byte
     char text[ERROR_FORMAT_MAX];
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, keyspace);
 
-    client_ctx_error(
+    client_reply_error(
         s, c,
         error_format(ERROR_FEED_MODE, NULL, (struct error_keyspace){k->name.at, "paxos"}, text));
 }
@@ -24,7 +24,7 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
     char text[FEED_NAME_MAX];
 
     if (s->meta.cluster.feature_level < META_FEATURE_FEED || k == NULL) {
-        client_ctx_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
+        client_reply_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
         return;
     }
     if (k->policy.mode == MODE_PAXOS) {
@@ -34,7 +34,7 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
     /* A keyspace that is being created has no shards yet. After an empty list, the client
      * would read nothing forever. */
     if (meta_keyspace_shard_at(&s->meta, k->id, 0) == NULL) {
-        client_ctx_error_code(s, c, ERROR_CLOSED);
+        client_reply_error_code(s, c, ERROR_CLOSED);
         return;
     }
     struct buf names = buf_new(s->mem);
@@ -44,10 +44,10 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
         const struct feed_name name = feed_name_for_shard(&s->meta, keyspace, shard->group);
         reply_bulk(&(struct reply){&names, c->resp}, feed_name_format(&name, text));
     }
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
     reply_array(&r, n);
     buf_put(r.out, names.at, names.len);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
     buf_free(&names);
 }
 
@@ -56,14 +56,14 @@ static bool may_read_keyspace(const struct client_ctx *c, const struct command *
 {
     const bool has_prefix = k->id != KEYSPACE_DEFAULT && !k->policy.is_numbered_db;
 
-    return !c->restricted ||
+    return !c->is_restricted ||
            acl_feed_is_unfiltered(c->user, command,
                                   has_prefix ? bytes_of_str(k->name.at) : BYTES_OF(""));
 }
 
-enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
-                                 const struct command *command, struct bytes text,
-                                 struct feed_name *name, const struct meta_shard **shard)
+enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,
+                                    const struct command *command, struct bytes text,
+                                    struct feed_name *name, const struct meta_shard **shard)
 {
     if (!feed_name_parse_text(text, name)) return ERROR_FEED_MIXED;
     if (s->meta.cluster.feature_level < META_FEATURE_FEED) return ERROR_FEED_VERSION;
@@ -77,7 +77,8 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
     return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
 }
 
-static enum error_code parse_option(struct bytes name, struct bytes value, struct feed_call *call)
+static enum error_code parse_option(struct bytes name, struct bytes value,
+                                    struct feed_read_args *call)
 {
     int64_t count;
 
@@ -92,8 +93,8 @@ static enum error_code parse_option(struct bytes name, struct bytes value, struc
 }
 
 /* Parses XREAD, whose first key is the argument `first`. */
-static enum error_code parse_read(const struct bytes *args, uint32_t n_args, uint32_t first,
-                                  struct feed_call *call)
+static enum error_code parse_xread(const struct bytes *args, uint32_t n_args, uint32_t first,
+                                   struct feed_read_args *call)
 {
     for (uint32_t at = 1; at + 1 < first; at += 2) {
         const enum error_code o = parse_option(args[at], args[at + 1], call);
@@ -103,50 +104,50 @@ static enum error_code parse_read(const struct bytes *args, uint32_t n_args, uin
     call->ids = call->names + call->n_streams;
     for (uint32_t i = 0; i < call->n_streams; i++)
         if (call->ids[i].len > ID_BYTES_MAX) return ERROR_FEED_ID;
-    return call->n_streams > 1 && call->block_ms != FEED_BLOCK_NOT ? ERROR_FEED_BLOCK : ERROR_NONE;
+    return call->n_streams > 1 && call->block_ms != FEED_BLOCK_NONE ? ERROR_FEED_BLOCK : ERROR_NONE;
 }
 
 /* Returns whether the client's user may read the feed, and replies with NOPERM if not. */
 static bool check_permission(struct server *s, struct client_ctx *c, const struct command *command,
                              const struct bytes *args, uint32_t n_args)
 {
-    if (!c->restricted) return true;
+    if (!c->is_restricted) return true;
     struct buf text = buf_new(s->mem);
 
     buf_putf(&text, "NOPERM ");
-    const bool is_permitted = authorize_feed(s, c, command, args, n_args, &text);
+    const bool is_permitted = authorize_feed_read(s, c, command, args, n_args, &text);
     if (!is_permitted) {
         buf_put_u8(&text, 0);
-        client_ctx_error(s, c, (const char *)text.at);
-        c->denied = true;
+        client_reply_error(s, c, (const char *)text.at);
+        c->command_denied = true;
     }
     buf_free(&text);
     return is_permitted;
 }
 
-void feed_command(struct server *s, struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+void feed_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args)
 {
     if (!check_permission(s, c, command, args, n_args)) return;
     const uint32_t first = command_next_key(command, 0, args, n_args);
-    struct feed_call call = {.command = command,
-                             .names = args + first,
-                             .n_streams = 1,
-                             .count = UINT32_MAX,
-                             .block_ms = FEED_BLOCK_NOT};
-    enum error_code o = command->id == COMMAND_XREAD ? parse_read(args, n_args, first, &call)
+    struct feed_read_args call = {.command = command,
+                                  .names = args + first,
+                                  .n_streams = 1,
+                                  .count = UINT32_MAX,
+                                  .block_ms = FEED_BLOCK_NONE};
+    enum error_code o = command->id == COMMAND_XREAD ? parse_xread(args, n_args, first, &call)
                         : n_args > first + 1         ? ERROR_SYNTAX
                                                      : ERROR_NONE;
     const struct meta_shard *shard = NULL;
     struct feed_name name = {0};
 
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
-        o = feed_stream_open(s, c, command, call.names[i], &name, &shard);
+        o = feed_resolve_stream(s, c, command, call.names[i], &name, &shard);
     if (o == ERROR_NONE && shard != NULL) keyspace_stats_of_group(s, shard->group)->feed_requests++;
     if (o == ERROR_NONE)
         feed_read_start(s, c, &call);
     else if (o == ERROR_FEED_MODE)
         reply_mode_error(s, c, name.keyspace);
     else
-        client_ctx_error_code(s, c, o);
+        client_reply_error_code(s, c, o);
 }

@@ -4,68 +4,69 @@
 #include "feed/read.h"
 #include "feed/snapshot.h"
 
-bool feed_send(struct server *s, struct server_id to, struct group_id group,
-               const struct feed_message *m, const struct external_section *far)
+bool feed_send_message(struct server *s, struct server_id to, struct group_id group,
+                       const struct feed_message *m, const struct external_section *external)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_FEED, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_FEED, &start);
 
     if (body == NULL) return false;
     feed_message_encode(body, m);
-    if (far == NULL || far->block == NULL) {
-        peer_said(s, to, start);
+    if (external == NULL || external->block == NULL) {
+        peer_message_end(s, to, start);
         return true;
     }
-    struct external_section placed = *far;
+    struct external_section placed = *external;
     placed.insert_offset += body->len - m->outcome.bytes.len;
-    peer_said_around(s, to, start, &placed);
+    peer_message_end_with_external(s, to, start, &placed);
     return true;
 }
 
-static void on_result(struct server *s, const struct heard *heard, struct feed_message *m)
+static void on_result_message(struct server *s, const struct peer_message *message,
+                              struct feed_message *m)
 {
     struct bytes *bytes = &m->outcome.bytes;
-    struct external_section far = {0};
+    struct external_section external = {0};
 
-    if (heard->block != NULL && m->outcome.status == FEED_ENTRIES &&
+    if (message->block != NULL && m->outcome.status == FEED_ENTRIES &&
         bytes->len >= BLOCK_BYTES_MIN) {
-        far = (struct external_section){
-            .block = heard->block,
-            .block_offset = (uint64_t)(bytes->at - heard->block->bytes.at),
+        external = (struct external_section){
+            .block = message->block,
+            .block_offset = (uint64_t)(bytes->at - message->block->bytes.at),
             .len = bytes->len};
         bytes->len = 0;
     }
-    feed_read_on_outcome(s, m->query_id, &m->outcome, &far);
+    feed_read_on_outcome(s, m->query_id, &m->outcome, &external);
 }
 
-static bool on_message(struct server *s, const struct heard *heard)
+static bool on_feed_message(struct server *s, const struct peer_message *message)
 {
     struct feed_message m;
 
-    if (!feed_message_decode(heard->body, &m)) return false;
+    if (!feed_message_decode(message->body, &m)) return false;
     switch (m.kind) {
     case FEED_MESSAGE_QUERY:
-        feed_job_start(s, heard->from, m.query_id, heard->group, &m.query);
+        feed_job_start(s, message->from, m.query_id, message->group, &m.query);
         break;
-    case FEED_MESSAGE_RESULT: on_result(s, heard, &m); break;
-    case FEED_MESSAGE_CANCEL: feed_job_cancel(s, heard->from, m.query_id, heard->group); break;
+    case FEED_MESSAGE_RESULT: on_result_message(s, message, &m); break;
+    case FEED_MESSAGE_CANCEL: feed_job_cancel(s, message->from, m.query_id, message->group); break;
     case FEED_MESSAGE_WORKING: feed_read_on_working(s, m.query_id); break;
     case FEED_MESSAGE_END: check(false);
     }
     return true;
 }
 
-void feed_prepare(struct server *s)
+void feed_init(struct server *s)
 {
     struct feed *f = s->feed = mem_alloc_zeroed(s->mem, sizeof *f);
 
     f->queries = hmap_new(s->mem);
     f->jobs = hmap_new(s->mem);
-    f->waiting = hmap_new(s->mem);
+    f->jobs_by_group = hmap_new(s->mem);
     f->timers = heap_new(s->mem);
     /* The incarnation is random, so a result for an earlier run matches no query. */
-    f->serial = s->incarnation.v >> 2;
-    peers_listen(s, MESSAGE_FEED, on_message);
+    f->last_serial = s->incarnation.v >> 2;
+    peers_register_handler(s, MESSAGE_FEED, on_feed_message);
 }
 
 void feed_sweep(struct server *s)
@@ -82,7 +83,7 @@ void feed_free(struct server *s)
     feed_snapshots_free(s);
     hmap_free(&f->queries);
     hmap_free(&f->jobs);
-    hmap_free(&f->waiting);
+    hmap_free(&f->jobs_by_group);
     heap_free(&f->timers);
     mem_free(s->mem, f, sizeof *f);
 }

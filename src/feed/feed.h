@@ -11,7 +11,7 @@
 
 /* ---- feed.c ---- */
 /* Allocates s->feed and registers the handler for MESSAGE_FEED. */
-void feed_prepare(struct server *s);
+void feed_init(struct server *s);
 /* Frees s->feed. The clients must have been freed, and the shards must still exist. */
 void feed_free(struct server *s);
 /* Checks the timeouts of reads and snapshots. The server calls this periodically. */
@@ -21,22 +21,22 @@ void feed_sweep(struct server *s);
 /* Schedules the jobs that wait for the group's replica to make progress. */
 void feed_on_progress(struct server *s, struct group_id group);
 /* Takes the result of a wal_read() whose tag includes FEED_READ_TAG. */
-void feed_on_load(struct server *s, const struct wal_read_result *done);
+void feed_on_wal_read(struct server *s, const struct wal_read_result *done);
 /* Runs the jobs that are due, within a budget. */
 void feed_on_iteration(struct server *s);
 /* Returns when feed_on_iteration() must run next, or 0. */
-struct instant feed_wake(const struct server *s);
+struct instant feed_wake_at(const struct server *s);
 
 /* ---- command.c ---- */
 /* Executes KEYSPACE FEED. */
 void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace);
 /* Executes XREAD or XINFO STREAM, of whose keys at least one is a well-formed feed name. */
-void feed_command(struct server *s, struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args);
+void feed_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args);
 
 /* ---- read.c ---- */
-/* Ends the client's blocked read of a feed, as blocked_end() does for other commands. Returns
- * false if there is no such read. */
-bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why);
+/* Ends the client's blocked read of a feed, as blocked_unblock_client() does for other commands.
+ * Returns false if there is no such read. */
+bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock_reason why);
 /* Applies the new rules of the client's user to the client's read of a feed, if any. */
-void feed_authorize(struct server *s, struct client_ctx *c);
+void feed_recheck_permissions(struct server *s, struct client_ctx *c);

@@ -25,7 +25,7 @@ bool feed_id_parse(struct bytes text, struct feed_id *out)
 }
 
 /* Writes `v` so that it ends before `end`, and returns the first digit. */
-static char *put_before(char *end, uint64_t v)
+static char *format_u64_backwards(char *end, uint64_t v)
 {
     do {
         *--end = (char)('0' + v % 10);
@@ -36,10 +36,10 @@ static char *put_before(char *end, uint64_t v)
 
 struct bytes feed_id_format(struct feed_id id, char out[FEED_ID_MAX])
 {
-    char *start = put_before(out + FEED_ID_MAX, id.index.v);
+    char *start = format_u64_backwards(out + FEED_ID_MAX, id.index.v);
 
     *--start = '-';
-    start = put_before(start, id.term.v);
+    start = format_u64_backwards(start, id.term.v);
     return (struct bytes){(const uint8_t *)start, (size_t)(out + FEED_ID_MAX - start)};
 }
 

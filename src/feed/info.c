@@ -5,19 +5,19 @@
 #include "feed/reshard.h"
 #include "shard/feed_source.h"
 
-static void put_text(struct feed_job *job, const char *name, struct bytes value)
+static void put_text_field(struct feed_job *job, const char *name, struct bytes value)
 {
     struct reply r = {&job->out, 2};
 
     reply_bulk_str(&r, name);
     reply_bulk(&r, value);
-    job->n++;
+    job->n_entries++;
 }
 
-static void put_number(struct feed_job *job, const char *name, uint64_t value)
+static void put_number_field(struct feed_job *job, const char *name, uint64_t value)
 {
     reply_map_field_uint(&(struct reply){&job->out, 2}, name, value);
-    job->n++;
+    job->n_entries++;
 }
 
 /* The client's server adds `keyspace` and the null fields. */
@@ -27,31 +27,31 @@ void feed_info_put_common(struct server *s, struct feed_job *job, struct bytes f
     const struct meta_shard *shard = meta_shard(&s->meta, job->group);
 
     job->status = FEED_ENTRIES;
-    put_number(job, "shard", job->group.v);
-    put_number(job, "first-slot", shard->slot_first);
-    put_number(job, "last-slot", shard->slot_last);
-    put_text(job, "first-id", first_id);
-    put_text(job, "last-generated-id", last_id);
+    put_number_field(job, "shard", job->group.v);
+    put_number_field(job, "first-slot", shard->slot_first);
+    put_number_field(job, "last-slot", shard->slot_last);
+    put_text_field(job, "first-id", first_id);
+    put_text_field(job, "last-generated-id", last_id);
 }
 
 enum feed_step feed_info_step(struct server *s, struct feed_job *job)
 {
     char first[FEED_ID_MAX], last[FEED_ID_MAX];
     const bool is_first_step = job->barrier_at.ns == 0;
-    const bool is_confirmed = feed_job_is_confirmed(s, job);
+    const bool is_confirmed = feed_job_confirm_leadership(s, job);
 
     /* The confirmation covers the log as of the first step, and so the watermark. */
     if (is_first_step) job->watermark = shard_watermark(job->shard, s->wall);
-    if (!is_confirmed) return FEED_STEP_WAITS;
-    struct log_index start = feed_reshard_first(job, shard_log_start(job->shard, s->wal));
-    const struct log_index end = feed_reshard_last(job);
+    if (!is_confirmed) return FEED_STEP_WAIT;
+    struct log_index start = feed_reshard_start_index(job, shard_log_start(job->shard, s->wal));
+    const struct log_index end = feed_reshard_last_index(job);
     if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     /* The start of a new shard's log has no term, and the next entry has no changes. */
     if (feed_id_at(job->shard, start).term.v == 0) start.v++;
     feed_info_put_common(s, job, feed_id_format(feed_id_at(job->shard, start), first),
                          feed_id_format(feed_id_at(job->shard, end), last));
-    put_number(job, "time", (uint64_t)job->watermark.time_ms);
-    put_number(job, "prepared", job->watermark.n_prepared);
-    put_number(job, "prepared-index", job->watermark.prepared_index.v);
+    put_number_field(job, "time", (uint64_t)job->watermark.time_ms);
+    put_number_field(job, "prepared", job->watermark.n_prepared);
+    put_number_field(job, "prepared-index", job->watermark.prepared_index.v);
     return FEED_STEP_DONE;
 }

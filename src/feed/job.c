@@ -27,20 +27,20 @@ static struct feed_job *job_of_timer(struct heap_node *node)
     return (struct feed_job *)(void *)((char *)node - offsetof(struct feed_job, timer));
 }
 
-void feed_job_start(struct server *s, struct server_id asker, uint64_t serial,
+void feed_job_start(struct server *s, struct server_id client_server, uint64_t serial,
                     struct group_id group, const struct feed_query *query)
 {
     struct feed *f = s->feed;
     struct feed_job *job = mem_alloc(s->mem, sizeof *job);
 
-    *job = (struct feed_job){.serial = ++f->serial,
-                             .asker = asker,
-                             .asker_serial = serial,
+    *job = (struct feed_job){.serial = ++f->last_serial,
+                             .client_server = client_server,
+                             .query_serial = serial,
                              .group = group,
                              .query = *query,
                              .texts = buf_new(s->mem),
-                             .started = s->now,
-                             .working_at = s->now,
+                             .started_at = s->now,
+                             .reported_working_at = s->now,
                              .status = FEED_EMPTY,
                              .out = buf_new(s->mem)};
     buf_reserve(&job->texts, query->id.len + query->caller.len + 1);
@@ -49,8 +49,8 @@ void feed_job_start(struct server *s, struct server_id asker, uint64_t serial,
     job->query.id.at = job->texts.at;
     job->query.caller.at = job->texts.at + query->id.len;
     hmap_put(&f->jobs, job->serial, job);
-    job->after = hmap_put(&f->waiting, group.v, job);
-    if (job->after != NULL) job->after->before = job;
+    job->next = hmap_put(&f->jobs_by_group, group.v, job);
+    if (job->next != NULL) job->next->prev = job;
     heap_set(&f->timers, &job->timer, s->now.ns);
 }
 
@@ -58,30 +58,30 @@ static void job_free(struct server *s, struct feed_job *job)
 {
     struct feed *f = s->feed;
 
-    if (job->after != NULL) job->after->before = job->before;
-    if (job->before != NULL)
-        job->before->after = job->after;
-    else if (job->after != NULL)
-        hmap_put(&f->waiting, job->group.v, job->after);
+    if (job->next != NULL) job->next->prev = job->prev;
+    if (job->prev != NULL)
+        job->prev->next = job->next;
+    else if (job->next != NULL)
+        hmap_put(&f->jobs_by_group, job->group.v, job->next);
     else
-        hmap_remove(&f->waiting, job->group.v);
+        hmap_remove(&f->jobs_by_group, job->group.v);
     hmap_remove(&f->jobs, job->serial);
     heap_remove(&f->timers, &job->timer);
-    feed_log_end(s, job);
-    feed_multi_end(s, job);
-    external_section_release(&job->far);
+    feed_log_free_state(s, job);
+    feed_multi_free_state(s, job);
+    external_section_release(&job->external);
     buf_free(&job->out);
     buf_free(&job->texts);
     mem_free(s->mem, job, sizeof *job);
 }
 
-void feed_job_cancel(struct server *s, struct server_id asker, uint64_t serial,
+void feed_job_cancel(struct server *s, struct server_id client_server, uint64_t serial,
                      struct group_id group)
 {
-    struct feed_job *job = hmap_find(&s->feed->waiting, group.v);
+    struct feed_job *job = hmap_find(&s->feed->jobs_by_group, group.v);
 
-    while (job != NULL && (job->asker.v != asker.v || job->asker_serial != serial))
-        job = job->after;
+    while (job != NULL && (job->client_server.v != client_server.v || job->query_serial != serial))
+        job = job->next;
     if (job != NULL) job_free(s, job);
 }
 
@@ -91,26 +91,26 @@ void feed_jobs_free(struct server *s)
         job_free(s, job_of_timer(node));
 }
 
-static bool is_local(const struct server *s, const struct feed_job *job)
+static bool is_for_local_client(const struct server *s, const struct feed_job *job)
 {
-    return job->asker.v == s->identity.server.v;
+    return job->client_server.v == s->identity.server.v;
 }
 
-static void deliver(struct server *s, struct feed_job *job)
+static void deliver_outcome(struct server *s, struct feed_job *job)
 {
     const struct feed_message m = {
         .kind = FEED_MESSAGE_RESULT,
-        .query_id = job->asker_serial,
+        .query_id = job->query_serial,
         .outcome = {.status = job->status,
                     .leader = {job->shard != NULL ? shard_leader(job->shard).v : 0},
-                    .n = job->n,
+                    .n = job->n_entries,
                     .bytes = buf_bytes(&job->out)},
     };
 
-    if (is_local(s, job))
-        feed_read_on_outcome(s, m.query_id, &m.outcome, &job->far);
+    if (is_for_local_client(s, job))
+        feed_read_on_outcome(s, m.query_id, &m.outcome, &job->external);
     else
-        feed_send(s, job->asker, job->group, &m, &job->far);
+        feed_send_message(s, job->client_server, job->group, &m, &job->external);
     job_free(s, job);
 }
 
@@ -122,29 +122,29 @@ static bool is_barrier_pending(const struct feed_job *job)
            shard_feed_barrier_state(job->shard, &job->barrier) != CONDITION_MET;
 }
 
-bool feed_job_is_confirmed(struct server *s, struct feed_job *job)
+bool feed_job_confirm_leadership(struct server *s, struct feed_job *job)
 {
     if (job->barrier_at.ns == 0) {
         job->barrier = shard_feed_barrier(job->shard, s->now);
         job->barrier_at = s->now;
-        group_state_touch(s, job->gs);
+        group_state_mark_dirty(s, job->gs);
     }
     return !is_barrier_pending(job);
 }
 
-static bool shows_key(void *ctx, struct bytes key)
+static bool caller_may_read_key(void *ctx, struct bytes key)
 {
     return caller_may_see_key(ctx, command_by_id(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
 }
 
 /* Sets the fields that are valid during a step. Returns false if the local replica cannot
  * serve the job, or could not serve it at some time since the first step. */
-static bool enter(struct server *s, struct feed_job *job)
+static bool bind_job_to_replica(struct server *s, struct feed_job *job)
 {
     job->gs = server_group_state_find(s, job->group);
     job->shard = group_state_replica(job->gs);
-    job->record = meta_shard(&s->meta, job->group);
-    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP) return false;
+    job->meta_shard = meta_shard(&s->meta, job->group);
+    if (job->shard == NULL || job->meta_shard == NULL || job->group.v == META_GROUP) return false;
     if (shard_reshard_is_importing(job->shard)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
@@ -153,11 +153,12 @@ static bool enter(struct server *s, struct feed_job *job)
     }
     if (job->query.caller.len > 0)
         job->filter = (struct feed_filter){
-            shows_key, (void *)(uintptr_t)caller_decode(s, NULL, job->query.caller)};
+            caller_may_read_key,
+            (void *)(uintptr_t)caller_decode_permissions(s, NULL, job->query.caller)};
     return true;
 }
 
-static enum feed_step step_content(struct server *s, struct feed_job *job)
+static enum feed_step run_step_function(struct server *s, struct feed_job *job)
 {
     if (shard_is_leaderless(job->shard)) return feed_multi_step(s, job);
     if (job->query.flags & FEED_QUERY_INFO) return feed_info_step(s, job);
@@ -166,46 +167,49 @@ static enum feed_step step_content(struct server *s, struct feed_job *job)
 
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
-    return job->started.ns + job->query.wait_ms * NS_PER_MS;
+    return job->started_at.ns + job->query.wait_ms * NS_PER_MS;
 }
 
 /* Only a confirmed leader reports that there are no changes. Otherwise a client could mistake
  * an outage for an idle shard. */
-static enum feed_step step(struct server *s, struct feed_job *job)
+static enum feed_step step_job(struct server *s, struct feed_job *job)
 {
-    if (!enter(s, job)) return feed_job_pass_on(job, FEED_REFUSED);
+    if (!bind_job_to_replica(s, job)) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
     const struct instant deadline = {job->barrier_at.ns + server_request_timeout_ns(s)};
-    if (is_barrier_pending(job) && server_is_overdue(s, deadline, job->gs->patient_until))
+    if (is_barrier_pending(job) &&
+        server_request_timed_out(s, deadline, job->gs->timeouts_postponed_until))
         return feed_job_fail(job, ERROR_NOLEADER);
-    const enum feed_step result = step_content(s, job);
+    const enum feed_step result = run_step_function(s, job);
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
     if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_leaderless(job->shard))
         return FEED_STEP_DONE;
-    return feed_job_is_confirmed(s, job) ? FEED_STEP_DONE : FEED_STEP_WAITS;
+    return feed_job_confirm_leadership(s, job) ? FEED_STEP_DONE : FEED_STEP_WAIT;
 }
 
 static void report_working(struct server *s, struct feed_job *job)
 {
-    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING, .query_id = job->asker_serial};
+    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING, .query_id = job->query_serial};
 
-    if (is_local(s, job) || s->now.ns < job->working_at.ns + WORKING_MS * NS_PER_MS) return;
-    job->working_at = s->now;
-    feed_send(s, job->asker, job->group, &m, NULL);
+    if (is_for_local_client(s, job) ||
+        s->now.ns < job->reported_working_at.ns + WORKING_MS * NS_PER_MS)
+        return;
+    job->reported_working_at = s->now;
+    feed_send_message(s, job->client_server, job->group, &m, NULL);
 }
 
-static void run(struct server *s, struct feed_job *job)
+static void run_job(struct server *s, struct feed_job *job)
 {
-    const enum feed_step result = step(s, job);
+    const enum feed_step result = step_job(s, job);
     uint64_t next_ns = s->now.ns + IDLE_CHECK_MS * NS_PER_MS;
 
     if (result == FEED_STEP_DONE) {
-        deliver(s, job);
+        deliver_outcome(s, job);
         return;
     }
     if (result != FEED_STEP_IDLE) {
         report_working(s, job);
         const uint64_t retry_ms = feed_multi_awaits_sync(job) ? SYNC_RETRY_MS : RETRY_MS;
-        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? retry_ms * NS_PER_MS : 0);
+        next_ns = s->now.ns + (result == FEED_STEP_WAIT ? retry_ms * NS_PER_MS : 0);
     } else if (wait_end_ns(job) < next_ns) {
         next_ns = wait_end_ns(job);
     }
@@ -217,38 +221,38 @@ void feed_on_iteration(struct server *s)
     struct feed *f = s->feed;
     struct heap_node *node;
 
-    f->budget = BUDGET_BYTES;
-    while (f->budget > 0 && (node = heap_min(&f->timers)) != NULL && node->key <= s->now.ns) {
-        run(s, job_of_timer(node));
-        f->budget -= f->budget < STEP_COST_BYTES ? f->budget : STEP_COST_BYTES;
+    f->budget_bytes = BUDGET_BYTES;
+    while (f->budget_bytes > 0 && (node = heap_min(&f->timers)) != NULL && node->key <= s->now.ns) {
+        run_job(s, job_of_timer(node));
+        f->budget_bytes -= f->budget_bytes < STEP_COST_BYTES ? f->budget_bytes : STEP_COST_BYTES;
     }
 }
 
 /* ---- events ---- */
 
-static void make_due(struct server *s, struct feed_job *job)
+static void schedule_job_now(struct server *s, struct feed_job *job)
 {
     if (job->timer.key > s->now.ns) heap_set(&s->feed->timers, &job->timer, s->now.ns);
 }
 
 void feed_on_progress(struct server *s, struct group_id group)
 {
-    if (LIKELY(s->feed->waiting.count == 0)) return;
-    for (struct feed_job *job = hmap_find(&s->feed->waiting, group.v); job != NULL;
-         job = job->after)
-        make_due(s, job);
+    if (LIKELY(s->feed->jobs_by_group.count == 0)) return;
+    for (struct feed_job *job = hmap_find(&s->feed->jobs_by_group, group.v); job != NULL;
+         job = job->next)
+        schedule_job_now(s, job);
 }
 
-void feed_on_load(struct server *s, const struct wal_read_result *done)
+void feed_on_wal_read(struct server *s, const struct wal_read_result *done)
 {
     struct feed_job *job = hmap_find(&s->feed->jobs, done->tag & ~FEED_READ_TAG);
 
     if (job == NULL) return;
-    feed_log_on_load(job, done);
-    make_due(s, job);
+    feed_log_on_wal_read(job, done);
+    schedule_job_now(s, job);
 }
 
-struct instant feed_wake(const struct server *s)
+struct instant feed_wake_at(const struct server *s)
 {
     const struct heap_node *node = heap_min(&s->feed->timers);
 

@@ -4,7 +4,7 @@
  *
  * job.c schedules the steps and builds the outcome. The content comes from a step function,
  * such as feed_log_step(). A step function appends entries with feed_job_put_entry(), and
- * subtracts its work from s->feed->budget. */
+ * subtracts its work from s->feed->budget_bytes. */
 #pragma once
 
 #include "data/feed/encoder.h"
@@ -17,7 +17,7 @@ enum feed_step {
     FEED_STEP_MORE = 1, /* The budget is used up. Continue in the next iteration. */
     /* Continue when the replica has made progress or a read from the write-ahead log has
      * ended, and after 100 ms at the latest. */
-    FEED_STEP_WAITS,
+    FEED_STEP_WAIT,
     /* No entry follows the id. Continue when the replica has made progress, or end with
      * FEED_EMPTY when the query's time is up. */
     FEED_STEP_IDLE,
@@ -26,40 +26,40 @@ enum feed_step {
 
 struct feed_job {
     uint64_t serial;
-    struct server_id asker; /* The client's server, which may be this one. */
-    uint64_t asker_serial;
+    struct server_id client_server; /* The client's server, which may be this one. */
+    uint64_t query_serial;
     struct group_id group;
     struct feed_query query; /* Points into `texts`. */
     struct buf texts;
-    struct instant started, working_at;
+    struct instant started_at, reported_working_at;
     struct term term; /* The replica's term at the first step. */
 
     /* These fields are valid only during a step. */
     struct group_state *gs;
     struct shard *shard;
-    const struct meta_shard *record;
+    const struct meta_shard *meta_shard;
     struct feed_filter filter;
 
-    /* See feed_job_is_confirmed(). */
+    /* See feed_job_confirm_leadership(). */
     struct shard_reply_condition barrier;
     struct instant barrier_at;
 
     /* The outcome so far. */
     enum feed_status status;
-    uint32_t n;
+    uint32_t n_entries;
     struct buf out;
-    struct external_section far;
+    struct external_section external;
 
     struct shard_watermark watermark; /* For XINFO STREAM. */
     struct feed_multi *multi;         /* The state of multi.c, or NULL. */
-    struct feed_tail *tail;           /* The state of log.c, or NULL. */
+    struct feed_log_state *tail;      /* The state of log.c, or NULL. */
     /* For a snapshot: the second number of the id after which the job continues, and when
      * the job last requested a checkpoint. */
     uint64_t chunk_id;
     struct instant checkpoint_at;
 
     struct heap_node timer;
-    struct feed_job *before, *after; /* The other jobs of the group. */
+    struct feed_job *prev, *next; /* The other jobs of the group. */
 };
 
 /* A field of a stream entry. */
@@ -75,19 +75,19 @@ struct feed_entry_fields {
 };
 
 /* ---- job.c ---- */
-/* Starts a job for the query that server `asker` identifies by `serial`. The outcome is
+/* Starts a job for the query that server `client_server` identifies by `serial`. The outcome is
  * delivered in a later call of feed_on_iteration(). */
-void feed_job_start(struct server *s, struct server_id asker, uint64_t serial,
+void feed_job_start(struct server *s, struct server_id client_server, uint64_t serial,
                     struct group_id group, const struct feed_query *query);
 /* Ends that job without an outcome, if it is still running. */
-void feed_job_cancel(struct server *s, struct server_id asker, uint64_t serial,
+void feed_job_cancel(struct server *s, struct server_id client_server, uint64_t serial,
                      struct group_id group);
 /* Frees all jobs at shutdown. */
 void feed_jobs_free(struct server *s);
 /* Returns true once a majority has confirmed this leader, and the replica has applied every
  * write that was acknowledged before the first call. Until then, the step must return
- * FEED_STEP_WAITS. The job fails with NOLEADER if that takes longer than request-timeout. */
-MUST_USE bool feed_job_is_confirmed(struct server *s, struct feed_job *job);
+ * FEED_STEP_WAIT. The job fails with NOLEADER if that takes longer than request-timeout. */
+MUST_USE bool feed_job_confirm_leadership(struct server *s, struct feed_job *job);
 
 /* ---- outcome.c ---- */
 static inline enum feed_form feed_job_form(const struct feed_job *job)
@@ -119,7 +119,7 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
  * and the client's next request meets the error. Returns FEED_STEP_DONE. */
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o);
 /* Works like feed_job_fail(), but ends the job with FEED_REFUSED or FEED_LOG_SHORT. */
-enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status);
+enum feed_step feed_job_defer_to_other_replica(struct feed_job *job, enum feed_status status);
 /* Ends a job that needs a corrupt record. The client's server repeats the query elsewhere,
  * unless no healthy replica can take over. */
 enum feed_step feed_job_end_corrupt(struct server *s, struct feed_job *job);

@@ -23,37 +23,37 @@ enum {
     ENTRY_HEAD_BYTES = 256, /* An estimate for the id and the other fields of an entry. */
 };
 
-struct feed_tail {
+struct feed_log_state {
     struct feed_id cursor;
     struct log_reader reader;
-    struct log_index upto;  /* The last entry to read. */
-    struct log_index final; /* The final entry of a resharded source, or 0. */
+    struct log_index last_index; /* The last entry to read. */
+    struct log_index final;      /* The final entry of a resharded source, or 0. */
     uint64_t read_bytes;
 
     /* The entry reader.next, while it is being encoded. */
     bool is_encoding;
     struct feed_id id;
     struct bytes payload;
-    struct block *held; /* Keeps a large payload valid while the log changes, or NULL. */
+    struct block *payload_block; /* Keeps a large payload valid while the log changes, or NULL. */
     struct entry_time time;
     struct feed_transaction transaction;
     struct feed_encoder encoder;
     struct buf changes;
 };
 
-void feed_log_end(struct server *s, struct feed_job *job)
+void feed_log_free_state(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
 
     if (t == NULL) return;
     log_reader_free(&t->reader);
-    block_unref(t->held);
+    block_unref(t->payload_block);
     feed_transaction_free(&t->transaction);
     buf_free(&t->changes);
     mem_free(s->mem, t, sizeof *t);
 }
 
-void feed_log_on_load(struct feed_job *job, const struct wal_read_result *done)
+void feed_log_on_wal_read(struct feed_job *job, const struct wal_read_result *done)
 {
     if (job->tail != NULL) log_reader_on_loaded(&job->tail->reader, done);
 }
@@ -67,26 +67,26 @@ static struct log_index last_deliverable(const struct server *s, const struct fe
 
 /* ---- one entry ---- */
 
-static void hold_payload(struct server *s, struct feed_job *job)
+static void retain_payload(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
     struct buf copy = buf_new(s->mem);
     struct raft_entry entry;
 
     if (t->reader.loaded.len > 0) return;
     check(raft_entry_at(shard_raft(job->shard), t->reader.next, &entry));
-    t->held = block_ref(entry.block);
-    if (t->held != NULL) return;
+    t->payload_block = block_ref(entry.block);
+    if (t->payload_block != NULL) return;
     buf_put(&copy, t->payload.at, t->payload.len);
-    t->held = block_from_buf(&copy);
-    t->payload = buf_bytes(&t->held->bytes);
+    t->payload_block = block_from_buf(&copy);
+    t->payload = buf_bytes(&t->payload_block->bytes);
 }
 
 static void begin_entry(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
 
-    if (t->payload.len > SMALL_BYTES) hold_payload(s, job);
+    if (t->payload.len > SMALL_BYTES) retain_payload(s, job);
     t->is_encoding = true;
     t->read_bytes += t->payload.len + ENTRY_COST_BYTES;
     t->changes.len = 0;
@@ -100,10 +100,10 @@ static void begin_entry(struct server *s, struct feed_job *job)
 }
 
 /* Continues to encode the current entry within the budget of this iteration. */
-static enum feed_result encode(struct server *s, struct feed_job *job)
+static enum feed_result encode_entry_step(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
-    size_t *budget = &s->feed->budget, unlimited = SIZE_MAX - ENTRY_COST_BYTES;
+    struct feed_log_state *t = job->tail;
+    size_t *budget = &s->feed->budget_bytes, unlimited = SIZE_MAX - ENTRY_COST_BYTES;
     size_t *allowed = t->payload.len > SMALL_BYTES ? budget : &unlimited;
 
     t->encoder.filter = job->filter;
@@ -114,10 +114,10 @@ static enum feed_result encode(struct server *s, struct feed_job *job)
     return result;
 }
 
-static bool fits(const struct feed_job *job, size_t bytes)
+static bool fits_in_reply(const struct feed_job *job, size_t bytes)
 {
-    return job->n == 0 ||
-           job->out.len + job->far.len + ENTRY_HEAD_BYTES + bytes <= FEED_REPLY_BYTES;
+    return job->n_entries == 0 ||
+           job->out.len + job->external.len + ENTRY_HEAD_BYTES + bytes <= FEED_REPLY_BYTES;
 }
 
 /* Adds a field unless its value is 0. `text` receives the digits. */
@@ -132,7 +132,7 @@ static void add_number(struct feed_entry_fields *fields, const char *name, int64
 /* Appends the encoded entry to the outcome. */
 static void put_entry(struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
     struct feed_entry_fields fields = {.n = 0};
     char id[FEED_ID_MAX], numbers[3][I64_TEXT_MAX];
 
@@ -150,56 +150,58 @@ static void put_entry(struct feed_job *job)
 /* Completes the current entry. Returns true if the job should read another one. */
 static bool end_entry(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
-    const bool is_last = t->id.index.v == t->upto.v || t->read_bytes >= READ_BYTES_MAX;
+    struct feed_log_state *t = job->tail;
+    const bool is_last = t->id.index.v == t->last_index.v || t->read_bytes >= READ_BYTES_MAX;
 
     feed_encoder_end(&t->encoder, &t->changes);
-    if (!fits(job, t->changes.len)) return false;
+    if (!fits_in_reply(job, t->changes.len)) return false;
     if (is_last || t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction)) {
         put_entry(job);
         if (UNLIKELY(s->feed->snapshots != NULL))
-            feed_snapshots_follow(s, job, t->cursor.index, t->id.index);
+            feed_snapshots_advance_retention(s, job, t->cursor.index, t->id.index);
     }
     t->is_encoding = false;
-    block_unref(t->held);
-    t->held = NULL;
+    block_unref(t->payload_block);
+    t->payload_block = NULL;
     log_reader_advance(&t->reader);
-    return !is_last && job->n < job->query.count;
+    return !is_last && job->n_entries < job->query.count;
 }
 
 /* ---- the entries after a cursor ---- */
 
 /* Requests the next entries from the write-ahead log, unless the job can reply without them. */
-static enum feed_step load(struct server *s, struct feed_job *job)
+static enum feed_step request_wal_read(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
     const uint32_t count = job->query.count;
     const uint64_t wanted = t->reader.next.v - 1 +
                             (count > LOAD_ENTRIES_MIN ? count : LOAD_ENTRIES_MIN);
 
-    if (job->n > 0 || t->reader.load == LOAD_FAILED) return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (job->n_entries > 0 || t->reader.load == LOAD_FAILED)
+        return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     if (log_reader_wants_load(&t->reader))
         wal_read(s->wal, FEED_READ_TAG | job->serial, job->group, t->reader.next,
-                 (struct log_index){wanted < t->upto.v ? wanted : t->upto.v}, FEED_REPLY_BYTES / 2);
-    return FEED_STEP_WAITS;
+                 (struct log_index){wanted < t->last_index.v ? wanted : t->last_index.v},
+                 FEED_REPLY_BYTES / 2);
+    return FEED_STEP_WAIT;
 }
 
 static enum feed_step read_entries(struct server *s, struct feed_job *job)
 {
-    struct feed_tail *t = job->tail;
+    struct feed_log_state *t = job->tail;
 
-    while (s->feed->budget > 0) {
+    while (s->feed->budget_bytes > 0) {
         if (!t->is_encoding) {
             t->id = feed_id_at(job->shard, t->reader.next);
             if (t->id.term.v == 0 || t->id.index.v > last_deliverable(s, job).v)
-                return feed_job_pass_on(job, FEED_LOG_SHORT);
-            if (t->id.index.v == t->final.v) return feed_reshard_put_next(s, job, t->id);
+                return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
+            if (t->id.index.v == t->final.v) return feed_reshard_put_next_streams(s, job, t->id);
             if (!log_reader_peek(&t->reader, shard_raft(job->shard), &t->payload))
-                return load(s, job);
-            if (!fits(job, t->payload.len)) return FEED_STEP_DONE;
+                return request_wal_read(s, job);
+            if (!fits_in_reply(job, t->payload.len)) return FEED_STEP_DONE;
             begin_entry(s, job);
         }
-        const enum feed_result result = encode(s, job);
+        const enum feed_result result = encode_entry_step(s, job);
         const enum error_code o = result == FEED_GAP         ? ERROR_FEED_GAP
                                   : result == FEED_MALFORMED ? ERROR_FEED_CORRUPT
                                                              : feed_size_error(s, &t->changes);
@@ -212,11 +214,11 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
 static enum feed_step start_reading(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
     if (!mem_has_space(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
-    struct feed_tail *t = job->tail = mem_alloc_zeroed(s->mem, sizeof *t);
+    struct feed_log_state *t = job->tail = mem_alloc_zeroed(s->mem, sizeof *t);
 
     t->cursor = cursor;
     t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});
-    t->upto = last_deliverable(s, job);
+    t->last_index = last_deliverable(s, job);
     t->final = shard_reshard_final_index(job->shard);
     t->transaction = feed_transaction_new(s->mem);
     t->changes = buf_new(s->mem);
@@ -227,7 +229,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job, stru
 
 /* Returns whether a FAILOVER FORCE may have started this epoch. A server that knows no meta
  * leader may have missed that command, and may itself be the leader that was replaced. */
-static bool may_be_forced(const struct server *s, struct group_id group, uint32_t epoch)
+static bool may_be_forced_epoch(const struct server *s, struct group_id group, uint32_t epoch)
 {
     const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
@@ -237,12 +239,12 @@ static bool may_be_forced(const struct server *s, struct group_id group, uint32_
 
 /* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
  * back, or never issued. */
-static enum feed_step reject(struct server *s, struct feed_job *job, struct feed_id cursor)
+static enum feed_step reject_cursor(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
     const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
 
-    if (cursor_epoch > epoch && may_be_forced(s, job->group, cursor_epoch))
-        return feed_job_pass_on(job, FEED_REFUSED);
+    if (cursor_epoch > epoch && may_be_forced_epoch(s, job->group, cursor_epoch))
+        return feed_job_defer_to_other_replica(job, FEED_REFUSED);
     const bool is_beyond = cursor.index.v > last_deliverable(s, job).v;
     const bool may_be_lost = cursor.term.v < job->term.v &&
                              (cursor_epoch < epoch || shard_may_lose_commits(job->shard));
@@ -250,7 +252,8 @@ static enum feed_step reject(struct server *s, struct feed_job *job, struct feed
     return feed_job_fail(job, is_future ? ERROR_FEED_FUTURE : ERROR_FEED_LOST);
 }
 
-static enum feed_step read_after(struct server *s, struct feed_job *job, struct feed_id cursor)
+static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
+                                        struct feed_id cursor)
 {
     const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
@@ -259,19 +262,20 @@ static enum feed_step read_after(struct server *s, struct feed_job *job, struct 
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
-    if (job->query.flags & FEED_QUERY_ANY_REPLICA) return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (job->query.flags & FEED_QUERY_ANY_REPLICA)
+        return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     if (is_valid) return FEED_STEP_IDLE;
     if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
-        return feed_job_pass_on(job, FEED_LOG_SHORT);
+        return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     /* A newer leader may have issued the cursor. */
-    return feed_job_is_confirmed(s, job) ? reject(s, job, cursor) : FEED_STEP_WAITS;
+    return feed_job_confirm_leadership(s, job) ? reject_cursor(s, job, cursor) : FEED_STEP_WAIT;
 }
 
 static enum feed_step read_from_now(struct server *s, struct feed_job *job)
 {
     char id[FEED_ID_MAX];
 
-    if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    if (!feed_job_confirm_leadership(s, job)) return FEED_STEP_WAIT;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     feed_job_put_empty(job, feed_id_format(feed_id_at(job->shard, last_deliverable(s, job)), id),
                        NULL);
@@ -288,5 +292,5 @@ enum feed_step feed_log_step(struct server *s, struct feed_job *job)
     if (!feed_id_parse(job->query.id, &cursor)) return feed_job_fail(job, ERROR_FEED_ID);
     if (cursor.term.v == 0) return feed_snapshot_step(s, job, cursor.index.v);
     if (!feed_reshard_check_cursor(s, job, &cursor, &step)) return step;
-    return read_after(s, job, cursor);
+    return read_after_cursor(s, job, cursor);
 }

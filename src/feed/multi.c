@@ -14,7 +14,7 @@ struct feed_multi {
     struct instant waits_since; /* When the job began to wait for the replica, or 0. */
 };
 
-static struct feed_multi *state_of(struct server *s, struct feed_job *job)
+static struct feed_multi *get_or_create_state(struct server *s, struct feed_job *job)
 {
     if (job->multi == NULL) {
         job->multi = mem_alloc_zeroed(s->mem, sizeof *job->multi);
@@ -23,7 +23,7 @@ static struct feed_multi *state_of(struct server *s, struct feed_job *job)
     return job->multi;
 }
 
-void feed_multi_end(struct server *s, struct feed_job *job)
+void feed_multi_free_state(struct server *s, struct feed_job *job)
 {
     if (job->multi == NULL) return;
     buf_free(&job->multi->entry.id);
@@ -42,7 +42,7 @@ static enum feed_step wait_for_replica(struct server *s, struct feed_job *job)
     struct instant *since = &job->multi->waits_since;
 
     if (since->ns == 0) *since = s->now;
-    if (s->now.ns < since->ns + server_request_timeout_ns(s)) return FEED_STEP_WAITS;
+    if (s->now.ns < since->ns + server_request_timeout_ns(s)) return FEED_STEP_WAIT;
     return feed_job_fail(job, ERROR_STALE);
 }
 
@@ -62,22 +62,22 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     return FEED_STEP_DONE;
 }
 
-static enum feed_step take_entry(struct server *s, struct feed_job *job)
+static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
 {
     const struct site_feed_entry *entry = &job->multi->entry;
     const size_t cost = ENTRY_COST_BYTES + entry->changes.len;
 
-    s->feed->budget -= cost < s->feed->budget ? cost : s->feed->budget;
+    s->feed->budget_bytes -= cost < s->feed->budget_bytes ? cost : s->feed->budget_bytes;
     job->multi->has_entry = true;
     job->multi->waits_since.ns = 0;
     /* The replica may have closed a log entry, which it must now write. */
-    group_state_touch(s, job->gs);
+    group_state_mark_dirty(s, job->gs);
     if (s->config.on_multi_feed != NULL)
-        s->config.on_multi_feed(s->config.world, job->shard, entry, s->wall);
+        s->config.on_multi_feed(s->config.host_ctx, job->shard, entry, s->wall);
     return send_when_durable(s, job);
 }
 
-static enum feed_step read_step(struct server *s, struct feed_job *job)
+static enum feed_step multi_read_step(struct server *s, struct feed_job *job)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, job->group);
     const struct site_feed_request request = {.id = job->query.id,
@@ -87,21 +87,21 @@ static enum feed_step read_step(struct server *s, struct feed_job *job)
                                               .now = s->wall};
 
     switch (site_feed_read(job->shard, &request, &job->multi->entry)) {
-    case SITE_FEED_ENTRY: return take_entry(s, job);
-    case SITE_FEED_IDLE: feed_multi_end(s, job); return FEED_STEP_IDLE;
-    case SITE_FEED_NEEDS_WAL_READ: group_state_touch(s, job->gs); break;
+    case SITE_FEED_ENTRY: return on_entry_built(s, job);
+    case SITE_FEED_IDLE: feed_multi_free_state(s, job); return FEED_STEP_IDLE;
+    case SITE_FEED_NEEDS_WAL_READ: group_state_mark_dirty(s, job->gs); break;
     case SITE_FEED_BUSY:
     case SITE_FEED_BEHIND: break;
     case SITE_FEED_MALFORMED: return feed_job_fail(job, ERROR_FEED_ID);
     case SITE_FEED_FUTURE: return feed_job_fail(job, ERROR_FEED_FUTURE);
-    case SITE_FEED_TRIMMED: return feed_job_pass_on(job, FEED_LOG_SHORT);
+    case SITE_FEED_TRIMMED: return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     case SITE_FEED_LOST: return feed_job_fail(job, ERROR_FEED_WRITES_LOST);
     case SITE_FEED_CORRUPT: return feed_job_end_corrupt(s, job);
     }
     return wait_for_replica(s, job);
 }
 
-static enum feed_step info_step(struct server *s, struct feed_job *job)
+static enum feed_step multi_info_step(struct server *s, struct feed_job *job)
 {
     struct buf first = buf_new(s->mem), last = buf_new(s->mem);
 
@@ -114,6 +114,7 @@ static enum feed_step info_step(struct server *s, struct feed_job *job)
 
 enum feed_step feed_multi_step(struct server *s, struct feed_job *job)
 {
-    if ((job->query.flags & FEED_QUERY_INFO) != 0) return info_step(s, job);
-    return state_of(s, job)->has_entry ? send_when_durable(s, job) : read_step(s, job);
+    if ((job->query.flags & FEED_QUERY_INFO) != 0) return multi_info_step(s, job);
+    return get_or_create_state(s, job)->has_entry ? send_when_durable(s, job)
+                                                  : multi_read_step(s, job);
 }

@@ -12,4 +12,4 @@ enum feed_step feed_multi_step(struct server *s, struct feed_job *job);
  * report as progress. */
 bool feed_multi_awaits_sync(const struct feed_job *job);
 /* Frees job->multi, if the job has one. */
-void feed_multi_end(struct server *s, struct feed_job *job);
+void feed_multi_free_state(struct server *s, struct feed_job *job);

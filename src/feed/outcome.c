@@ -8,8 +8,8 @@ void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *enc
                             struct buf *out)
 {
     feed_encoder_begin(encoder, feed_job_form(job), job->filter, out);
-    encoder->first_slot = job->record->slot_first;
-    encoder->last_slot = job->record->slot_last;
+    encoder->first_slot = job->meta_shard->slot_first;
+    encoder->last_slot = job->meta_shard->slot_last;
 }
 
 void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes changes,
@@ -22,9 +22,9 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
     reply_bulk(&r, id);
     reply_array(&r, 2 + 2 * (uint64_t)n_fields);
     reply_bulk_str(&r, feed_job_form(job) == FEED_RAW ? "effects" : "changes");
-    if (block != NULL && changes.len >= BLOCK_BYTES_MIN && job->far.block == NULL) {
+    if (block != NULL && changes.len >= BLOCK_BYTES_MIN && job->external.block == NULL) {
         reply_bulk_begin(&r, changes.len);
-        job->far = (struct external_section){
+        job->external = (struct external_section){
             .block = block_ref(block),
             .block_offset = (uint64_t)(changes.at - block->bytes.at),
             .len = changes.len,
@@ -38,7 +38,7 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
         reply_bulk(&r, fields->at[i].value);
     }
     job->status = FEED_ENTRIES;
-    job->n++;
+    job->n_entries++;
 }
 
 void feed_job_put_empty(struct feed_job *job, struct bytes id,
@@ -61,15 +61,15 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
 
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o)
 {
-    if (job->n > 0) return FEED_STEP_DONE;
+    if (job->n_entries > 0) return FEED_STEP_DONE;
     reply_error(&(struct reply){&job->out, 2}, error_by_code(o)->text);
     job->status = FEED_FAILED;
     return FEED_STEP_DONE;
 }
 
-enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status)
+enum feed_step feed_job_defer_to_other_replica(struct feed_job *job, enum feed_status status)
 {
-    if (job->n == 0) job->status = status;
+    if (job->n_entries == 0) job->status = status;
     return FEED_STEP_DONE;
 }
 
@@ -77,6 +77,6 @@ enum feed_step feed_job_end_corrupt(struct server *s, struct feed_job *job)
 {
     if (shard_service(job->shard) == SERVICE_LAST_RESORT)
         return feed_job_fail(job, ERROR_FEED_CORRUPT);
-    group_state_touch(s, job->gs);
-    return feed_job_pass_on(job, FEED_REFUSED);
+    group_state_mark_dirty(s, job->gs);
+    return feed_job_defer_to_other_replica(job, FEED_REFUSED);
 }

@@ -26,15 +26,15 @@ struct feed_read {
     size_t stream_at;   /* The offset of the current stream in `streams`. */
     uint32_t count, n_replied;
     bool blocks;
-    struct instant block_end;
-    enum unblock unblock;
+    struct instant block_until;
+    enum unblock_reason unblock;
     bool is_complete; /* The reply needs no further stream. */
     bool has_failed;  /* The reply is an error. */
 
     /* The search for a replica that serves the current stream. */
-    struct server_id hint; /* The leader according to the last refusal. */
-    uint32_t tries;
-    struct instant retry_at, give_up;
+    struct server_id leader_hint; /* The leader according to the last refusal. */
+    uint32_t n_tries;
+    struct instant retry_at, retry_until;
     /* The replicas whose log is too short. The leader is the first. */
     struct server_id short_logs[2 * META_REPLICAS_MAX + 1];
     uint32_t n_short;
@@ -43,37 +43,37 @@ struct feed_read {
     uint64_t serial;
     struct group_id group;
     struct server_id target;
-    struct conn_id way;
+    struct conn_id conn;
     struct term term; /* The local replica's term when the query was sent. */
-    struct instant asked_at, deadline;
+    struct instant sent_at, deadline;
     bool renews;
 };
 
-struct stream {
+struct stream_request {
     struct bytes name, id;
     size_t end;
 };
 
-static struct stream current_stream(const struct feed_read *r)
+static struct stream_request current_stream(const struct feed_read *r)
 {
     struct cursor in = {r->streams.at + r->stream_at, r->streams.at + r->streams.len};
-    struct stream stream;
+    struct stream_request stream;
 
     check(get_blob(&in, &stream.name) && get_blob(&in, &stream.id));
     stream.end = (size_t)(in.at - r->streams.at);
     return stream;
 }
 
-static bool is_info(const struct feed_read *r)
+static bool is_xinfo(const struct feed_read *r)
 {
     return r->command->id == COMMAND_XINFO_STREAM;
 }
 
 /* ---- choosing a replica ---- */
 
-static bool may_ask(const struct server *s, struct server_id id)
+static bool can_query_server(const struct server *s, struct server_id id)
 {
-    return id.v != 0 && (id.v == s->identity.server.v || outage_may_ask(s, id));
+    return id.v != 0 && (id.v == s->identity.server.v || outage_may_send_request(s, id));
 }
 
 /* Returns the presumed leader, or else the next voter to try, or 0. In MODE multi, every
@@ -81,17 +81,18 @@ static bool may_ask(const struct server *s, struct server_id id)
 static struct server_id choose_leader(struct server *s, struct feed_read *r,
                                       const struct meta_shard *shard)
 {
-    const struct group_state *gs = server_group_state(s, shard->group);
+    const struct group_state *gs = server_group_state_ensure(s, shard->group);
     const struct shard *replica = group_state_replica(gs);
-    const struct server_id known = replica != NULL ? shard_leader(replica) : gs->route->hint;
+    const struct server_id known = replica != NULL ? shard_leader(replica) : gs->route->leader_hint;
 
-    if (group_state_leads(gs)) return s->identity.server;
-    if (may_ask(s, r->hint)) return r->hint;
-    if (r->tries == 0 && known.v != s->identity.server.v && may_ask(s, known)) return known;
-    const uint32_t first = nearby_first_voter(s, shard) + r->tries;
+    if (group_state_is_leader(gs)) return s->identity.server;
+    if (can_query_server(s, r->leader_hint)) return r->leader_hint;
+    if (r->n_tries == 0 && known.v != s->identity.server.v && can_query_server(s, known))
+        return known;
+    const uint32_t first = nearby_first_voter_to_try(s, shard) + r->n_tries;
     for (uint32_t i = 0; i < shard->n_voters; i++) {
         const struct server_id voter = shard->voters[(first + i) % shard->n_voters];
-        if (voter.v != s->identity.server.v && may_ask(s, voter)) return voter;
+        if (voter.v != s->identity.server.v && can_query_server(s, voter)) return voter;
     }
     return (struct server_id){0};
 }
@@ -105,7 +106,7 @@ static struct server_id choose_replica(const struct server *s, const struct feed
 
     *any = false;
     for (uint32_t i = 0; i < n && r->n_short < 2 * META_REPLICAS_MAX; i++) {
-        const uint32_t at = (i + r->tries) % n;
+        const uint32_t at = (i + r->n_tries) % n;
         const struct server_id id = at < shard->n_voters ? shard->voters[at]
                                                          : shard->learners[at - shard->n_voters];
         uint32_t k = 0;
@@ -113,7 +114,7 @@ static struct server_id choose_replica(const struct server *s, const struct feed
             k++;
         if (k < r->n_short) continue;
         *any = true;
-        if (may_ask(s, id)) return id;
+        if (can_query_server(s, id)) return id;
     }
     return (struct server_id){0};
 }
@@ -141,28 +142,28 @@ static void cancel_query(struct server *s, struct feed_read *r)
     if (r->target.v == s->identity.server.v)
         feed_job_cancel(s, r->target, r->serial, r->group);
     else
-        feed_send(s, r->target, r->group, &m, NULL);
+        feed_send_message(s, r->target, r->group, &m, NULL);
     forget_query(s, r);
 }
 
-static struct feed_query query_of(struct server *s, struct feed_read *r, bool is_raw)
+static struct feed_query build_query(struct server *s, struct feed_read *r, bool is_raw)
 {
-    const struct client_ctx *c = r->task.answer->client_ctx;
-    const uint64_t left_ns = r->block_end.ns > s->now.ns ? r->block_end.ns - s->now.ns : 0;
-    const bool is_filtered = !is_raw && c->restricted &&
+    const struct client_ctx *c = r->task.reply->client_ctx;
+    const uint64_t left_ns = r->block_until.ns > s->now.ns ? r->block_until.ns - s->now.ns : 0;
+    const bool is_filtered = !is_raw && c->is_restricted &&
                              !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
 
     r->renews = left_ns > WAIT_MS_MAX * NS_PER_MS;
     return (struct feed_query){
-        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_info(r) ? FEED_QUERY_INFO : 0) |
+        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_xinfo(r) ? FEED_QUERY_INFO : 0) |
                            (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
                            (r->renews ? FEED_QUERY_RENEWS : 0)),
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + NS_PER_MS - 1) / NS_PER_MS),
         .id = current_stream(r).id,
-        .caller = is_filtered
-                      ? caller_encode_keys(s, c, r->command, command_by_id(COMMAND_KEYSPACE_FEED))
-                      : BYTES_OF(""),
+        .caller = is_filtered ? caller_encode_key_permissions(s, c, r->command,
+                                                              command_by_id(COMMAND_KEYSPACE_FEED))
+                              : BYTES_OF(""),
     };
 }
 
@@ -170,79 +171,80 @@ static struct feed_query query_of(struct server *s, struct feed_read *r, bool is
 static bool send_query(struct server *s, struct feed_read *r, const struct feed_name *name)
 {
     const struct feed_message m = {.kind = FEED_MESSAGE_QUERY,
-                                   .query_id = ++s->feed->serial,
-                                   .query = query_of(s, r, name->is_raw)};
+                                   .query_id = ++s->feed->last_serial,
+                                   .query = build_query(s, r, name->is_raw)};
 
     if (r->target.v == s->identity.server.v)
         feed_job_start(s, r->target, m.query_id, name->group, &m.query);
-    else if (r->target.v == 0 || !feed_send(s, r->target, name->group, &m, NULL))
+    else if (r->target.v == 0 || !feed_send_message(s, r->target, name->group, &m, NULL))
         return false;
     r->serial = m.query_id;
     r->group = name->group;
-    r->way = peer_way(s, r->target);
+    r->conn = peer_send_conn_id(s, r->target);
     r->term = local_term(s, r->group);
-    r->asked_at = s->now;
+    r->sent_at = s->now;
     r->deadline.ns = s->now.ns + m.query.wait_ms * NS_PER_MS + 2 * server_request_timeout_ns(s);
     hmap_put(&s->feed->queries, r->serial, r);
     return true;
 }
 
 /* Schedules another attempt after a query was refused, lost or could not be sent. */
-static void retry(struct server *s, struct feed_read *r, struct server_id hint)
+static void schedule_retry(struct server *s, struct feed_read *r, struct server_id hint)
 {
-    const bool is_news = hint.v != 0 && hint.v != r->target.v && r->hint.v == 0;
+    const bool is_new_hint = hint.v != 0 && hint.v != r->target.v && r->leader_hint.v == 0;
 
-    if (r->give_up.ns == 0) r->give_up.ns = s->now.ns + server_request_timeout_ns(s);
-    r->hint = is_news ? hint : (struct server_id){0};
-    r->tries += !is_news;
-    r->retry_at.ns = is_news ? 0 : s->now.ns + RETRY_MS * NS_PER_MS;
+    if (r->retry_until.ns == 0) r->retry_until.ns = s->now.ns + server_request_timeout_ns(s);
+    r->leader_hint = is_new_hint ? hint : (struct server_id){0};
+    r->n_tries += !is_new_hint;
+    r->retry_at.ns = is_new_hint ? 0 : s->now.ns + RETRY_MS * NS_PER_MS;
 }
 
 /* ---- the reply ---- */
 
 static void clear_reply(struct feed_read *r)
 {
-    r->task.answer->bytes.len = 0;
-    external_section_release(&r->task.answer->far);
+    r->task.reply->bytes.len = 0;
+    external_section_release(&r->task.reply->external);
 }
 
-static bool fail(struct feed_read *r, enum error_code o)
+static bool fail_read(struct feed_read *r, enum error_code o)
 {
     clear_reply(r);
     return task_fail(&r->task, o);
 }
 
 static void append_outcome(struct pending_reply *a, struct bytes bytes,
-                           const struct external_section *far)
+                           const struct external_section *external)
 {
     const size_t start = a->bytes.len;
 
-    if (far->block != NULL && a->far.block != NULL) {
-        buf_put(&a->bytes, bytes.at, far->insert_offset);
-        buf_put(&a->bytes, far->block->bytes.at + far->block_offset, far->len);
-        buf_put(&a->bytes, bytes.at + far->insert_offset, bytes.len - far->insert_offset);
+    if (external->block != NULL && a->external.block != NULL) {
+        buf_put(&a->bytes, bytes.at, external->insert_offset);
+        buf_put(&a->bytes, external->block->bytes.at + external->block_offset, external->len);
+        buf_put(&a->bytes, bytes.at + external->insert_offset, bytes.len - external->insert_offset);
         return;
     }
     buf_put(&a->bytes, bytes.at, bytes.len);
-    if (far->block == NULL) return;
-    a->far = *far;
-    a->far.insert_offset += start;
-    block_ref(far->block);
+    if (external->block == NULL) return;
+    a->external = *external;
+    a->external.insert_offset += start;
+    block_ref(external->block);
 }
 
-static void take_entries(struct feed_read *r, const struct feed_outcome *outcome,
-                         const struct external_section *far)
+static void append_stream_entries(struct feed_read *r, const struct feed_outcome *outcome,
+                                  const struct external_section *external)
 {
-    struct pending_reply *a = r->task.answer;
+    struct pending_reply *a = r->task.reply;
     struct reply reply = {&a->bytes, r->task.resp};
     const struct bytes text = current_stream(r).name;
     struct feed_name name;
 
-    if (r->n_replied > 0 && answer_len(a) + outcome->bytes.len + far->len > STREAMS_BYTES_MAX) {
+    if (r->n_replied > 0 &&
+        pending_reply_len(a) + outcome->bytes.len + external->len > STREAMS_BYTES_MAX) {
         r->is_complete = true;
         return;
     }
-    if (is_info(r)) {
+    if (is_xinfo(r)) {
         check(feed_name_parse_text(text, &name));
         reply_map(&reply, outcome->n + UINT64_C(3));
         reply_bulk_str(&reply, "keyspace");
@@ -257,19 +259,19 @@ static void take_entries(struct feed_read *r, const struct feed_outcome *outcome
         reply_bulk(&reply, text);
         reply_array(&reply, outcome->n);
     }
-    append_outcome(a, outcome->bytes, far);
+    append_outcome(a, outcome->bytes, external);
     r->n_replied++;
 }
 
 /* Completes the reply to XREAD, whose header depends on the number of streams with entries. */
-static bool finish(struct feed_read *r)
+static bool finish_reply(struct feed_read *r)
 {
-    struct pending_reply *a = r->task.answer;
+    struct pending_reply *a = r->task.reply;
     struct reply reply = {&a->bytes, r->task.resp};
     const size_t len = a->bytes.len;
     uint8_t head[32];
 
-    if (is_info(r) || r->has_failed) return true;
+    if (is_xinfo(r) || r->has_failed) return true;
     if (r->n_replied == 0) {
         reply_null_array(&reply);
         return true;
@@ -279,7 +281,7 @@ static bool finish(struct feed_read *r)
     memcpy(head, a->bytes.at + len, head_len);
     memmove(a->bytes.at + head_len, a->bytes.at, len);
     memcpy(a->bytes.at, head, head_len);
-    if (a->far.block != NULL) a->far.insert_offset += head_len;
+    if (a->external.block != NULL) a->external.insert_offset += head_len;
     return true;
 }
 
@@ -287,11 +289,11 @@ static void next_stream(struct feed_read *r)
 {
     r->stream_at = current_stream(r).end;
     r->is_complete |= r->stream_at == r->streams.len;
-    r->hint.v = r->n_short = r->tries = 0;
+    r->leader_hint.v = r->n_short = r->n_tries = 0;
 }
 
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
-                          const struct external_section *far)
+                          const struct external_section *external)
 {
     struct feed_read *r = hmap_find(&s->feed->queries, serial);
 
@@ -299,20 +301,20 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
     forget_query(s, r);
     task_wake(s, &r->task);
     if (outcome->status == FEED_REFUSED) {
-        retry(s, r, r->n_short == 0 ? outcome->leader : (struct server_id){0});
+        schedule_retry(s, r, r->n_short == 0 ? outcome->leader : (struct server_id){0});
         return;
     }
-    r->give_up.ns = 0;
-    struct group_state *gs = server_group_state(s, r->group);
-    if (r->n_short == 0 && gs->shard == NULL) gs->route->hint = r->target;
+    r->retry_until.ns = 0;
+    struct group_state *gs = server_group_state_ensure(s, r->group);
+    if (r->n_short == 0 && gs->shard == NULL) gs->route->leader_hint = r->target;
     if (outcome->status == FEED_LOG_SHORT) {
         r->short_logs[r->n_short++] = r->target;
     } else if (outcome->status == FEED_FAILED) {
         clear_reply(r);
-        buf_put(&r->task.answer->bytes, outcome->bytes.at, outcome->bytes.len);
+        buf_put(&r->task.reply->bytes, outcome->bytes.at, outcome->bytes.len);
         r->has_failed = r->is_complete = true;
     } else if (outcome->status == FEED_ENTRIES) {
-        take_entries(r, outcome, far);
+        append_stream_entries(r, outcome, external);
         next_stream(r);
     } else if (!r->renews) {
         next_stream(r);
@@ -331,27 +333,27 @@ void feed_read_on_working(struct server *s, uint64_t serial)
 
 /* Chooses a replica for the current stream and sends the query. Returns true if the read has
  * failed. */
-static bool ask(struct server *s, struct feed_read *r)
+static bool query_next_replica(struct server *s, struct feed_read *r)
 {
     const struct meta_shard *shard;
     struct feed_name name;
     bool has_candidates = true;
-    const enum error_code o = feed_stream_open(s, r->task.answer->client_ctx, r->command,
-                                               current_stream(r).name, &name, &shard);
+    const enum error_code o = feed_resolve_stream(s, r->task.reply->client_ctx, r->command,
+                                                  current_stream(r).name, &name, &shard);
 
-    if (o != ERROR_NONE) return fail(r, o);
+    if (o != ERROR_NONE) return fail_read(r, o);
     if (s->now.ns >= r->retry_at.ns) {
         r->target = r->n_short == 0 ? choose_leader(s, r, shard)
                                     : choose_replica(s, r, shard, &has_candidates);
-        if (!has_candidates || (r->give_up.ns != 0 && s->now.ns >= r->give_up.ns))
-            return fail(r, r->n_short > 0 ? ERROR_FEED_GONE : ERROR_NOLEADER);
+        if (!has_candidates || (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))
+            return fail_read(r, r->n_short > 0 ? ERROR_FEED_GONE : ERROR_NOLEADER);
         if (send_query(s, r, &name)) {
             task_sleep(s, &r->task);
             return false;
         }
-        retry(s, r, (struct server_id){0});
+        schedule_retry(s, r, (struct server_id){0});
     }
-    task_pause(s, r->retry_at);
+    task_schedule_wakeup(s, r->retry_at);
     return false;
 }
 
@@ -359,10 +361,10 @@ static bool read_step(struct server *s, struct task *t)
 {
     struct feed_read *r = (struct feed_read *)(void *)t;
 
-    if (t->failure != ERROR_NONE) return fail(r, t->failure);
-    if (r->unblock == UNBLOCK_ERROR) return fail(r, ERROR_UNBLOCKED);
-    if (r->is_complete || r->unblock != UNBLOCK_NOT) return finish(r);
-    return ask(s, r);
+    if (t->failure != ERROR_NONE) return fail_read(r, t->failure);
+    if (r->unblock == UNBLOCK_ERROR) return fail_read(r, ERROR_UNBLOCKED);
+    if (r->is_complete || r->unblock != UNBLOCK_NONE) return finish_reply(r);
+    return query_next_replica(s, r);
 }
 
 static void read_end(struct server *s, struct task *t)
@@ -370,17 +372,17 @@ static void read_end(struct server *s, struct task *t)
     struct feed_read *r = (struct feed_read *)(void *)t;
 
     cancel_query(s, r);
-    if (t->answer->client_ctx != NULL) t->answer->client_ctx->feed_read = NULL;
-    if (r->blocks) calls_restart(s, t->answer);
+    if (t->reply->client_ctx != NULL) t->reply->client_ctx->feed_read = NULL;
+    if (r->blocks) calls_restart_timer(s, t->reply);
     *r->prev_next = r->next;
     if (r->next != NULL) r->next->prev_next = r->prev_next;
     buf_free(&r->streams);
 }
 
-void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_call *call)
+void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_read_args *call)
 {
     static const struct task_kind kind = {
-        .size = sizeof(struct feed_read), .step = read_step, .end = read_end};
+        .size = sizeof(struct feed_read), .step = read_step, .cleanup = read_end};
     struct feed_read *r = c->feed_read = task_new(s, c, &kind);
     const uint64_t ms = (uint64_t)call->block_ms;
 
@@ -390,11 +392,11 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_c
     s->feed->reads = r;
     r->command = call->command;
     r->count = call->count;
-    r->blocks = call->block_ms != FEED_BLOCK_NOT;
+    r->blocks = call->block_ms != FEED_BLOCK_NONE;
     if (r->blocks)
-        r->block_end.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / NS_PER_MS
-                              ? UINT64_MAX
-                              : s->now.ns + ms * NS_PER_MS;
+        r->block_until.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / NS_PER_MS
+                                ? UINT64_MAX
+                                : s->now.ns + ms * NS_PER_MS;
     r->streams = buf_new(s->mem);
     for (uint32_t i = 0; i < call->n_streams; i++) {
         buf_put_blob(&r->streams, call->names[i]);
@@ -405,26 +407,27 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_c
 
 /* ---- events ---- */
 
-bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
+bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock_reason why)
 {
     struct feed_read *r = c->feed_read;
 
-    if (r == NULL || (why != UNBLOCK_GONE && (!r->blocks || r->is_complete))) return false;
+    if (r == NULL || (why != UNBLOCK_DISCONNECTED && (!r->blocks || r->is_complete))) return false;
     r->unblock = why;
     cancel_query(s, r);
     task_wake(s, &r->task);
     return true;
 }
 
-void feed_authorize(struct server *s, struct client_ctx *c)
+void feed_recheck_permissions(struct server *s, struct client_ctx *c)
 {
     struct feed_read *r = c->feed_read;
 
     if (r == NULL || r->is_complete) return;
-    const struct stream stream = current_stream(r);
+    const struct stream_request stream = current_stream(r);
     const struct bytes read[] = {BYTES_OF("XREAD"), BYTES_OF("STREAMS"), stream.name, stream.id};
     const struct bytes info[] = {BYTES_OF("XINFO"), BYTES_OF("STREAM"), stream.name};
-    if (!authorize_feed(s, c, r->command, is_info(r) ? info : read, is_info(r) ? 3 : 4, NULL))
+    if (!authorize_feed_read(s, c, r->command, is_xinfo(r) ? info : read, is_xinfo(r) ? 3 : 4,
+                             NULL))
         (void)task_fail(&r->task, ERROR_FEED_REVOKED);
     cancel_query(s, r);
     task_wake(s, &r->task);
@@ -435,7 +438,8 @@ void feed_authorize(struct server *s, struct client_ctx *c)
 static bool is_query_lost(const struct server *s, const struct feed_read *r)
 {
     if (r->target.v == s->identity.server.v) return false;
-    return !outage_may_ask(s, r->target) || peer_way(s, r->target).v != r->way.v ||
+    return !outage_may_send_request(s, r->target) ||
+           peer_send_conn_id(s, r->target).v != r->conn.v ||
            local_term(s, r->group).v != r->term.v || meta_shard(&s->meta, r->group) == NULL;
 }
 
@@ -444,13 +448,14 @@ void feed_reads_sweep(struct server *s)
     for (struct feed_read *r = s->feed->reads; r != NULL; r = r->next) {
         if (r->serial == 0) continue;
         if (is_query_lost(s, r)) {
-            retry(s, r, (struct server_id){0});
-        } else if (r->target.v != s->identity.server.v && !peer_is_moving(s, r->target) &&
-                   server_is_overdue(s, r->deadline, s->patient_until)) {
+            schedule_retry(s, r, (struct server_id){0});
+        } else if (r->target.v != s->identity.server.v &&
+                   !peer_has_large_in_transit(s, r->target) &&
+                   server_request_timed_out(s, r->deadline, s->timeouts_postponed_until)) {
             (void)task_fail(&r->task, ERROR_NOLEADER);
         } else {
-            if (s->now.ns > r->asked_at.ns + server_timeout_ns(s, ACCEPTED_MS, 2))
-                r->give_up.ns = 0;
+            if (s->now.ns > r->sent_at.ns + server_timeout_ns(s, ACCEPTED_MS, 2))
+                r->retry_until.ns = 0;
             continue;
         }
         cancel_query(s, r);

@@ -6,10 +6,10 @@
 
 #include "feed/state.h"
 
-enum { FEED_BLOCK_NOT = -1, FEED_BLOCK_FOREVER = 0 };
+enum { FEED_BLOCK_NONE = -1, FEED_BLOCK_FOREVER = 0 };
 
 /* A parsed command. */
-struct feed_call {
+struct feed_read_args {
     const struct command *command;
     const struct bytes *names, *ids; /* `ids` is NULL for XINFO STREAM. */
     uint32_t n_streams, count;
@@ -18,11 +18,11 @@ struct feed_call {
 
 /* ---- read.c ---- */
 /* Starts the read, which pauses the client. */
-void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_call *call);
+void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_read_args *call);
 /* Takes the outcome of the query `serial`. far->block is NULL, or holds a section of the
  * outcome's bytes. */
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
-                          const struct external_section *far);
+                          const struct external_section *external);
 /* Extends the timeout of the query `serial`. */
 void feed_read_on_working(struct server *s, uint64_t serial);
 /* Schedules the reads whose query will get no outcome. */
@@ -31,6 +31,6 @@ void feed_reads_sweep(struct server *s);
 /* ---- command.c ---- */
 /* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
  * `name` and `shard`. */
-enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
-                                 const struct command *command, struct bytes text,
-                                 struct feed_name *name, const struct meta_shard **shard);
+enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,
+                                    const struct command *command, struct bytes text,
+                                    struct feed_name *name, const struct meta_shard **shard);

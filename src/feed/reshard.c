@@ -15,7 +15,7 @@ bool feed_reshard_has_ended(const struct feed_job *job)
     return shard_reshard_final_index(job->shard).v != 0;
 }
 
-struct log_index feed_reshard_first(const struct feed_job *job, struct log_index from)
+struct log_index feed_reshard_start_index(const struct feed_job *job, struct log_index from)
 {
     struct log_index start = {0};
 
@@ -24,7 +24,7 @@ struct log_index feed_reshard_first(const struct feed_job *job, struct log_index
     return start.v > from.v ? start : from;
 }
 
-struct log_index feed_reshard_last(const struct feed_job *job)
+struct log_index feed_reshard_last_index(const struct feed_job *job)
 {
     const struct log_index final = shard_reshard_final_index(job->shard);
     const struct log_index applied = shard_applied_index(job->shard);
@@ -34,8 +34,8 @@ struct log_index feed_reshard_last(const struct feed_job *job)
 
 /* Replaces the cursor 1-0. Returns false after setting `step` if the job ends instead. If no
  * entry follows the start, the reader gets the start's own id, as for the id $. */
-static bool find_start(const struct server *s, struct feed_job *job, struct feed_id *cursor,
-                       enum feed_step *step)
+static bool resolve_start_cursor(const struct server *s, struct feed_job *job,
+                                 struct feed_id *cursor, enum feed_step *step)
 {
     struct log_index start;
     char text[FEED_ID_MAX];
@@ -49,7 +49,7 @@ static bool find_start(const struct server *s, struct feed_job *job, struct feed
         start.v++;
     *cursor = feed_id_at(job->shard, start);
     if (cursor->term.v == 0) {
-        *step = feed_job_pass_on(job, FEED_LOG_SHORT);
+        *step = feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
         return false;
     }
     if (start.v != shard_applied_index(job->shard).v) return true;
@@ -66,9 +66,9 @@ bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct fe
 
     if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
         meta_reshard_find_origin(&s->meta, job->group, &origin) &&
-        !find_start(s, job, cursor, step))
+        !resolve_start_cursor(s, job, cursor, step))
         return false;
-    if (feed_reshard_first(job, cursor->index).v > cursor->index.v) {
+    if (feed_reshard_start_index(job, cursor->index).v > cursor->index.v) {
         *step = feed_job_fail(job, ERROR_FEED_GONE);
         return false;
     }
@@ -77,7 +77,7 @@ bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct fe
     /* The term is 0 if the log no longer has the final entry. */
     const struct term term = feed_id_at(job->shard, final).term;
     *step = cursor->index.v == final.v && (term.v == 0 || term.v == cursor->term.v)
-                ? feed_reshard_put_next(s, job, *cursor)
+                ? feed_reshard_put_next_streams(s, job, *cursor)
                 : feed_job_fail(job, ERROR_FEED_FUTURE);
     return false;
 }
@@ -85,7 +85,7 @@ bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct fe
 /* ---- the field `next` ---- */
 
 /* Appends a stream's name as a JSON string. The name of a keyspace needs no escapes. */
-static void put_name(struct buf *out, struct feed_name name, struct group_id group)
+static void put_stream_name(struct buf *out, struct feed_name name, struct group_id group)
 {
     char text[FEED_NAME_MAX];
 
@@ -102,38 +102,40 @@ static void put_destination(struct buf *out, const struct meta *m, const struct 
 
     check(meta_reshard_find_origin(m, name->group, &origin));
     buf_putf(out, "{\"stream\":");
-    put_name(out, *name, name->group);
+    put_stream_name(out, *name, name->group);
     buf_putf(out, ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
              i * SLOTS / n, (i + 1) * SLOTS / n - 1);
     for (uint32_t k = 0; k < origin.sources.n; k++) {
         if (k > 0) buf_put_u8(out, ',');
-        put_name(out, *name, origin.sources.at[k]);
+        put_stream_name(out, *name, origin.sources.at[k]);
     }
     buf_putf(out, "]}");
 }
 
-enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job, struct feed_id id)
+enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,
+                                             struct feed_id id)
 {
     const struct meta_cutover *c = meta_reshard_cutover_of_source(&s->meta, job->group);
     const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace) : NULL;
 
     /* This server's metadata may be older than the final entry. */
-    if (k == NULL) return feed_job_pass_on(job, FEED_REFUSED);
+    if (k == NULL) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
 
-    const struct group_range heirs = meta_reshard_successor_shards(&s->meta, job->group);
-    struct feed_name name = feed_name_for_shard(&s->meta, bytes_of_str(k->name.at), heirs.first);
+    const struct group_range successors = meta_reshard_successor_shards(&s->meta, job->group);
+    struct feed_name name = feed_name_for_shard(&s->meta, bytes_of_str(k->name.at),
+                                                successors.first);
     struct feed_entry_fields fields = {.n = 0};
     struct buf next = buf_new(s->mem);
     char text[FEED_ID_MAX];
 
     name.is_raw = feed_job_form(job) == FEED_RAW;
-    for (uint32_t i = 0; i < heirs.n; i++, name.group.v++) {
+    for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
         buf_put_u8(&next, i == 0 ? '[' : ',');
         put_destination(&next, &s->meta, c, &name);
     }
     buf_put_u8(&next, ']');
     feed_fields_add(&fields, "next", buf_bytes(&next));
-    if (job->n == 0 || job->out.len + job->far.len + next.len < FEED_REPLY_BYTES)
+    if (job->n_entries == 0 || job->out.len + job->external.len + next.len < FEED_REPLY_BYTES)
         feed_job_put_empty(job, feed_id_format(id, text), &fields);
     buf_free(&next);
     return FEED_STEP_DONE;

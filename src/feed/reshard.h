@@ -15,12 +15,13 @@
 bool feed_reshard_has_ended(const struct feed_job *job);
 /* Returns the index before the first entry that the stream may report, which is 0 unless the
  * shard is a destination. `from` is returned instead if it is higher. */
-struct log_index feed_reshard_first(const struct feed_job *job, struct log_index from);
+struct log_index feed_reshard_start_index(const struct feed_job *job, struct log_index from);
 /* Returns the index of the last committed entry that belongs to the stream. */
-struct log_index feed_reshard_last(const struct feed_job *job);
+struct log_index feed_reshard_last_index(const struct feed_job *job);
 /* Handles a cursor at either end of the stream. Replaces the id 1-0 with the start of a
  * destination. Returns false after setting `step` if the log need not be read. */
 MUST_USE bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id *cursor, enum feed_step *step);
 /* Ends the job with the entry `id`, which has the field `next`. */
-enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job, struct feed_id id);
+enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,
+                                             struct feed_id id);

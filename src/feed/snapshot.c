@@ -18,7 +18,7 @@ enum {
     PIECES_MAX = 128,
     /* The snapshots that a server remembers, including those that are completely read. */
     SNAPSHOTS_MAX = 64,
-    CHECKPOINT_AGAIN_MS = 100,
+    CHECKPOINT_RETRY_MS = 100,
 };
 
 struct feed_snapshot {
@@ -31,8 +31,8 @@ struct feed_snapshot {
     struct feed_id position;     /* The last log entry that the checkpoint includes. */
     struct store_export *source; /* NULL once the last chunk is encoded. */
 
-    uint32_t n_chunks;  /* The number of encoded chunks. */
-    struct block *last; /* The last of them, or NULL once the reader is past it. */
+    uint32_t n_chunks;        /* The number of encoded chunks. */
+    struct block *last_chunk; /* The last of them, or NULL once the reader is past it. */
 
     /* The next chunk. It is encoded from several pieces of effects. */
     enum { CHUNK_NEW = 0, CHUNK_READING, CHUNK_ENCODING } phase;
@@ -41,37 +41,38 @@ struct feed_snapshot {
     struct buf piece, changes;
     struct feed_encoder encoder;
 
-    /* The log is retained after `floor`. The reader has received the log up to `delivered`. */
-    struct log_index floor, delivered;
+    /* The log is retained after `retained_after`. The reader has received the log up to
+     * `delivered`. */
+    struct log_index retained_after, delivered;
     bool has_ended;     /* The reader was sent the snapshot's last entry. */
     bool has_caught_up; /* The reader was sent the whole log, so nothing is retained. */
-    struct instant opened, used;
-    struct instant expires; /* The end of the retention; 0 until `source` is closed. */
-    uint64_t given_bytes;
+    struct instant opened_at, last_used_at;
+    struct instant retained_until; /* The end of the retention; 0 until `source` is closed. */
+    uint64_t emitted_bytes;
 };
 
 /* ---- lifecycle ---- */
 
-static struct shard *leader_of(const struct server *s, const struct feed_snapshot *p)
+static struct shard *snapshot_leader(const struct server *s, const struct feed_snapshot *p)
 {
     const struct group_state *gs = server_group_state_find(s, p->group);
 
-    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
+    return group_state_is_leader(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
 }
 
 /* Makes the group's replica retain the log that its snapshots need. */
-static void retain(struct server *s, struct group_id group)
+static void update_log_retention(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
     struct log_index floor = {0};
 
     for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
-        if (p->group.v == group.v && !p->has_caught_up && leader_of(s, p) != NULL &&
-            (floor.v == 0 || p->floor.v < floor.v))
-            floor = p->floor;
+        if (p->group.v == group.v && !p->has_caught_up && snapshot_leader(s, p) != NULL &&
+            (floor.v == 0 || p->retained_after.v < floor.v))
+            floor = p->retained_after;
     if (gs->shard == NULL) return;
     shard_feed_retain_log(gs->shard, floor);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 static void close_source(struct server *s, struct feed_snapshot *p)
@@ -81,7 +82,7 @@ static void close_source(struct server *s, struct feed_snapshot *p)
     p->source = NULL;
     s->n_backups--;
     buf_free(&p->piece);
-    p->expires.ns = s->now.ns + (s->now.ns - p->opened.ns) + BACKUP_GRACE_MS * NS_PER_MS;
+    p->retained_until.ns = s->now.ns + (s->now.ns - p->opened_at.ns) + BACKUP_GRACE_MS * NS_PER_MS;
 }
 
 static void snapshot_free(struct server *s, struct feed_snapshot *p)
@@ -91,9 +92,9 @@ static void snapshot_free(struct server *s, struct feed_snapshot *p)
     while (*at != p)
         at = &(*at)->next;
     *at = p->next;
-    retain(s, p->group);
+    update_log_retention(s, p->group);
     close_source(s, p);
-    block_unref(p->last);
+    block_unref(p->last_chunk);
     buf_free(&p->changes);
     buf_free(&p->caller);
     mem_free(s->mem, p, sizeof *p);
@@ -112,11 +113,13 @@ static void limit_snapshots(struct server *s)
     uint32_t n = 0;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next, n++)
-        if (p->source == NULL && (oldest == NULL || p->used.ns <= oldest->used.ns)) oldest = p;
+        if (p->source == NULL && (oldest == NULL || p->last_used_at.ns <= oldest->last_used_at.ns))
+            oldest = p;
     if (n >= SNAPSHOTS_MAX && oldest != NULL) snapshot_free(s, oldest);
 }
 
-static struct feed_snapshot *find(const struct server *s, const struct feed_job *job, uint64_t n)
+static struct feed_snapshot *find_snapshot(const struct server *s, const struct feed_job *job,
+                                           uint64_t n)
 {
     struct feed_snapshot *p = s->feed->snapshots;
 
@@ -140,7 +143,7 @@ static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint6
     const bool is_near = second - s->feed->snapshot_second < DAY_S || second - now < DAY_S;
     do
         second++;
-    while (find(s, job, second << 32 | term_hash << CHUNK_BITS) != NULL);
+    while (find_snapshot(s, job, second << 32 | term_hash << CHUNK_BITS) != NULL);
     if (is_near) s->feed->snapshot_second = (uint32_t)second;
     return second << 32 | term_hash << CHUNK_BITS;
 }
@@ -161,20 +164,20 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .source = source,
                                 .piece = buf_new(s->mem),
                                 .changes = buf_new(s->mem),
-                                .floor = base.index,
+                                .retained_after = base.index,
                                 .delivered = base.index,
-                                .opened = s->now,
-                                .used = s->now};
+                                .opened_at = s->now,
+                                .last_used_at = s->now};
     buf_put(&p->caller, job->query.caller.at, job->query.caller.len);
     s->feed->snapshots = p;
     s->n_backups++;
-    retain(s, p->group);
+    update_log_retention(s, p->group);
     job->chunk_id = p->base_id;
 }
 
 /* Returns whether the last checkpoint has every write that preceded the request. If not,
  * requests such a checkpoint. */
-static bool has_checkpoint(struct server *s, struct feed_job *job)
+static bool ensure_recent_checkpoint(struct server *s, struct feed_job *job)
 {
     struct store *store = shard_store(job->shard);
     struct term term;
@@ -183,28 +186,28 @@ static bool has_checkpoint(struct server *s, struct feed_job *job)
         store_partial_checkpoint_index(store, &term).v == 0)
         return true;
     if (shard_has_storage_job(job->shard) ||
-        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * NS_PER_MS)
+        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_RETRY_MS * NS_PER_MS)
         return false;
     job->checkpoint_at = s->now;
     shard_request_checkpoint(job->shard);
-    group_state_touch(s, job->gs);
+    group_state_mark_dirty(s, job->gs);
     return false;
 }
 
 /* Opens a new snapshot for the job. Returns FEED_STEP_MORE once the snapshot exists. */
-static enum feed_step start(struct server *s, struct feed_job *job)
+static enum feed_step start_snapshot(struct server *s, struct feed_job *job)
 {
-    const uint64_t waited_ns = s->now.ns - job->started.ns;
+    const uint64_t waited_ns = s->now.ns - job->started_at.ns;
 
     if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S) return feed_job_fail(job, ERROR_FEED_FUTURE);
     if (shard_integrity(job->shard) >= INTEGRITY_CORRUPT) return feed_job_end_corrupt(s, job);
-    if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    if (!feed_job_confirm_leadership(s, job)) return FEED_STEP_WAIT;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (s->n_backups >= BACKUPS_MAX)
-        return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAITS
+        return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAIT
                                                         : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
-    if (!has_checkpoint(s, job))
-        return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAITS
+    if (!ensure_recent_checkpoint(s, job))
+        return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAIT
                                                        : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
     struct store_export *source = shard_open_export(job->shard);
     if (source == NULL) return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
@@ -217,7 +220,7 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
 {
     const enum export_effects_result result = store_export_read_effects(
-        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget,
+        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget_bytes,
         &p->piece);
 
     if (result == EXPORT_EFFECTS_CORRUPT) return ERROR_FEED_CORRUPT;
@@ -232,8 +235,8 @@ static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
 static void end_chunk(struct server *s, struct feed_snapshot *p)
 {
     feed_encoder_end(&p->encoder, &p->changes);
-    block_unref(p->last);
-    p->last = block_from_buf(&p->changes);
+    block_unref(p->last_chunk);
+    p->last_chunk = block_from_buf(&p->changes);
     p->n_chunks++;
     p->n_pieces = 0;
     p->phase = CHUNK_NEW;
@@ -244,13 +247,14 @@ static void end_chunk(struct server *s, struct feed_snapshot *p)
 static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
 {
     const size_t before = p->changes.len;
-    const enum feed_result result = feed_encoder_step(&p->encoder, &s->feed->budget, &p->changes);
+    const enum feed_result result = feed_encoder_step(&p->encoder, &s->feed->budget_bytes,
+                                                      &p->changes);
 
     if (result != FEED_DONE && result != FEED_MORE) return ERROR_FEED_CORRUPT;
-    p->given_bytes += p->changes.len - before;
+    p->emitted_bytes += p->changes.len - before;
     if (result == FEED_MORE) return feed_size_error(s, &p->changes);
     /* The pieces that a user's rules have emptied also count as progress. */
-    if (p->changes.len == before) p->given_bytes += p->piece.len;
+    if (p->changes.len == before) p->emitted_bytes += p->piece.len;
     p->piece.len = 0;
     p->phase = CHUNK_READING;
     if (p->is_last_piece || p->changes.len >= s->config.limits.feed_chunk_bytes ||
@@ -271,7 +275,7 @@ static enum error_code encode_chunk(struct server *s, const struct feed_job *job
         p->phase = CHUNK_READING;
     }
     p->encoder.filter = job->filter;
-    while (o == ERROR_NONE && p->phase != CHUNK_NEW && s->feed->budget > 0)
+    while (o == ERROR_NONE && p->phase != CHUNK_NEW && s->feed->budget_bytes > 0)
         o = p->phase == CHUNK_READING ? read_piece(s, p) : encode_piece(s, p);
     return o;
 }
@@ -283,11 +287,11 @@ static void put_chunk(struct feed_job *job, const struct feed_snapshot *p)
     char id[FEED_ID_MAX];
 
     if (p->n_chunks == 1) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
-    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes), p->last,
-                       &fields);
+    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last_chunk->bytes),
+                       p->last_chunk, &fields);
 }
 
-static void put_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
+static void put_snapshot_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
 {
     struct feed_entry_fields fields = {.n = 0};
     struct buf changes = buf_new(s->mem);
@@ -311,12 +315,12 @@ static bool can_continue(const struct feed_snapshot *p, const struct feed_job *j
 {
     return p != NULL && p->form == feed_job_form(job) &&
            bytes_equal(buf_bytes(&p->caller), job->query.caller) &&
-           (after == p->n_chunks || (after + 1 == p->n_chunks && p->last != NULL));
+           (after == p->n_chunks || (after + 1 == p->n_chunks && p->last_chunk != NULL));
 }
 
 /* Frees a snapshot whose next chunk has failed with the error `o`, and ends the job. */
-static enum feed_step abandon(struct server *s, struct feed_job *job, struct feed_snapshot *p,
-                              enum error_code o)
+static enum feed_step abort_snapshot(struct server *s, struct feed_job *job,
+                                     struct feed_snapshot *p, enum error_code o)
 {
     struct bytes ekey;
     const bool is_corrupt = store_export_failed(p->source, &ekey);
@@ -330,23 +334,24 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
 {
     if (job->chunk_id == 0) job->chunk_id = n;
     const uint32_t after = job->chunk_id & CHUNK_LAST;
-    struct feed_snapshot *p = find(s, job, job->chunk_id);
+    struct feed_snapshot *p = find_snapshot(s, job, job->chunk_id);
 
-    if (!can_continue(p, job, after)) return start(s, job);
-    p->used = s->now;
+    if (!can_continue(p, job, after)) return start_snapshot(s, job);
+    p->last_used_at = s->now;
     if (after == p->n_chunks && p->source != NULL) {
         if (p->phase == CHUNK_NEW && !mem_has_space(s->mem, 2 * FEED_REPLY_BYTES))
             return feed_job_fail(job, ERROR_FEED_MEMORY);
         const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG : encode_chunk(s, job, p);
-        if (o != ERROR_NONE) return abandon(s, job, p, o);
+        if (o != ERROR_NONE) return abort_snapshot(s, job, p, o);
         if (after == p->n_chunks) return FEED_STEP_MORE;
     }
     if (after < p->n_chunks) put_chunk(job, p);
-    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES) {
-        put_end(s, job, p);
+    if (p->source == NULL && job->n_entries < job->query.count &&
+        job->external.len < FEED_REPLY_BYTES) {
+        put_snapshot_end(s, job, p);
         p->has_ended = true;
         p->has_caught_up |= p->position.index.v == shard_applied_index(job->shard).v;
-        retain(s, p->group);
+        update_log_retention(s, p->group);
     }
     return FEED_STEP_DONE;
 }
@@ -355,49 +360,51 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
 
 /* Readers are anonymous, so a cursor may belong to the reader of another snapshot of the same
  * checkpoint. To be safe, a cursor advances the retention of only one snapshot. */
-void feed_snapshots_follow(struct server *s, const struct feed_job *job, struct log_index cursor,
-                           struct log_index delivered)
+void feed_snapshots_advance_retention(struct server *s, const struct feed_job *job,
+                                      struct log_index cursor, struct log_index delivered)
 {
     struct feed_snapshot *found = NULL;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
         if (p->group.v == job->group.v && p->has_ended && !p->has_caught_up &&
-            p->floor.v <= cursor.v && cursor.v <= p->delivered.v &&
-            (found == NULL || p->floor.v > found->floor.v))
+            p->retained_after.v <= cursor.v && cursor.v <= p->delivered.v &&
+            (found == NULL || p->retained_after.v > found->retained_after.v))
             found = p;
     if (found == NULL) return;
-    found->used = s->now;
+    found->last_used_at = s->now;
     if (delivered.v > found->delivered.v) found->delivered = delivered;
     found->has_caught_up = delivered.v == shard_applied_index(job->shard).v;
-    if (cursor.v == found->floor.v && !found->has_caught_up) return;
+    if (cursor.v == found->retained_after.v && !found->has_caught_up) return;
     /* The reader is past the snapshot, and will not request a chunk again. */
-    block_unref(found->last);
-    found->last = NULL;
-    found->floor = cursor;
-    retain(s, job->group);
+    block_unref(found->last_chunk);
+    found->last_chunk = NULL;
+    found->retained_after = cursor;
+    update_log_retention(s, job->group);
 }
 
-static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
+static bool is_reader_too_slow(const struct server *s, const struct feed_snapshot *p)
 {
-    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * NS_PER_SEC +
+    const uint64_t due_ns = p->emitted_bytes / BACKUP_RATE_BYTES_S * NS_PER_SEC +
                             BACKUP_GRACE_MS * NS_PER_MS;
 
-    if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * NS_PER_MS) return true;
-    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns : s->now.ns > p->expires.ns;
+    if (s->now.ns - p->last_used_at.ns > BACKUP_IDLE_MS * NS_PER_MS) return true;
+    return p->source != NULL ? s->now.ns - p->opened_at.ns > due_ns
+                             : s->now.ns > p->retained_until.ns;
 }
 
 void feed_snapshots_sweep(struct server *s)
 {
-    const bool lacks_space = s->wal_full != 0 || s->store_lacks != 0;
+    const bool is_disk_full = s->wal_errno != 0 || s->store_errno != 0;
     struct feed_snapshot *next;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = next) {
         next = p->next;
         /* On a full disk, a snapshot ends as soon as it keeps the log from shrinking. */
-        struct shard *leader = leader_of(s, p);
-        const bool blocks_log = lacks_space && leader != NULL && !p->has_caught_up &&
-                                store_checkpoint_base(shard_store(leader)).index.v > p->floor.v;
-        if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
+        struct shard *leader = snapshot_leader(s, p);
+        const bool blocks_log = is_disk_full && leader != NULL && !p->has_caught_up &&
+                                store_checkpoint_base(shard_store(leader)).index.v >
+                                    p->retained_after.v;
+        if (leader != NULL && !blocks_log && !is_reader_too_slow(s, p)) continue;
         if (leader != NULL && p->source != NULL)
             server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
                        blocks_log ? "the disk is full" : "the reader was idle or too slow");

@@ -20,8 +20,8 @@
 /* The step function for XREAD with the id 0-n. */
 enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64_t n);
 /* Records that a reader with the cursor `cursor` is getting the entries up to `delivered`. */
-void feed_snapshots_follow(struct server *s, const struct feed_job *job, struct log_index cursor,
-                           struct log_index delivered);
+void feed_snapshots_advance_retention(struct server *s, const struct feed_job *job,
+                                      struct log_index cursor, struct log_index delivered);
 /* Ends the snapshots whose readers are too slow, or whose shard has another leader. */
 void feed_snapshots_sweep(struct server *s);
 /* Frees all snapshots at shutdown. */

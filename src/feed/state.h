@@ -9,24 +9,24 @@ struct feed_read;
 struct feed_snapshot;
 
 struct feed {
-    uint64_t serial; /* The last number given to a query or a job. */
+    uint64_t last_serial; /* The last number given to a query or a job. */
 
     /* The commands of this server's clients (read.h). */
     struct feed_read *reads;
     struct hmap queries; /* Maps the serial of an unanswered query to its read. */
 
     /* The queries that this server's replicas execute (job.h). */
-    struct hmap jobs;    /* Maps feed_job.serial to the job. */
-    struct hmap waiting; /* Maps a group id to the first of its jobs. */
-    struct heap timers;  /* Every job, ordered by the time of its next step. */
-    size_t budget;       /* The work that jobs may still do in this iteration, in bytes. */
+    struct hmap jobs;          /* Maps feed_job.last_serial to the job. */
+    struct hmap jobs_by_group; /* Maps a group id to the first of its jobs. */
+    struct heap timers;        /* Every job, ordered by the time of its next step. */
+    size_t budget_bytes;       /* The work that jobs may still do in this iteration, in bytes. */
 
     struct feed_snapshot *snapshots; /* Newest first (snapshot.h). */
     uint32_t snapshot_second;        /* The time part of the newest snapshot's ids. */
 };
 
-/* Sends a message to another server, or drops the message if there is no connection. `far` is
+/* Sends a message to another server, or drops the message if there is no connection. `external` is
  * a section of the outcome's bytes that is sent by reference, or NULL. Returns whether the
  * message was sent. */
-bool feed_send(struct server *s, struct server_id to, struct group_id group,
-               const struct feed_message *m, const struct external_section *far);
+bool feed_send_message(struct server *s, struct server_id to, struct group_id group,
+                       const struct feed_message *m, const struct external_section *external);

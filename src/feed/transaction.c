@@ -24,7 +24,7 @@ void feed_transaction_begin(struct feed_transaction *t, struct bytes payload)
 
 /* An entry stores the parts of a record from the last to the first. A record that is longer
  * than any DONE record is PREPARED, and need not be collected. */
-static void take_part(struct feed_transaction *t, struct bytes value, uint32_t part)
+static void collect_record_part(struct feed_transaction *t, struct bytes value, uint32_t part)
 {
     struct bytes groups;
 
@@ -46,7 +46,7 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
         *budget -= *budget < EFFECT_COST_BYTES ? *budget : EFFECT_COST_BYTES;
         if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT && e.value.len > 0 &&
             txn_parse_item_key(e.key, &t->id, &part))
-            take_part(t, e.value, part);
+            collect_record_part(t, e.value, part);
     }
     return *budget > 0;
 }

@@ -239,7 +239,7 @@ static void config_set(void *ctx, const char *name, const char *value)
     const struct setting *at = setting_find(bytes_of_str(name));
     uint64_t level;
 
-    if (at == &settings[SETTING_LOG_LEVEL] && setting_read(at, bytes_of_str(value), &level))
+    if (at == &settings[SETTING_LOG_LEVEL] && setting_parse(at, bytes_of_str(value), &level))
         h->log.level = (enum server_log_level)level;
     config_rewrite_note(h->rewrite, (enum setting_id)(at - settings), value);
 }
@@ -316,8 +316,8 @@ static int serve(struct host *h, struct server *server)
     /* After an error, exit without joining the threads, because one may be stuck on the
      * disk that caused the error. Durable data is already on disk, so no cleanup is
      * needed. */
-    if (code == SERVER_AGAIN) restart_process();
-    if (code != 0) _exit(code == SERVER_AGAIN ? 1 : code);
+    if (code == SERVER_RESTART_CODE) restart_process();
+    if (code != 0) _exit(code == SERVER_RESTART_CODE ? 1 : code);
     loop_free(h->loop);
     server_free(server);
     secret_files_free(files);
@@ -368,14 +368,14 @@ static int run_server(struct host *h, const char *version)
         .present = c->present,
         .is_exposed = !c->insecure && !endpoint_is_loopback(&c->client),
         .seed = entropy_u64(),
-        .boot = boot_id_or_warn(h),
-        .claim_ns = CLAIM_MS * NS_PER_MS,
+        .boot_id = boot_id_or_warn(h),
+        .new_cluster_wait_ns = CLAIM_MS * NS_PER_MS,
         .limits = server_limits_default(),
         .kv = kv_rocksdb_kv(h->engine),
         .wal_files = h->dir.wal_files,
         .n_wal_files = h->dir.n_wal_files,
         .mem = &h->mem,
-        .mac = mac_sha256,
+        .hmac = mac_sha256,
         .entropy = entropy_u64,
         .config_get = config_get,
         .config_set = config_set,
@@ -384,7 +384,7 @@ static int run_server(struct host *h, const char *version)
         .audit = h->audit != NULL ? audit : NULL,
         .clock = now,
         .run_time_ns = clock_run_time_ns,
-        .world = h,
+        .host_ctx = h,
     };
     config_limits(c, &sc.limits);
     sc.limits.clients_max = h->clients_max;

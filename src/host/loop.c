@@ -161,7 +161,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
 
     loop->exiting = loop->net.is_stopped = true;
     loop->exit_code = a->code;
-    if (a->code != SERVER_AGAIN) notify_stopping(&loop->systemd);
+    if (a->code != SERVER_RESTART_CODE) notify_stopping(&loop->systemd);
     log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
@@ -233,7 +233,7 @@ static void rollback_done(struct loop *loop, const struct job_done *done)
         log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying",
                   rollback_name(done->job));
     rollback_free(done->job);
-    if (loop_event(loop, "rollback", group.v, 0)) server_rollback_done(loop->server, group);
+    if (loop_event(loop, "rollback", group.v, 0)) rollback_on_file_written(loop->server, group);
 }
 
 static void perform(struct loop *loop, const struct server_action *a)
@@ -256,7 +256,7 @@ static void perform(struct loop *loop, const struct server_action *a)
         else if (loop->io != NULL)
             io_proxy_pause(loop->io, a->conn, a->kind == SERVER_PAUSE);
         break;
-    case SERVER_DIAL: dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text); break;
+    case SERVER_CONNECT: dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text); break;
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
@@ -286,7 +286,7 @@ static void send_all(struct loop *loop, const struct server_actions *actions)
             conn_send(c, a->bytes);
         else if (loop->io == NULL || !io_proxy_send(loop->io, a->conn, a->bytes))
             continue;
-        loop->more = loop->more || a->more;
+        loop->more = loop->more || a->has_more;
     }
     net_flush(&loop->net);
 }
@@ -376,9 +376,9 @@ static void end_iteration(struct loop *loop)
     pass_time(loop, coarse_ns);
     stopwatch_step(&loop->watch, "ending the iteration", coarse_ns);
     server_end_iteration(loop->server, &actions);
-    trace_put(&loop->trace, "turn", actions.n, actions.wake.ns);
+    trace_put(&loop->trace, "turn", actions.n, actions.wake_at.ns);
     loop->iteration_open = false;
-    arm_wake(loop, actions.wake);
+    arm_wake(loop, actions.wake_at);
 
     submit_wal_ops(loop, &actions);
     stopwatch_step(&loop->watch, "sending", clock_coarse_ns());

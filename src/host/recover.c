@@ -55,7 +55,7 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_ROLLBACK:
     case SERVER_FETCH:
     /* `sennit recover` opens no connections, so network actions are ignored. */
-    case SERVER_DIAL: return;
+    case SERVER_CONNECT: return;
     }
 }
 
@@ -114,10 +114,10 @@ static int run_core(struct world *w, const struct data_dir *d, bool yes, const c
 {
     struct mem mem = memory_new(0);
     const struct server_config config = {
-        .recover = yes ? RECOVER_DO : RECOVER_LOOK,
+        .recover = yes ? RECOVER_APPLY : RECOVER_INSPECT,
         .version = version,
         .seed = entropy_u64(),
-        .boot = entropy_boot(),
+        .boot_id = entropy_boot(),
         .limits = server_limits_default(),
         .kv = kv_rocksdb_kv(w->engine),
         .wal_files = d->wal_files,

@@ -102,7 +102,7 @@ static void set_passwords(struct server *s, struct bytes first, struct bytes sec
 {
     s->config.password = first;
     s->config.password_second = second;
-    users_passwords_changed(s);
+    users_on_password_change(s);
 }
 
 static void begin(struct file_pair *pair, const struct secret_pair *secrets, struct reload *reload,

@@ -94,9 +94,10 @@ static const struct acl_user *log_in(struct server *s, struct http_client *clien
         audit_login(s, name, client->address, "http", entry != NULL);
     client->has_logged_in = entry != NULL;
     if (entry == NULL) {
-        notice_event(s, NOTICE_PASSWORD, notice_of(client->address, "http"), LOG_WARNING,
-                     "authentication failed for HTTP client at %s: %s", client->address,
-                     password_failure_text(s, name));
+        notice_log_event(s, NOTICE_WRONG_PASSWORD,
+                         notice_subject_of_address(client->address, "http"), LOG_WARNING,
+                         "authentication failed for HTTP client at %s: %s", client->address,
+                         password_failure_text(s, name));
         acl_log_add(s, NULL, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, BYTES_OF("HTTP"), name);
     }
     buf_free(&credentials);

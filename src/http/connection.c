@@ -110,7 +110,7 @@ static void connection_free(struct server *s, struct http_connection *c)
 /* Closes and frees a connection. No send of this iteration may refer to its buffer. */
 static void connection_close(struct server *s, struct http_connection *c, const char *why)
 {
-    struct server_action *a = server_act(s, SERVER_CLOSE);
+    struct server_action *a = server_add_action(s, SERVER_CLOSE);
 
     a->conn = c->id;
     a->text = why;
@@ -246,10 +246,11 @@ static void read_request(struct server *s, struct http_connection *c)
 
     const struct http_request r = http_reader_request(&c->reader, buf_bytes(&c->in));
     if (r.error != NULL && tls_is_hello(buf_bytes(&c->in))) {
-        notice_event(s, NOTICE_CLIENT, notice_of(c->client.address, "https"), LOG_WARNING,
-                     "refused the HTTP connection from %s: the client sent a TLS "
-                     "handshake, but tls-clients is off",
-                     c->client.address);
+        notice_log_event(s, NOTICE_CLIENT_CLOSED,
+                         notice_subject_of_address(c->client.address, "https"), LOG_WARNING,
+                         "refused the HTTP connection from %s: the client sent a TLS "
+                         "handshake, but tls-clients is off",
+                         c->client.address);
         reject(s, c, r.error_status, "this port does not use TLS: use an http:// URL");
         return;
     }
@@ -284,7 +285,7 @@ static void advance(struct server *s, struct http_connection *c)
 
 static uint64_t clock_ns(const struct server *s)
 {
-    return s->config.clock != NULL ? s->config.clock(s->config.world).ns : s->now.ns;
+    return s->config.clock != NULL ? s->config.clock(s->config.host_ctx).ns : s->now.ns;
 }
 
 /* Serves a queued request and charges the cost to its class. If the class has used up
@@ -320,13 +321,13 @@ static void serve(struct server *s, struct http_connection *c)
 static void flush(struct server *s, struct http_connection *c)
 {
     if (c->state == SENDING && !c->is_blocked) {
-        struct server_action *a = server_act(s, SERVER_SEND);
+        struct server_action *a = server_add_action(s, SERVER_SEND);
         a->conn = c->id;
         a->bytes = (struct bytes){c->out.at + c->sent, c->out.len - c->sent};
     }
     if (c->is_paused == (c->state != READING)) return;
     c->is_paused = !c->is_paused;
-    server_act(s, c->is_paused ? SERVER_PAUSE : SERVER_RESUME)->conn = c->id;
+    server_add_action(s, c->is_paused ? SERVER_PAUSE : SERVER_RESUME)->conn = c->id;
 }
 
 /* Closes the slowest readers while the unsent responses exceed HTTP_UNSENT_BYTES_MAX. The

@@ -17,25 +17,25 @@ enum {
 
 void peer_conn_activate(struct server *s, struct peer_conn *c)
 {
-    struct peers *all = s->peer;
+    struct peers *peers = s->peer;
 
     if (c->is_active) return;
     c->is_active = true;
-    c->active_before = all->active_last;
+    c->active_prev = peers->active_last;
     c->active_next = NULL;
-    *(all->active_last == NULL ? &all->active_first : &all->active_last->active_next) = c;
-    all->active_last = c;
+    *(peers->active_last == NULL ? &peers->active_first : &peers->active_last->active_next) = c;
+    peers->active_last = c;
 }
 
 void peer_conn_deactivate(struct server *s, struct peer_conn *c)
 {
-    struct peers *all = s->peer;
-    struct peer_conn *before = c->active_before, *next = c->active_next;
+    struct peers *peers = s->peer;
+    struct peer_conn *before = c->active_prev, *next = c->active_next;
 
     if (!c->is_active) return;
     c->is_active = false;
-    *(before == NULL ? &all->active_first : &before->active_next) = next;
-    *(next == NULL ? &all->active_last : &next->active_before) = before;
+    *(before == NULL ? &peers->active_first : &before->active_next) = next;
+    *(next == NULL ? &peers->active_last : &next->active_prev) = before;
 }
 
 static void trim_buffer(struct buf *b)
@@ -53,22 +53,22 @@ static void trim_if_quiet(struct server *s, struct peer_conn *c)
     c->read_bytes = PEER_READ_MIN_BYTES;
     trim_buffer(&c->in);
     trim_buffer(&c->out);
-    if (p != NULL && p->way == c) trim_buffer(&p->batch);
+    if (p != NULL && p->send_conn == c) trim_buffer(&p->batch);
 }
 
 void peers_check_connections(struct server *s)
 {
-    struct peers *all = s->peer;
-    const bool trims = s->now.ns >= all->trim_at.ns;
+    struct peers *peers = s->peer;
+    const bool trims = s->now.ns >= peers->trim_at.ns;
     uint64_t at = 0, key;
     void *value;
 
-    if (s->now.ns < all->check_at.ns) return;
-    all->check_at.ns = s->now.ns + scan_pause_ms(s, CHECK_MS) * NS_PER_MS;
-    if (trims) all->trim_at.ns = s->now.ns + TRIM_MS * NS_PER_MS;
+    if (s->now.ns < peers->check_at.ns) return;
+    peers->check_at.ns = s->now.ns + peer_scan_interval_ms(s, CHECK_MS) * NS_PER_MS;
+    if (trims) peers->trim_at.ns = s->now.ns + TRIM_MS * NS_PER_MS;
     peers_close_timed_out(s);
-    all->visits += all->conns.count;
-    while (hmap_next(&all->conns, &at, &key, &value)) {
+    peers->n_conn_visits += peers->conns.count;
+    while (hmap_next(&peers->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (trims) trim_if_quiet(s, c);
         if (s->now.ns >= c->ping_at.ns || c->transmit.has_window) peer_conn_activate(s, c);

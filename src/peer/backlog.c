@@ -16,30 +16,31 @@ enum {
     CHECK_MS = 250,
     /* A backlog counts for this long after it was last seen, so that its last bytes can
      * arrive and be acknowledged. The same time without progress ends it. */
-    LASTS_MS = 2000,
-    LASTS_ROUND_TRIPS = 6,
+    BACKLOG_VALID_MS = 2000,
+    BACKLOG_VALID_ROUND_TRIPS = 6,
     GROUPS_MAX = 4096,
 };
 
-static uint64_t lasts_ns(const struct server *s)
+static uint64_t backlog_valid_ns(const struct server *s)
 {
-    return server_timeout_ns(s, LASTS_MS, LASTS_ROUND_TRIPS);
+    return server_timeout_ns(s, BACKLOG_VALID_MS, BACKLOG_VALID_ROUND_TRIPS);
 }
 
 static void postpone_timeouts(struct server *s, struct bytes groups)
 {
-    const struct instant until = {s->now.ns + lasts_ns(s)};
+    const struct instant until = {s->now.ns + backlog_valid_ns(s)};
 
     if (s->config.mutant == MUTANT_backlog_ignored) return;
     s->backlog_until = until;
     for (size_t at = 0; at < groups.len; at += sizeof(uint32_t)) {
         const struct group_id group = {load_u32le(groups.at + at)};
         struct group_state *gs = server_group_state_find(s, group);
-        if (gs != NULL && gs->patient_until.ns < until.ns) gs->patient_until = until;
+        if (gs != NULL && gs->timeouts_postponed_until.ns < until.ns)
+            gs->timeouts_postponed_until = until;
     }
 }
 
-bool backlog_message(struct server *s, struct bytes body)
+bool backlog_on_message(struct server *s, struct bytes body)
 {
     if (body.len % sizeof(uint32_t) != 0 || body.len / sizeof(uint32_t) > GROUPS_MAX) return false;
     postpone_timeouts(s, body);
@@ -47,7 +48,8 @@ bool backlog_message(struct server *s, struct bytes body)
 }
 
 /* Returns whether a request may wait for the messages in queue `q` to server `to`. */
-static bool delays_requests(const struct server *s, const struct send_queue *q, struct server_id to)
+static bool queue_delays_requests(const struct server *s, const struct send_queue *q,
+                                  struct server_id to)
 {
     const struct shard *shard = group_state_replica(server_group_state_find(s, q->group));
     struct raft_peer_status follower;
@@ -60,29 +62,30 @@ static bool delays_requests(const struct server *s, const struct send_queue *q, 
            (follower.voter || (raft_replies_before_commit(raft) && !raft_is_ack_async(raft)));
 }
 
-static void add_backlogs(const struct server *s, const struct peer_conn *c, struct buf *groups)
+static void collect_backlogged_groups(const struct server *s, const struct peer_conn *c,
+                                      struct buf *groups)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (s->now.ns >= c->queues.moved_at.ns + lasts_ns(s)) return;
+    if (s->now.ns >= c->queues.last_progress_at.ns + backlog_valid_ns(s)) return;
     while (groups->len / sizeof(uint32_t) < GROUPS_MAX &&
-           hmap_next(&c->queues.all, &at, &key, &value)) {
+           hmap_next(&c->queues.by_key, &at, &key, &value)) {
         const struct send_queue *q = value;
-        if (delays_requests(s, q, c->id)) buf_put_u32(groups, q->group.v);
+        if (queue_delays_requests(s, q, c->id)) buf_put_u32(groups, q->group.v);
     }
 }
 
-static void report(struct server *s, struct bytes groups)
+static void broadcast_backlogs(struct server *s, struct bytes groups)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
-        if (peer_feature(s, to) < META_FEATURE_SLOW_LINK) continue;
-        struct buf *body = peer_say(s, to, (struct group_id){0}, MESSAGE_BACKLOG, &start);
+        if (peer_feature_level(s, to) < META_FEATURE_SLOW_LINK) continue;
+        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_BACKLOG, &start);
         if (body == NULL) continue;
         buf_put(body, groups.at, groups.len);
-        peer_said(s, to, start);
+        peer_message_end(s, to, start);
     }
 }
 
@@ -94,10 +97,11 @@ void backlog_on_iteration(struct server *s)
     s->peer->backlog_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
     /* A connection with waiting messages is always active. */
     for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
-        add_backlogs(s, c, &groups);
+        collect_backlogged_groups(s, c, &groups);
     if (groups.len > 0) {
         postpone_timeouts(s, buf_bytes(&groups));
-        if (s->config.feature >= META_FEATURE_SLOW_LINK) report(s, buf_bytes(&groups));
+        if (s->config.feature_level >= META_FEATURE_SLOW_LINK)
+            broadcast_backlogs(s, buf_bytes(&groups));
     }
     buf_free(&groups);
 }

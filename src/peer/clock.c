@@ -6,20 +6,20 @@
 enum {
     /* How long a starting server waits for clock readings from a majority. If those
      * clocks disagree, the server waits this long again for more readings. */
-    WAIT_MS = 3000,
+    READINGS_WAIT_MS = 3000,
     /* Clock readings are grouped into periods of this length. The least delayed reading
      * of the current and the previous period is used. */
-    HALF_WINDOW_MS = 30000,
+    READING_PERIOD_MS = 30000,
     /* If a server's wall clock shifts by more than this against its monotonic clock
      * between two readings, the wall clock is considered to have been set. */
-    SET_MS = 20,
+    CLOCK_SET_THRESHOLD_MS = 20,
     /* The cluster time moves toward the median wall clock by at most 1 ms per this many
      * ms of elapsed time (C1 in clock.h). */
-    SLEW = 100,
+    SLEW_DIVISOR = 100,
     /* The cluster time follows the median of the servers' wall clocks only if the two
      * differ by at most this much. A larger difference needs an operator (C2 in
      * clock.h). */
-    FAR_MS = 60000,
+    FOLLOW_DIFFERENCE_MAX_MS = 60000,
     /* How long after its first agreement the cluster time may still jump forward, to
      * correct for delayed clock readings (C6 in clock.h). */
     SETTLE_MS = 10000,
@@ -34,70 +34,72 @@ static int64_t to_ms(struct instant now)
     return (int64_t)(now.ns / NS_PER_MS);
 }
 
-static int64_t apart(int64_t a, int64_t b)
+static int64_t abs_difference(int64_t a, int64_t b)
 {
     return a > b ? a - b : b - a;
 }
 
-static int64_t within(int64_t v, int64_t end)
+static int64_t clamp_below(int64_t v, int64_t end)
 {
     return v < 0 ? 0 : v < end ? v : end - 1;
 }
 
-void clock_begin(struct clock *c, struct instant now, struct wall_time wall)
+void clock_init(struct clock *c, struct instant now, struct wall_time wall)
 {
     const int64_t offset_ms = wall.ms - to_ms(now);
 
     *c = (struct clock){
         .offset_ms = offset_ms,
-        .wall_ms = offset_ms,
+        .wall_offset_ms = offset_ms,
         .last_ms = wall.ms,
-        .turned = now,
-        .begun = now,
-        .until = {now.ns + WAIT_MS * NS_PER_MS},
+        .adjusted_at = now,
+        .started_at = now,
+        .wait_until = {now.ns + READINGS_WAIT_MS * NS_PER_MS},
     };
 }
 
 /* ---- readings ---- */
 
-struct clock_word clock_say(const struct clock *c, struct instant now)
+struct clock_reading clock_read(const struct clock *c, struct instant now)
 {
     const int64_t now_ms = to_ms(now);
 
-    return (struct clock_word){
-        .now_ms = within(now_ms, CLOCK_MS_END),
-        .wall_ms = within(now_ms + c->wall_ms, CLOCK_MS_END),
-        .time_ms = within(now_ms + c->offset_ms, CLOCK_MS_END),
-        .agreed = c->agreed,
-        .off = c->state == CLOCK_OFF,
+    return (struct clock_reading){
+        .monotonic_ms = clamp_below(now_ms, CLOCK_MS_END),
+        .wall_ms = clamp_below(now_ms + c->wall_offset_ms, CLOCK_MS_END),
+        .cluster_time_ms = clamp_below(now_ms + c->offset_ms, CLOCK_MS_END),
+        .is_agreed = c->is_agreed,
+        .is_skewed = c->state == CLOCK_SKEWED,
     };
 }
 
-void clock_hear(struct clock_heard *h, struct instant now, const struct clock_word *word)
+void clock_update_estimate(struct clock_estimate *h, struct instant now,
+                           const struct clock_reading *reading)
 {
-    const int64_t wall_ms = word->wall_ms - to_ms(now);
-    const int64_t set_ms = word->wall_ms - word->now_ms;
+    const int64_t wall_ms = reading->wall_ms - to_ms(now);
+    const int64_t set_ms = reading->wall_ms - reading->monotonic_ms;
 
-    if (h->at.ns == 0 || apart(set_ms, h->set_ms) > SET_MS) {
-        h->wall_ms[0] = h->wall_ms[1] = wall_ms;
-        h->since = now;
-    } else if (now.ns >= h->since.ns + HALF_WINDOW_MS * NS_PER_MS) {
-        h->wall_ms[1] = h->wall_ms[0];
-        h->wall_ms[0] = wall_ms;
-        h->since = now;
-    } else if (wall_ms > h->wall_ms[0]) {
-        h->wall_ms[0] = wall_ms;
+    if (h->received_at.ns == 0 ||
+        abs_difference(set_ms, h->wall_minus_monotonic_ms) > CLOCK_SET_THRESHOLD_MS) {
+        h->wall_offset_ms[0] = h->wall_offset_ms[1] = wall_ms;
+        h->period_start = now;
+    } else if (now.ns >= h->period_start.ns + READING_PERIOD_MS * NS_PER_MS) {
+        h->wall_offset_ms[1] = h->wall_offset_ms[0];
+        h->wall_offset_ms[0] = wall_ms;
+        h->period_start = now;
+    } else if (wall_ms > h->wall_offset_ms[0]) {
+        h->wall_offset_ms[0] = wall_ms;
     }
-    h->at = now;
-    h->set_ms = set_ms;
-    h->time_ms = word->time_ms - word->wall_ms;
-    h->agreed = word->agreed;
-    h->off = word->off;
+    h->received_at = now;
+    h->wall_minus_monotonic_ms = set_ms;
+    h->cluster_minus_wall_ms = reading->cluster_time_ms - reading->wall_ms;
+    h->is_agreed = reading->is_agreed;
+    h->is_skewed = reading->is_skewed;
 }
 
 /* ---- medians ---- */
 
-static void put_in_order(int64_t *all, uint32_t *n, int64_t v)
+static void insert_sorted(int64_t *all, uint32_t *n, int64_t v)
 {
     uint32_t at = (*n)++;
 
@@ -107,58 +109,59 @@ static void put_in_order(int64_t *all, uint32_t *n, int64_t v)
     all[at] = v;
 }
 
-void clock_poll_add(struct clock_poll *p, const struct clock_heard *h)
+void clock_samples_add(struct clock_samples *p, const struct clock_estimate *h)
 {
-    const int64_t wall_ms = clock_heard_wall(h);
+    const int64_t wall_ms = clock_estimate_wall_offset(h);
 
-    put_in_order(p->walls, &p->n_walls, wall_ms);
-    if (h->agreed) put_in_order(p->times, &p->n_times, wall_ms + h->time_ms);
+    insert_sorted(p->walls, &p->n_walls, wall_ms);
+    if (h->is_agreed) insert_sorted(p->times, &p->n_times, wall_ms + h->cluster_minus_wall_ms);
 }
 
 /* Returns the median wall clock. With an even count there are two middle values. Returns
  * the one closer to the cluster time, because the other has probably been changed by an
  * operator or NTP. */
-static int64_t middle_wall(const struct clock_poll *p, int64_t time_ms)
+static int64_t median_wall_clock(const struct clock_samples *p, int64_t time_ms)
 {
     const int64_t low = p->walls[(p->n_walls - 1) / 2], high = p->walls[p->n_walls / 2];
 
-    return apart(low, time_ms) <= apart(high, time_ms) ? low : high;
+    return abs_difference(low, time_ms) <= abs_difference(high, time_ms) ? low : high;
 }
 
 /* Returns the median of the servers' cluster times. With an even count, returns the later
  * of the two middle values, because the time of a server that was paused is too early. */
-static int64_t middle_time(const struct clock_poll *p)
+static int64_t median_cluster_time(const struct clock_samples *p)
 {
     return p->times[p->n_times / 2];
 }
 
-static bool most_agree(const struct clock_poll *p, int64_t wall_ms, uint32_t members,
-                       int64_t bound_ms)
+static bool majority_agrees(const struct clock_samples *p, int64_t wall_ms, uint32_t members,
+                            int64_t skew_max_ms)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < p->n_walls; i++)
-        n += apart(p->walls[i], wall_ms) <= bound_ms;
+        n += abs_difference(p->walls[i], wall_ms) <= skew_max_ms;
     return n > members / 2;
 }
 
 /* ---- agreeing ---- */
 
-static void leap(struct clock *c, struct instant now, int64_t offset_ms)
+static void jump_to_offset(struct clock *c, struct instant now, int64_t offset_ms)
 {
     c->offset_ms = offset_ms;
     c->last_ms = to_ms(now) + offset_ms;
-    c->turned = now;
+    c->adjusted_at = now;
 }
 
 /* Returns the earliest of the servers' wall clocks that is not before the last saved
  * cluster time. The earliest is the safe choice, because expiring a key late is
  * harmless. */
-static int64_t earliest(const struct clock *c, struct instant now, const struct clock_poll *p)
+static int64_t earliest_plausible_wall(const struct clock *c, struct instant now,
+                                       const struct clock_samples *p)
 {
     uint32_t i = 0;
 
-    while (i + 1 < p->n_walls && to_ms(now) + p->walls[i] < c->past_ms)
+    while (i + 1 < p->n_walls && to_ms(now) + p->walls[i] < c->saved_ms)
         i++;
     return p->walls[i];
 }
@@ -166,95 +169,106 @@ static int64_t earliest(const struct clock *c, struct instant now, const struct 
 /* Attempts to agree with the other servers on the time of day (cluster time) for the
  * first time since startup. The caller has clock readings from a majority (C4 in
  * clock.h). If no majority of the wall clocks match, a time is still chosen after
- * WAIT_MS. */
-static void agree_first(struct clock *c, struct instant now, const struct clock_poll *p,
-                        uint32_t members, int64_t bound_ms)
+ * READINGS_WAIT_MS. */
+static void agree_on_first_time(struct clock *c, struct instant now, const struct clock_samples *p,
+                                uint32_t members, int64_t skew_max_ms)
 {
-    if (!c->many) {
-        c->many = true;
-        c->until.ns = now.ns + WAIT_MS * NS_PER_MS;
+    if (!c->has_majority) {
+        c->has_majority = true;
+        c->wait_until.ns = now.ns + READINGS_WAIT_MS * NS_PER_MS;
     }
-    const int64_t middle_ms = p->walls[p->n_walls / 2];
-    const bool most = most_agree(p, middle_ms, members, bound_ms);
-    c->agreed = p->n_times > 0 || most || p->n_walls >= members || now.ns >= c->until.ns;
-    const bool in_middle = most || (c->agreed && p->n_walls % 2 == 1);
-    leap(c, now, p->n_times > 0 ? middle_time(p) : in_middle ? middle_ms : earliest(c, now, p));
-    c->from_walls = p->n_times == 0 && in_middle;
-    if (!c->agreed) return;
-    c->settled.ns = now.ns + SETTLE_MS * NS_PER_MS;
-    c->until.ns = now.ns + WAIT_MS * NS_PER_MS;
-    c->first_delay_ms = to_ms(now) - to_ms(c->begun);
+    const int64_t median_ms = p->walls[p->n_walls / 2];
+    const bool has_majority = majority_agrees(p, median_ms, members, skew_max_ms);
+    c->is_agreed = p->n_times > 0 || has_majority || p->n_walls >= members ||
+                   now.ns >= c->wait_until.ns;
+    const bool uses_median = has_majority || (c->is_agreed && p->n_walls % 2 == 1);
+    jump_to_offset(c, now,
+                   p->n_times > 0 ? median_cluster_time(p)
+                   : uses_median  ? median_ms
+                                  : earliest_plausible_wall(c, now, p));
+    c->is_from_wall_clocks = p->n_times == 0 && uses_median;
+    if (!c->is_agreed) return;
+    c->settling_until.ns = now.ns + SETTLE_MS * NS_PER_MS;
+    c->wait_until.ns = now.ns + READINGS_WAIT_MS * NS_PER_MS;
+    c->first_delay_ms = to_ms(now) - to_ms(c->started_at);
 }
 
-static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms, int64_t bound_ms)
+static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
+                         int64_t skew_max_ms)
 {
     const int64_t behind_ms = offset_ms - c->offset_ms;
 
-    if (behind_ms > ROUNDING_MS && behind_ms <= bound_ms) leap(c, now, offset_ms);
+    if (behind_ms > ROUNDING_MS && behind_ms <= skew_max_ms) jump_to_offset(c, now, offset_ms);
 }
 
 /* Corrects a cluster time that is too early because it was first agreed from delayed
  * clock readings (C6 in clock.h). Moves the time forward to the value that the least
  * delayed readings so far give. */
-static void settle(struct clock *c, struct instant now, const struct clock_poll *p,
-                   int64_t bound_ms)
+static void correct_for_delayed_readings(struct clock *c, struct instant now,
+                                         const struct clock_samples *p, int64_t skew_max_ms)
 {
-    if (c->from_walls) jump_forward(c, now, middle_wall(p, c->offset_ms), bound_ms);
-    if (p->n_times > 0) jump_forward(c, now, middle_time(p), bound_ms);
+    if (c->is_from_wall_clocks)
+        jump_forward(c, now, median_wall_clock(p, c->offset_ms), skew_max_ms);
+    if (p->n_times > 0) jump_forward(c, now, median_cluster_time(p), skew_max_ms);
 }
 
-/* Moves the cluster time's offset from the monotonic clock toward `to_ms` by at most
+/* Moves the cluster time's offset from the monotonic clock toward `target_ms` by at most
  * `step_ms`, so that the time changes only gradually (C1 in clock.h). */
-static void follow(struct clock *c, int64_t to_ms, int64_t step_ms)
+static void slew_toward(struct clock *c, int64_t target_ms, int64_t step_ms)
 {
-    const int64_t left = to_ms - c->offset_ms;
+    const int64_t left = target_ms - c->offset_ms;
 
     c->offset_ms += left > step_ms ? step_ms : left < -step_ms ? -step_ms : left;
 }
 
-static void judge(struct clock *c, int64_t middle_ms, int64_t bound_ms, int64_t far_ms)
+static void classify_local_clock(struct clock *c, int64_t median_ms, int64_t skew_max_ms,
+                                 int64_t follow_max_ms)
 {
     /* Use hysteresis, so that a clock near the limit does not change state with every
      * reading. */
-    const int64_t off_ms = c->state == CLOCK_OFF ? bound_ms - bound_ms / 4 : bound_ms;
+    const int64_t off_ms = c->state == CLOCK_SKEWED ? skew_max_ms - skew_max_ms / 4 : skew_max_ms;
 
-    c->ahead_ms = c->wall_ms - middle_ms;
-    c->apart_ms = c->offset_ms - middle_ms;
-    c->state = apart(c->ahead_ms, 0) > off_ms   ? CLOCK_OFF
-               : apart(c->apart_ms, 0) > far_ms ? CLOCK_APART
-                                                : CLOCK_GOOD;
+    c->wall_skew_ms = c->wall_offset_ms - median_ms;
+    c->cluster_skew_ms = c->offset_ms - median_ms;
+    c->state = abs_difference(c->wall_skew_ms, 0) > off_ms             ? CLOCK_SKEWED
+               : abs_difference(c->cluster_skew_ms, 0) > follow_max_ms ? CLOCK_DIVERGED
+                                                                       : CLOCK_GOOD;
 }
 
-void clock_agree(struct clock *c, struct instant now, struct clock_poll *p, uint32_t members,
-                 int64_t bound_ms)
+void clock_update_cluster_time(struct clock *c, struct instant now, struct clock_samples *p,
+                               uint32_t members, int64_t skew_max_ms)
 {
-    put_in_order(p->walls, &p->n_walls, c->wall_ms);
-    const bool most = members > 0 && p->n_walls > members / 2;
+    insert_sorted(p->walls, &p->n_walls, c->wall_offset_ms);
+    const bool has_majority = members > 0 && p->n_walls > members / 2;
 
-    if (!c->agreed && most) agree_first(c, now, p, members, bound_ms);
-    if (!c->agreed && clock_waits(c, now)) return;
+    if (!c->is_agreed && has_majority) agree_on_first_time(c, now, p, members, skew_max_ms);
+    if (!c->is_agreed && clock_is_waiting(c, now)) return;
 
-    if (most && clock_settles(c, now)) settle(c, now, p, bound_ms);
-    if (most) {
-        put_in_order(p->times, &p->n_times, c->offset_ms);
-        if (apart(middle_time(p), c->offset_ms) > bound_ms)
+    if (has_majority && clock_is_settling(c, now))
+        correct_for_delayed_readings(c, now, p, skew_max_ms);
+    if (has_majority) {
+        insert_sorted(p->times, &p->n_times, c->offset_ms);
+        if (abs_difference(median_cluster_time(p), c->offset_ms) > skew_max_ms)
             /* This server's cluster time is far from that of the others, as after a pause
              * of the machine. Jump to their time (C3 in clock.h). */
-            leap(c, now, middle_time(p));
+            jump_to_offset(c, now, median_cluster_time(p));
     }
-    const int64_t step_ms = (int64_t)((now.ns - c->turned.ns) / NS_PER_MS / SLEW);
-    if (step_ms > 0) c->turned = now;
-    const int64_t far_ms = most && bound_ms < FAR_MS ? FAR_MS : bound_ms;
-    const int64_t middle_ms = most ? middle_wall(p, c->offset_ms) : c->wall_ms;
-    if (apart(middle_ms, c->offset_ms) <= far_ms)
-        follow(c, middle_ms, step_ms);
-    else if (most)
+    const int64_t step_ms = (int64_t)((now.ns - c->adjusted_at.ns) / NS_PER_MS / SLEW_DIVISOR);
+    if (step_ms > 0) c->adjusted_at = now;
+    const int64_t follow_max_ms = has_majority && skew_max_ms < FOLLOW_DIFFERENCE_MAX_MS
+                                      ? FOLLOW_DIFFERENCE_MAX_MS
+                                      : skew_max_ms;
+    const int64_t median_ms = has_majority ? median_wall_clock(p, c->offset_ms) : c->wall_offset_ms;
+    if (abs_difference(median_ms, c->offset_ms) <= follow_max_ms)
+        slew_toward(c, median_ms, step_ms);
+    else if (has_majority)
         /* The servers' wall clocks are too far from the cluster time to be followed (C2
          * in clock.h). Only keep this server's cluster time close to that of the other
          * servers. */
-        follow(c, middle_time(p), step_ms);
-    const int64_t ahead_ms = c->wall_ms - middle_ms;
-    if (clock_waits(c, now) && ahead_ms > bound_ms && ahead_ms <= c->first_delay_ms)
+        slew_toward(c, median_cluster_time(p), step_ms);
+    const int64_t ahead_ms = c->wall_offset_ms - median_ms;
+    if (clock_is_waiting(c, now) && ahead_ms > skew_max_ms && ahead_ms <= c->first_delay_ms)
         return; /* C7 in clock.h */
-    if (most || c->state != CLOCK_OFF) judge(c, middle_ms, bound_ms, far_ms);
+    if (has_majority || c->state != CLOCK_SKEWED)
+        classify_local_clock(c, median_ms, skew_max_ms, follow_max_ms);
 }

@@ -4,12 +4,12 @@
  *
  *      cluster time = monotonic clock + offset
  *
- *      monotonic clock    ──► clock_time(), each iteration      ──► cluster time
+ *      monotonic clock    ──► clock_cluster_time(), each iteration      ──► cluster time
  *      own wall clock     ──┐
- *      others' readings   ──┴► clock_agree(), once a second     ──► offset, state
+ *      others' readings   ──┴► clock_update_cluster_time(), once a second     ──► offset, state
  *
  * No single wall clock is trusted, because one clock that is an hour ahead would expire
- * keys early on all servers. Each server sends a reading (struct clock_word) with its
+ * keys early on all servers. Each server sends a reading (struct clock_reading) with its
  * wall clock and its cluster time, and the servers follow the median.
  *
  *  C1  Once agreed, the cluster time moves toward the median wall clock by at most 1% of
@@ -51,34 +51,34 @@ enum { CLOCKS_MAX = 512 };
 /* A reading of a server's clocks, as sent to other servers. Each value is at least 0 and
  * less than CLOCK_MS_END. */
 #define CLOCK_MS_END (INT64_C(1) << 50)
-struct clock_word {
-    int64_t now_ms;  /* The sender's monotonic clock. */
-    int64_t wall_ms; /* The sender's wall clock. */
+struct clock_reading {
+    int64_t monotonic_ms; /* The sender's monotonic clock. */
+    int64_t wall_ms;      /* The sender's wall clock. */
     /* The sender's cluster time: the time of day that the servers agree on. */
-    int64_t time_ms;
-    bool agreed; /* The sender's cluster time has been agreed with other servers. */
-    bool off;    /* The sender considers its own wall clock wrong (CLOCK_OFF). */
+    int64_t cluster_time_ms;
+    bool is_agreed; /* The sender's cluster time has been agreed with other servers. */
+    bool is_skewed; /* The sender considers its own wall clock wrong (CLOCK_SKEWED). */
 };
 
 /* An estimate of another server's clocks, based on its readings. */
-struct clock_heard {
-    struct instant at; /* When the last reading arrived, or 0 if none has. */
+struct clock_estimate {
+    struct instant received_at; /* When the last reading arrived, or 0 if none has. */
     /* Lower bounds for that server's wall clock minus this server's monotonic clock.
-     * Element 0 comes from the least delayed reading since `since`, and element 1 from
+     * Element 0 comes from the least delayed reading since `period_start`, and element 1 from
      * the least delayed reading of the preceding 30 seconds. */
-    int64_t wall_ms[2];
-    struct instant since;
+    int64_t wall_offset_ms[2];
+    struct instant period_start;
     /* The other server's wall clock minus its monotonic clock. A change means that its
      * wall clock was set or that it restarted. */
-    int64_t set_ms;
+    int64_t wall_minus_monotonic_ms;
     /* How far the other server's cluster time (the time of day that the servers agree on)
      * is ahead of its own wall clock. */
-    int64_t time_ms;
-    bool agreed, off;
+    int64_t cluster_minus_wall_ms;
+    bool is_agreed, is_skewed;
 };
 
-/* The clocks of all members, collected for one call of clock_agree(). */
-struct clock_poll {
+/* The clocks of all members, collected for one call of clock_update_cluster_time(). */
+struct clock_samples {
     /* The members' wall clocks and cluster times, each sorted, and each stored as an
      * offset from this server's monotonic clock. */
     int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX];
@@ -89,91 +89,93 @@ enum clock_state {
     CLOCK_UNKNOWN = 0, /* No cluster time has been agreed yet, or C7 applies. */
     CLOCK_GOOD,
     /* The local wall clock differs from the median by more than --max-clock-skew. */
-    CLOCK_OFF,
+    CLOCK_SKEWED,
     /* The local wall clock matches the median of all servers. But the agreed cluster time
      * is too far from that median to be corrected gradually, so an operator must restart
      * all servers (C2 at the top of this file). */
-    CLOCK_APART,
+    CLOCK_DIVERGED,
 };
 
 struct clock {
-    int64_t offset_ms; /* The cluster time minus the monotonic clock. */
-    int64_t wall_ms;   /* The local wall clock minus the monotonic clock. */
-    /* The cluster time that clock_time() last returned. It keeps the result from going
+    int64_t offset_ms;      /* The cluster time minus the monotonic clock. */
+    int64_t wall_offset_ms; /* The local wall clock minus the monotonic clock. */
+    /* The cluster time that clock_cluster_time() last returned. It keeps the result from going
      * backward. */
     int64_t last_ms;
     /* The cluster time saved before the last restart, or 0 if unknown. */
-    int64_t past_ms;
-    struct instant turned;
+    int64_t saved_ms;
+    struct instant adjusted_at;
     /* Time at which this server stops waiting for other servers' clock readings to agree
      * on the first cluster time, or to judge the local clock. */
-    struct instant until;
-    struct instant begun;
+    struct instant wait_until;
+    struct instant started_at;
     int64_t first_delay_ms; /* The longest possible delay of the first readings (C7). */
     /* Until this time, the newly agreed cluster time may still jump forward, because the
      * first clock readings may have been delayed (C6 at the top of this file). 0 before
      * the first agreement. */
-    struct instant settled;
-    bool agreed;
+    struct instant settling_until;
+    bool is_agreed;
     /* The first cluster time was taken from the median wall clock, because no other
      * server had a cluster time yet. */
-    bool from_walls;
-    bool many; /* Clock readings from a majority of the servers have arrived. */
+    bool is_from_wall_clocks;
+    bool has_majority; /* Clock readings from a majority of the servers have arrived. */
     enum clock_state state;
     /* The local wall clock minus the median of all servers' wall clocks. */
-    int64_t ahead_ms;
+    int64_t wall_skew_ms;
     /* The agreed cluster time minus the median of all servers' wall clocks. */
-    int64_t apart_ms;
+    int64_t cluster_skew_ms;
 };
 
 /* Initializes the clock. The cluster time starts at the local wall clock. */
-void clock_begin(struct clock *c, struct instant now, struct wall_time wall);
+void clock_init(struct clock *c, struct instant now, struct wall_time wall);
 
 /* Records the local wall clock and returns the cluster time. Called in every event loop
  * iteration; all other clock work runs less often. */
-static inline struct wall_time clock_time(struct clock *c, struct instant now,
-                                          struct wall_time wall)
+static inline struct wall_time clock_cluster_time(struct clock *c, struct instant now,
+                                                  struct wall_time wall)
 {
     const int64_t now_ms = (int64_t)(now.ns / NS_PER_MS), ms = now_ms + c->offset_ms;
 
-    c->wall_ms = wall.ms - now_ms;
+    c->wall_offset_ms = wall.ms - now_ms;
     if (ms > c->last_ms) c->last_ms = ms;
     return (struct wall_time){c->last_ms};
 }
 
 /* Returns a reading of this server's clocks, to be sent to the other servers. */
-struct clock_word clock_say(const struct clock *c, struct instant now);
+struct clock_reading clock_read(const struct clock *c, struct instant now);
 /* Updates the estimate `h` of another server's clocks with a received reading. */
-void clock_hear(struct clock_heard *h, struct instant now, const struct clock_word *word);
+void clock_update_estimate(struct clock_estimate *h, struct instant now,
+                           const struct clock_reading *reading);
 
 /* Returns the estimate of another server's wall clock, as an offset from this server's
  * monotonic clock. The true value is later by at most the network delay of the fastest
  * reading. */
-static inline int64_t clock_heard_wall(const struct clock_heard *h)
+static inline int64_t clock_estimate_wall_offset(const struct clock_estimate *h)
 {
-    return h->wall_ms[0] > h->wall_ms[1] ? h->wall_ms[0] : h->wall_ms[1];
+    return h->wall_offset_ms[0] > h->wall_offset_ms[1] ? h->wall_offset_ms[0]
+                                                       : h->wall_offset_ms[1];
 }
 
-/* Adds another server's clocks to `p`, which collects the input for clock_agree(). Call
- * this for each server with a recent clock reading, then call clock_agree(). */
-void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
+/* Adds another server's clocks to `p`, which collects the input for clock_update_cluster_time().
+ * Call this for each server with a recent clock reading, then call clock_update_cluster_time(). */
+void clock_samples_add(struct clock_samples *p, const struct clock_estimate *h);
 /* Updates the cluster time and the clock state from the other servers' clocks, which are
  * collected in `p`. `members` is the cluster size including this server, or 0 if there is
- * no cluster yet. `bound_ms` is --max-clock-skew. */
-void clock_agree(struct clock *c, struct instant now, struct clock_poll *p, uint32_t members,
-                 int64_t bound_ms);
+ * no cluster yet. `skew_max_ms` is --max-clock-skew. */
+void clock_update_cluster_time(struct clock *c, struct instant now, struct clock_samples *p,
+                               uint32_t members, int64_t skew_max_ms);
 
 /* Returns whether the cluster time was first agreed so recently that it may still jump
  * forward. The first clock readings may have been delayed, and faster ones correct the
  * time (C6 at the top of this file). */
-static inline bool clock_settles(const struct clock *c, struct instant now)
+static inline bool clock_is_settling(const struct clock *c, struct instant now)
 {
-    return now.ns < c->settled.ns;
+    return now.ns < c->settling_until.ns;
 }
 
 /* Returns whether this server is still waiting for the other servers' clock readings, and
  * so must not expire keys yet. */
-static inline bool clock_waits(const struct clock *c, struct instant now)
+static inline bool clock_is_waiting(const struct clock *c, struct instant now)
 {
-    return (!c->agreed || c->state == CLOCK_UNKNOWN) && now.ns < c->until.ns;
+    return (!c->is_agreed || c->state == CLOCK_UNKNOWN) && now.ns < c->wait_until.ns;
 }

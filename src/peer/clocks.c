@@ -21,17 +21,17 @@ enum {
     /* Lowest feature level (protocol version) at which servers exchange CLOCK
      * messages. */
     CLOCK_FEATURE = 2,
-    TELL_MS = 1000,
+    SEND_INTERVAL_MS = 1000,
     /* Interval for sending clock readings until the cluster time is first agreed. It is
      * short, because keys cannot expire before then. */
-    ASK_MS = 100,
-    LATELY_MS = 10000,
-    SAVE_MS = 300000,
-    AGREE_PAUSE_US_PER_SERVER = 500, /* See agree_unless_recent(). */
-    AGREE_FREELY_MAX = 16,
+    STARTUP_SEND_INTERVAL_MS = 100,
+    READING_VALID_MS = 10000,
+    SAVE_INTERVAL_MS = 300000,
+    UPDATE_PAUSE_US_PER_SERVER = 500, /* See update_time_unless_recent(). */
+    UNTHROTTLED_SERVERS_MAX = 16,
     BIT_AGREED = 1,
-    BIT_OFF = 2,
-    SPAN_MAX = 32,
+    BIT_SKEWED = 2,
+    SKEW_TEXT_MAX = 32,
 };
 
 struct clock_job {
@@ -39,7 +39,7 @@ struct clock_job {
     uint8_t value[8];
 };
 
-static bool are_told(const struct server *s)
+static bool cluster_exchanges_readings(const struct server *s)
 {
     return s->meta.cluster.feature_level >= CLOCK_FEATURE;
 }
@@ -55,57 +55,60 @@ static bool get_ms(struct cursor *in, int64_t *out)
 
 /* ---- the saved time ---- */
 
-struct wall_time clocks_time(struct server *s, struct instant now, struct wall_time wall)
+struct wall_time clock_sync_cluster_time(struct server *s, struct instant now,
+                                         struct wall_time wall)
 {
-    return clock_time(&s->peer->clock, now, wall);
+    return clock_cluster_time(&s->peer->clock, now, wall);
 }
 
-int64_t clocks_own_ms(const struct server *s)
+int64_t clock_sync_local_wall_ms(const struct server *s)
 {
-    return s->peer->clock.wall_ms + (int64_t)(s->now.ns / NS_PER_MS);
+    return s->peer->clock.wall_offset_ms + (int64_t)(s->now.ns / NS_PER_MS);
 }
 
-void clocks_load(struct server *s)
+void clock_sync_load_saved_time(struct server *s)
 {
     struct bytes value;
 
     if (!s->config.kv.ops->get(s->kv_reader, BYTES_OF("C"), &value)) return;
     struct cursor in = cursor_of(value);
-    if (!get_ms(&in, &s->peer->clock.past_ms)) s->peer->clock.past_ms = 0;
+    if (!get_ms(&in, &s->peer->clock.saved_ms)) s->peer->clock.saved_ms = 0;
 }
 
-static int job_run(struct kv_job *job, struct kv_txn *txn)
+static int run_save_job(struct kv_job *job, struct kv_txn *txn)
 {
     struct clock_job *j = (struct clock_job *)(void *)job;
 
     return job->ops->put(txn, BYTES_OF("C"), (struct bytes){j->value, sizeof j->value});
 }
 
-static void save(struct server *s)
+static void save_cluster_time(struct server *s)
 {
-    if (!s->peer->clock.agreed || !are_told(s) || s->peer->clock_job != NULL) return;
+    if (!s->peer->clock.is_agreed || !cluster_exchanges_readings(s) || s->peer->clock_job != NULL)
+        return;
     if (s->peer->clock_saved_at.ns != 0 &&
-        s->now.ns < s->peer->clock_saved_at.ns + SAVE_MS * NS_PER_MS)
+        s->now.ns < s->peer->clock_saved_at.ns + SAVE_INTERVAL_MS * NS_PER_MS)
         return;
     s->peer->clock_saved_at = s->now;
     s->peer->clock_job = mem_alloc_zeroed(s->mem, sizeof *s->peer->clock_job);
-    store_u64le(s->peer->clock_job->value, (uint64_t)clock_say(&s->peer->clock, s->now).time_ms);
+    store_u64le(s->peer->clock_job->value,
+                (uint64_t)clock_read(&s->peer->clock, s->now).cluster_time_ms);
     s->peer->clock_job->job = (struct kv_job){
-        .run = job_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
-    server_act(s, SERVER_JOB)->job = &s->peer->clock_job->job;
+        .run = run_save_job, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
+    server_add_action(s, SERVER_JOB)->job = &s->peer->clock_job->job;
     s->n_jobs++;
 }
 
 /* A save that failed for lack of disk space is not retried, because the next periodic
  * save is soon enough. */
-bool clocks_job_done(struct server *s, const struct kv_job *job)
+bool clock_sync_on_job_done(struct server *s, const struct kv_job *job)
 {
     if (s->peer->clock_job == NULL || job != &s->peer->clock_job->job) return false;
-    clocks_free(s);
+    clock_sync_free(s);
     return true;
 }
 
-void clocks_free(struct server *s)
+void clock_sync_free(struct server *s)
 {
     if (s->peer->clock_job != NULL)
         mem_free(s->mem, s->peer->clock_job, sizeof *s->peer->clock_job);
@@ -114,124 +117,131 @@ void clocks_free(struct server *s)
 
 /* ---- readings ---- */
 
-void clocks_tell(struct server *s, struct server_id to)
+void clock_sync_send_reading(struct server *s, struct server_id to)
 {
-    const struct clock_word word = clock_say(&s->peer->clock, s->now);
+    const struct clock_reading reading = clock_read(&s->peer->clock, s->now);
     size_t start;
 
-    if (!are_told(s)) return;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK, &start);
+    if (!cluster_exchanges_readings(s)) return;
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK,
+                                          &start);
     if (body == NULL) return;
-    buf_put_u8(body, (uint8_t)((word.agreed ? BIT_AGREED : 0) | (word.off ? BIT_OFF : 0)));
-    buf_put_u64(body, (uint64_t)word.now_ms);
-    buf_put_u64(body, (uint64_t)word.wall_ms);
-    buf_put_u64(body, (uint64_t)word.time_ms);
-    peer_said(s, to, start);
+    buf_put_u8(body, (uint8_t)((reading.is_agreed ? BIT_AGREED : 0) |
+                               (reading.is_skewed ? BIT_SKEWED : 0)));
+    buf_put_u64(body, (uint64_t)reading.monotonic_ms);
+    buf_put_u64(body, (uint64_t)reading.wall_ms);
+    buf_put_u64(body, (uint64_t)reading.cluster_time_ms);
+    peer_message_end(s, to, start);
 }
 
 /* Returns by how much clocks may differ. A remote clock appears to be behind by half a round
  * trip. That delay is tolerated instead of subtracted, because an estimate that is too high
  * would make keys expire early. */
-static int64_t tolerance_ms(const struct server *s)
+static int64_t skew_tolerance_ms(const struct server *s)
 {
     return (int64_t)(server_timeout_ns(s, s->config.limits.max_clock_skew_ms, 1) / NS_PER_MS);
 }
 
-static void agree(struct server *s)
+static void update_cluster_time(struct server *s)
 {
-    struct clock_poll poll = {.n_walls = 0};
-    const bool known = s->peer->clock.agreed;
+    struct clock_samples samples = {.n_walls = 0};
+    const bool known = s->peer->clock.is_agreed;
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
-        if (p == NULL || p->clock.at.ns == 0) continue;
-        if (s->now.ns < p->clock.at.ns + LATELY_MS * NS_PER_MS) clock_poll_add(&poll, &p->clock);
+        if (p == NULL || p->clock.received_at.ns == 0) continue;
+        if (s->now.ns < p->clock.received_at.ns + READING_VALID_MS * NS_PER_MS)
+            clock_samples_add(&samples, &p->clock);
     }
-    clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers, tolerance_ms(s));
+    clock_update_cluster_time(&s->peer->clock, s->now, &samples, s->meta.n_servers,
+                              skew_tolerance_ms(s));
     /* No cluster time was agreed when this event loop iteration began, so s->wall came
      * from the local wall clock. Replace it with the new cluster time. */
-    if (!known) s->wall.ms = clock_say(&s->peer->clock, s->now).time_ms;
+    if (!known) s->wall.ms = clock_read(&s->peer->clock, s->now).cluster_time_ms;
 }
 
 /* Updates the cluster time, unless a large cluster has just done so. An update sorts the
  * readings of all servers, which is too slow to do for the reading of each server. */
-static void agree_unless_recent(struct server *s)
+static void update_time_unless_recent(struct server *s)
 {
     const uint64_t n = s->meta.n_servers;
 
-    if (n > AGREE_FREELY_MAX && s->now.ns < s->peer->agree_at.ns) return;
-    s->peer->agree_at.ns = s->now.ns + n * AGREE_PAUSE_US_PER_SERVER * 1000;
-    agree(s);
+    if (n > UNTHROTTLED_SERVERS_MAX && s->now.ns < s->peer->next_clock_update_at.ns) return;
+    s->peer->next_clock_update_at.ns = s->now.ns + n * UPDATE_PAUSE_US_PER_SERVER * 1000;
+    update_cluster_time(s);
 }
 
-bool clocks_message(struct server *s, struct server_id from, struct bytes body)
+bool clock_sync_on_message(struct server *s, struct server_id from, struct bytes body)
 {
     struct cursor in = cursor_of(body);
-    struct clock_word word;
+    struct clock_reading reading;
     uint8_t bits;
 
-    if (!get_u8(&in, &bits) || bits > (BIT_AGREED | BIT_OFF) || !get_ms(&in, &word.now_ms) ||
-        !get_ms(&in, &word.wall_ms) || !get_ms(&in, &word.time_ms) || cursor_remaining(&in) > 0)
+    if (!get_u8(&in, &bits) || bits > (BIT_AGREED | BIT_SKEWED) ||
+        !get_ms(&in, &reading.monotonic_ms) || !get_ms(&in, &reading.wall_ms) ||
+        !get_ms(&in, &reading.cluster_time_ms) || cursor_remaining(&in) > 0)
         return false;
-    word.agreed = (bits & BIT_AGREED) != 0;
-    word.off = (bits & BIT_OFF) != 0;
+    reading.is_agreed = (bits & BIT_AGREED) != 0;
+    reading.is_skewed = (bits & BIT_SKEWED) != 0;
     struct peer *p = peer_find(s, from);
     if (p == NULL) return true;
-    clock_hear(&p->clock, s->now, &word);
-    const bool agreed = s->peer->clock.agreed;
-    if (!agreed || clock_settles(&s->peer->clock, s->now))
+    clock_update_estimate(&p->clock, s->now, &reading);
+    const bool agreed = s->peer->clock.is_agreed;
+    if (!agreed || clock_is_settling(&s->peer->clock, s->now))
         /* Update the cluster time from this reading now, so that requests that arrive
          * after this message use the updated time. */
-        agree_unless_recent(s);
-    if (agreed && !word.agreed) clocks_tell(s, from);
+        update_time_unless_recent(s);
+    if (agreed && !reading.is_agreed) clock_sync_send_reading(s, from);
     return true;
 }
 
 /* ---- queries ---- */
 
-bool clocks_wait(struct server *s)
+bool clock_sync_is_waiting(struct server *s)
 {
-    if (!clock_waits(&s->peer->clock, s->now)) return false;
-    agree_unless_recent(s);
+    if (!clock_is_waiting(&s->peer->clock, s->now)) return false;
+    update_time_unless_recent(s);
     /* Do not wait for clock readings if the cluster's feature level (protocol version) is
      * so old that the other servers send none. */
-    return clock_waits(&s->peer->clock, s->now) && (are_told(s) || s->meta.n_servers <= 1);
+    return clock_is_waiting(&s->peer->clock, s->now) &&
+           (cluster_exchanges_readings(s) || s->meta.n_servers <= 1);
 }
 
-bool clocks_off(const struct server *s, struct server_id id)
+bool clock_sync_is_skewed(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
 
-    if (id.v == s->identity.server.v) return s->peer->clock.state == CLOCK_OFF;
-    return p != NULL && p->clock.off;
+    if (id.v == s->identity.server.v) return s->peer->clock.state == CLOCK_SKEWED;
+    return p != NULL && p->clock.is_skewed;
 }
 
 /* ---- messages for operators ---- */
 
-static const char *span(int64_t ms, char out[SPAN_MAX])
+static const char *format_skew(int64_t ms, char out[SKEW_TEXT_MAX])
 {
     static const struct {
         int64_t ms;
         const char *name;
     } units[] = {{3600000, "h"}, {60000, "min"}, {1000, "s"}, {1, "ms"}};
-    const int64_t long_ms = ms < 0 ? -ms : ms;
+    const int64_t abs_ms = ms < 0 ? -ms : ms;
     uint32_t i = 0;
 
-    while (i < 3 && long_ms < 2 * units[i].ms)
+    while (i < 3 && abs_ms < 2 * units[i].ms)
         i++;
-    snprintf(out, SPAN_MAX, "%lld %s %s", (long long)((long_ms + units[i].ms / 2) / units[i].ms),
-             units[i].name, ms < 0 ? "behind" : "ahead of");
+    snprintf(out, SKEW_TEXT_MAX, "%lld %s %s",
+             (long long)((abs_ms + units[i].ms / 2) / units[i].ms), units[i].name,
+             ms < 0 ? "behind" : "ahead of");
     return out;
 }
 
-static void say_state(struct server *s)
+static void log_clock_state_change(struct server *s)
 {
     const struct clock *c = &s->peer->clock;
-    const enum clock_state before = s->peer->clock_said;
-    char text[SPAN_MAX];
+    const enum clock_state before = s->peer->logged_clock_state;
+    char text[SKEW_TEXT_MAX];
 
     if (c->state == before) return;
-    s->peer->clock_said = c->state;
+    s->peer->logged_clock_state = c->state;
     switch (c->state) {
     case CLOCK_UNKNOWN: return;
     case CLOCK_GOOD:
@@ -240,84 +250,88 @@ static void say_state(struct server *s)
                        "this server's clock is correct again: it matches the cluster time, "
                        "by which keys expire");
         return;
-    case CLOCK_OFF:
+    case CLOCK_SKEWED:
         server_log(s, LOG_WARNING,
                    "this server's clock is %s the other servers' clocks: correct it (is "
                    "NTP running?). Keys still expire by the cluster time, and other "
                    "servers take over leadership where they can",
-                   span(c->ahead_ms, text));
+                   format_skew(c->wall_skew_ms, text));
         return;
-    case CLOCK_APART:
+    case CLOCK_DIVERGED:
         server_log(s, LOG_WARNING,
                    "this server's clock is %s the cluster time, by which keys expire, and the "
                    "difference is too large for the cluster time to adjust: correct the clock; "
                    "if the clock is correct, stop all servers of the cluster, then start them "
                    "again",
-                   span(-c->apart_ms, text));
+                   format_skew(-c->cluster_skew_ms, text));
         return;
     }
 }
 
 /* Logs a jump of the cluster time that is larger than --max-clock-skew. */
-static void say_leap(struct server *s, int64_t by_ms)
+static void log_time_jump(struct server *s, int64_t by_ms)
 {
-    const int64_t bound_ms = tolerance_ms(s);
-    char text[SPAN_MAX];
+    const int64_t skew_max_ms = skew_tolerance_ms(s);
+    char text[SKEW_TEXT_MAX];
 
-    if (by_ms >= -bound_ms && by_ms <= bound_ms) return;
+    if (by_ms >= -skew_max_ms && by_ms <= skew_max_ms) return;
     server_log(s, LOG_INFO,
                "cluster time corrected: it was %s the other servers' cluster time, which "
                "can happen after a pause of the whole machine",
-               span(-by_ms, text));
+               format_skew(-by_ms, text));
 }
 
 /* Returns how far a server's wall clock is ahead of the median, as estimated by this
  * server. */
-static int64_t ahead_of_most(const struct server *s, struct server_id id)
+static int64_t skew_from_median_ms(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
 
-    if (p == NULL) return s->peer->clock.ahead_ms;
-    return clock_heard_wall(&p->clock) - (s->peer->clock.wall_ms - s->peer->clock.ahead_ms);
+    if (p == NULL) return s->peer->clock.wall_skew_ms;
+    return clock_estimate_wall_offset(&p->clock) -
+           (s->peer->clock.wall_offset_ms - s->peer->clock.wall_skew_ms);
 }
 
-void clocks_problem(const struct server *s, struct server_id id, char out[CLOCKS_PROBLEM_MAX])
+void clock_sync_describe_problem(const struct server *s, struct server_id id,
+                                 char out[CLOCK_PROBLEM_TEXT_MAX])
 {
-    char text[SPAN_MAX];
+    char text[SKEW_TEXT_MAX];
 
     out[0] = 0;
-    if (clocks_off(s, id))
-        snprintf(out, CLOCKS_PROBLEM_MAX,
+    if (clock_sync_is_skewed(s, id))
+        snprintf(out, CLOCK_PROBLEM_TEXT_MAX,
                  "its clock is %s the other servers' clocks: correct the clock",
-                 span(ahead_of_most(s, id), text));
-    else if (id.v == s->identity.server.v && s->peer->clock.state == CLOCK_APART)
-        snprintf(out, CLOCKS_PROBLEM_MAX,
+                 format_skew(skew_from_median_ms(s, id), text));
+    else if (id.v == s->identity.server.v && s->peer->clock.state == CLOCK_DIVERGED)
+        snprintf(out, CLOCK_PROBLEM_TEXT_MAX,
                  "its clock is %s the cluster time, by which keys expire: see its log",
-                 span(-s->peer->clock.apart_ms, text));
+                 format_skew(-s->peer->clock.cluster_skew_ms, text));
 }
 
-const struct clock *clocks_own(const struct server *s)
+const struct clock *clock_sync_local_clock(const struct server *s)
 {
     return &s->peer->clock;
 }
 
 /* ---- periodic work ---- */
 
-void clocks_on_iteration(struct server *s)
+void clock_sync_on_iteration(struct server *s)
 {
     const struct clock before = s->peer->clock;
     uint64_t at = 0, key;
     void *value;
 
-    if (s->peer->clock.agreed && s->now.ns < s->peer->clocks_at.ns) return;
-    agree(s);
-    say_state(s);
-    if (before.agreed) say_leap(s, s->peer->clock.offset_ms - before.offset_ms);
-    if (s->now.ns < s->peer->clocks_at.ns) return;
-    s->peer->clocks_at.ns = s->now.ns + (s->peer->clock.agreed ? TELL_MS : ASK_MS) * NS_PER_MS;
-    save(s);
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    if (s->peer->clock.is_agreed && s->now.ns < s->peer->send_clock_at.ns) return;
+    update_cluster_time(s);
+    log_clock_state_change(s);
+    if (before.is_agreed) log_time_jump(s, s->peer->clock.offset_ms - before.offset_ms);
+    if (s->now.ns < s->peer->send_clock_at.ns) return;
+    s->peer->send_clock_at.ns = s->now.ns + (s->peer->clock.is_agreed ? SEND_INTERVAL_MS
+                                                                      : STARTUP_SEND_INTERVAL_MS) *
+                                                NS_PER_MS;
+    save_cluster_time(s);
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         const struct peer *p = value;
-        if (p->way != NULL) clocks_tell(s, p->id);
+        if (p->send_conn != NULL) clock_sync_send_reading(s, p->id);
     }
 }

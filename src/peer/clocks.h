@@ -7,32 +7,34 @@
 
 /* Returns the cluster time at the start of an iteration. `wall` is the local wall
  * clock. */
-struct wall_time clocks_time(struct server *s, struct instant now, struct wall_time wall);
+struct wall_time clock_sync_cluster_time(struct server *s, struct instant now,
+                                         struct wall_time wall);
 /* Returns the local wall clock in Unix milliseconds. */
-int64_t clocks_own_ms(const struct server *s);
+int64_t clock_sync_local_wall_ms(const struct server *s);
 /* Sends this server's clock reading to server `to`. */
-void clocks_tell(struct server *s, struct server_id to);
+void clock_sync_send_reading(struct server *s, struct server_id to);
 /* Handles a CLOCK message. Returns false if the message is malformed. */
-MUST_USE bool clocks_message(struct server *s, struct server_id from, struct bytes body);
+MUST_USE bool clock_sync_on_message(struct server *s, struct server_id from, struct bytes body);
 /* Periodically updates and saves the cluster time, logs clock problems, and sends
  * readings. */
-void clocks_on_iteration(struct server *s);
+void clock_sync_on_iteration(struct server *s);
 /* Loads the saved cluster time at startup. */
-void clocks_load(struct server *s);
+void clock_sync_load_saved_time(struct server *s);
 /* Handles the completion of the storage job that saves the cluster time to disk. Returns
  * false if `job` is a different job. */
-bool clocks_job_done(struct server *s, const struct kv_job *job);
+bool clock_sync_on_job_done(struct server *s, const struct kv_job *job);
 /* Frees the job that saves the cluster time, if there is one. */
-void clocks_free(struct server *s);
+void clock_sync_free(struct server *s);
 /* Returns whether the cluster time is not known yet, so that keys must not be expired. */
-bool clocks_wait(struct server *s);
+bool clock_sync_is_waiting(struct server *s);
 /* Returns whether a server's wall clock is off by more than --max-clock-skew. Such a
  * server leads only if no other server can, and its clock must not be used to order
  * events. */
-bool clocks_off(const struct server *s, struct server_id id);
-enum { CLOCKS_PROBLEM_MAX = 120 };
+bool clock_sync_is_skewed(const struct server *s, struct server_id id);
+enum { CLOCK_PROBLEM_TEXT_MAX = 120 };
 /* Writes a description of the server's clock problem for operators, or an empty string if
  * none is known. */
-void clocks_problem(const struct server *s, struct server_id id, char out[CLOCKS_PROBLEM_MAX]);
+void clock_sync_describe_problem(const struct server *s, struct server_id id,
+                                 char out[CLOCK_PROBLEM_TEXT_MAX]);
 /* Returns this server's clock state. */
-const struct clock *clocks_own(const struct server *s);
+const struct clock *clock_sync_local_clock(const struct server *s);

@@ -25,7 +25,7 @@ struct decompressor {
 };
 
 /* Changes the part of mem->used that stands for one stream from *charged to `bytes`. */
-static void charge(struct mem *mem, size_t *charged, size_t bytes)
+static void charge_memory(struct mem *mem, size_t *charged, size_t bytes)
 {
     mem->used += bytes - *charged;
     *charged = bytes;
@@ -56,12 +56,12 @@ void compressor_free(struct compressor *z)
 {
     if (z == NULL) return;
     ZSTD_freeCCtx(z->stream);
-    charge(z->mem, &z->charged_bytes, 0);
+    charge_memory(z->mem, &z->charged_bytes, 0);
     mem_free(z->mem, z, sizeof *z);
 }
 
-static void compress(struct compressor *z, struct bytes bytes, ZSTD_EndDirective mode,
-                     struct buf *out)
+static void compress_bytes(struct compressor *z, struct bytes bytes, ZSTD_EndDirective mode,
+                           struct buf *out)
 {
     ZSTD_inBuffer in = {bytes.at, bytes.len, 0};
     size_t unflushed;
@@ -75,17 +75,17 @@ static void compress(struct compressor *z, struct bytes bytes, ZSTD_EndDirective
     } while (in.pos < in.size || (mode == ZSTD_e_flush && unflushed > 0));
 }
 
-void compressor_put(struct compressor *z, enum frame_kind kind, struct bytes head,
-                    struct bytes rest, struct buf *out)
+void compressor_compress(struct compressor *z, enum frame_kind kind, struct bytes head,
+                         struct bytes rest, struct buf *out)
 {
     const size_t len = head.len + rest.len;
 
     check(len > 0 && len <= COMPRESSION_BODY_MAX);
     buf_put_u8(out, (uint8_t)kind);
     buf_put_varint(out, len);
-    if (head.len > 0) compress(z, head, ZSTD_e_continue, out);
-    compress(z, rest, ZSTD_e_flush, out);
-    charge(z->mem, &z->charged_bytes, ZSTD_sizeof_CCtx(z->stream));
+    if (head.len > 0) compress_bytes(z, head, ZSTD_e_continue, out);
+    compress_bytes(z, rest, ZSTD_e_flush, out);
+    charge_memory(z->mem, &z->charged_bytes, ZSTD_sizeof_CCtx(z->stream));
 }
 
 struct decompressor *decompressor_new(struct mem *mem)
@@ -103,11 +103,11 @@ void decompressor_free(struct decompressor *z)
 {
     if (z == NULL) return;
     ZSTD_freeDCtx(z->stream);
-    charge(z->mem, &z->charged_bytes, 0);
+    charge_memory(z->mem, &z->charged_bytes, 0);
     mem_free(z->mem, z, sizeof *z);
 }
 
-const char *decompressor_take(struct decompressor *z, struct frame *f, struct buf *space)
+const char *decompressor_decompress(struct decompressor *z, struct frame *f, struct buf *space)
 {
     struct cursor body = cursor_of(f->body);
     uint8_t kind;
@@ -128,7 +128,7 @@ const char *decompressor_take(struct decompressor *z, struct frame *f, struct bu
     ZSTD_inBuffer in = {body.at, cursor_remaining(&body), 0};
     ZSTD_outBuffer out = {space->at, len + 1, 0};
     const size_t result = ZSTD_decompressStream(z->stream, &out, &in);
-    charge(z->mem, &z->charged_bytes, ZSTD_sizeof_DCtx(z->stream));
+    charge_memory(z->mem, &z->charged_bytes, ZSTD_sizeof_DCtx(z->stream));
     if (ZSTD_getErrorCode(result) == ZSTD_error_frameParameter_windowTooLarge)
         return "the compressed stream's window is too large";
     /* A result of 0 is the end of the stream, which a sender never writes. */

@@ -26,8 +26,8 @@ struct compressor *compressor_new(struct mem *mem);
 void compressor_free(struct compressor *z);
 /* Appends the body of a FRAME_COMPRESSED to `out`. The original body consists of `head`
  * and `rest`, and has 1 to COMPRESSION_BODY_MAX bytes. */
-void compressor_put(struct compressor *z, enum frame_kind kind, struct bytes head,
-                    struct bytes rest, struct buf *out);
+void compressor_compress(struct compressor *z, enum frame_kind kind, struct bytes head,
+                         struct bytes rest, struct buf *out);
 
 /* Creates the receiving end of a stream. */
 struct decompressor *decompressor_new(struct mem *mem);
@@ -36,4 +36,5 @@ void decompressor_free(struct decompressor *z);
 /* Replaces the kind and body of the FRAME_COMPRESSED `f` with the original ones, and
  * overwrites `space` with that body. Returns NULL on success. Otherwise returns what is
  * wrong with the frame, and the caller must close the connection. */
-MUST_USE const char *decompressor_take(struct decompressor *z, struct frame *f, struct buf *space);
+MUST_USE const char *decompressor_decompress(struct decompressor *z, struct frame *f,
+                                             struct buf *space);

@@ -18,26 +18,26 @@
 #include "peer/peer_state.h"
 
 enum {
-    DIAL_FIRST_MS = 50,
-    DIAL_MOST_MS = 1000,
-    GREETING_MS = 5000,
+    DIAL_BACKOFF_MIN_MS = 50,
+    DIAL_BACKOFF_MAX_MS = 1000,
+    HANDSHAKE_TIMEOUT_MS = 5000,
     /* Handshake timeout for the connection to the --join address. It is shorter than
-     * GREETING_MS, because an operator is waiting for the result. */
-    JOIN_GREETING_MS = 2000,
+     * HANDSHAKE_TIMEOUT_MS, because an operator is waiting for the result. */
+    JOIN_HANDSHAKE_TIMEOUT_MS = 2000,
     /* The reply to a join request may have to wait for an election. */
-    JOINING_MS = 60000,
+    JOIN_REPLY_TIMEOUT_MS = 60000,
     /* Maximum number of accepted connections that are not known to be from members. One
      * more is allowed for each peer, because all peers connect to a restarted server. */
-    STRANGERS_MAX = 64,
+    UNIDENTIFIED_CONNS_MAX = 64,
     /* Looking for due connection attempts examines all peers. The pause between two such
      * passes therefore grows with the number of peers. */
     DIAL_PAUSE_US_PER_PEER = 100,
-    SILENT_MS = 5000, /* A connection that receives nothing for this long is closed. */
+    IDLE_TIMEOUT_MS = 5000, /* A connection that receives nothing for this long is closed. */
 };
 
 bool peer_is_dialed_directly(const struct peer *p)
 {
-    return p->way != NULL && p->way->dialed && !peer_conn_is_tunnel(p->way);
+    return p->send_conn != NULL && p->send_conn->dialed && !peer_conn_is_tunnel(p->send_conn);
 }
 
 struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id)
@@ -52,47 +52,47 @@ static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dial
     c->dialed = dialed;
     c->in = buf_new(s->mem);
     c->out = buf_new(s->mem);
-    c->queues.all = hmap_new(s->mem);
+    c->queues.by_key = hmap_new(s->mem);
     c->partial[0].bytes = buf_new(s->mem);
     c->partial[1].bytes = buf_new(s->mem);
-    vouches_init(&c->out_vouches, s->mem);
-    vouches_init(&c->in_vouches, s->mem);
-    c->opened = s->now;
+    idle_group_set_init(&c->idle_groups_out, s->mem);
+    idle_group_set_init(&c->idle_groups_in, s->mem);
+    c->opened_at = s->now;
     c->read_bytes = PEER_READ_MIN_BYTES;
     hmap_put(&s->peer->conns, id.v, c);
     peer_conn_activate(s, c);
     return c;
 }
 
-void peer_conn_list(struct server *s, struct peer_conn *c, struct server_id id)
+void peer_conn_index_by_server(struct server *s, struct peer_conn *c, struct server_id id)
 {
-    struct hmap *lists = &s->peer->by_server;
+    struct hmap *lists = &s->peer->conns_by_server;
 
-    if (c->listed.v == id.v) return;
-    if (c->listed.v != 0) {
-        struct peer_conn *first = hmap_remove(lists, c->listed.v), **at = &first;
+    if (c->listed_under.v == id.v) return;
+    if (c->listed_under.v != 0) {
+        struct peer_conn *first = hmap_remove(lists, c->listed_under.v), **at = &first;
         while (*at != c)
-            at = &(*at)->sibling;
-        *at = c->sibling;
-        if (first != NULL) hmap_put(lists, c->listed.v, first);
+            at = &(*at)->next_of_server;
+        *at = c->next_of_server;
+        if (first != NULL) hmap_put(lists, c->listed_under.v, first);
     }
-    c->listed = id;
-    c->sibling = id.v != 0 ? hmap_put(lists, id.v, c) : NULL;
+    c->listed_under = id;
+    c->next_of_server = id.v != 0 ? hmap_put(lists, id.v, c) : NULL;
 }
 
-void peer_dial_at(struct server *s, struct peer *p, uint64_t at_ns)
+void peer_schedule_dial(struct server *s, struct peer *p, uint64_t at_ns)
 {
-    const uint64_t first_ns = s->peer->dialed_at.ns +
-                              s->peer->all.count * DIAL_PAUSE_US_PER_PEER * 1000;
+    const uint64_t first_ns = s->peer->last_dial_scan_at.ns +
+                              s->peer->by_id.count * DIAL_PAUSE_US_PER_PEER * 1000;
 
     p->dial_at.ns = at_ns;
-    peer_timer_by(&s->peer->dial_at, at_ns > first_ns ? at_ns : first_ns);
+    peer_set_timer_if_earlier(&s->peer->dial_at, at_ns > first_ns ? at_ns : first_ns);
 }
 
 void peer_conn_free(struct server *s, struct peer_conn *c)
 {
     hmap_remove(&s->peer->conns, c->conn.v);
-    peer_conn_list(s, c, (struct server_id){0});
+    peer_conn_index_by_server(s, c, (struct server_id){0});
     peer_conn_deactivate(s, c);
     if (peer_conn_is_tunnel(c)) s->peer->n_tunnels--;
     send_queues_free(s, &c->queues);
@@ -102,8 +102,8 @@ void peer_conn_free(struct server *s, struct peer_conn *c)
     buf_free(&c->out);
     buf_free(&c->partial[0].bytes);
     buf_free(&c->partial[1].bytes);
-    vouches_free(&c->out_vouches);
-    vouches_free(&c->in_vouches);
+    idle_group_set_free(&c->idle_groups_out);
+    idle_group_set_free(&c->idle_groups_in);
     mem_free(s->mem, c, sizeof *c);
 }
 
@@ -120,9 +120,9 @@ static struct peer_conn *dial(struct server *s, struct bytes address, struct ser
     struct peer_conn *c = peer_conn_new(s, true);
     c->state = PEER_DIALING;
     c->id = id;
-    peer_conn_list(s, c, id);
+    peer_conn_index_by_server(s, c, id);
     memcpy(c->address, address.at, address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX);
-    struct server_action *a = server_act(s, SERVER_DIAL);
+    struct server_action *a = server_add_action(s, SERVER_CONNECT);
     a->conn = c->conn;
     a->text = c->address;
     return c;
@@ -130,10 +130,10 @@ static struct peer_conn *dial(struct server *s, struct bytes address, struct ser
 
 void peer_notify_lost(struct server *s, struct server_id id)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL && shard_on_peer_lost(gs->shard, id, s->now))
-            group_state_touch(s, gs);
+            group_state_mark_dirty(s, gs);
     }
 }
 
@@ -146,11 +146,11 @@ static bool is_inbound(const struct peer_conn *c, struct server_id id)
 
 /* Informs the local replicas that contact with server `id` is lost, unless that server
  * still has another connection on which it can send to this server. */
-static void peer_lost(struct server *s, struct server_id id)
+static void notify_lost_unless_connected(struct server *s, struct server_id id)
 {
-    for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+    for (const struct peer_conn *c = peer_first_conn(s, id); c != NULL; c = c->next_of_server)
         if (is_inbound(c, id)) return;
-    for (struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+    for (struct peer_conn *c = peer_first_conn(s, id); c != NULL; c = c->next_of_server)
         c->awaits_fallback = c->state == PEER_UP;
     peer_notify_lost(s, id);
 }
@@ -158,36 +158,37 @@ static void peer_lost(struct server *s, struct server_id id)
 void peer_notify_fallback(struct server *s, struct peer_conn *c)
 {
     c->awaits_fallback = false;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL && shard_is_leaderless(gs->shard) &&
             shard_on_peer_up(gs->shard, c->id, s->now))
-            group_state_touch(s, gs);
+            group_state_mark_dirty(s, gs);
     }
 }
 
 /* Informs the local replicas that queued messages to server `to` were dropped and must be
  * sent again. */
-static void unsent(struct server *s, struct server_id to)
+static void notify_messages_dropped(struct server *s, struct server_id to)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL && shard_on_messages_dropped(gs->shard, to, s->now))
-            group_state_touch(s, gs);
+            group_state_mark_dirty(s, gs);
     }
 }
 
 void peer_notify_up(struct server *s, struct server_id id)
 {
-    s->peer->events->up(s);
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    s->peer->events->on_conn_up(s);
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_on_peer_up(gs->shard, id, s->now)) group_state_touch(s, gs);
-        s->peer->events->way(s, gs);
+        if (gs->shard != NULL && shard_on_peer_up(gs->shard, id, s->now))
+            group_state_mark_dirty(s, gs);
+        s->peer->events->on_group_reachable(s, gs);
     }
 }
 
-void peers_tell(struct server *s, struct shard *shard)
+void peers_report_connected_to_shard(struct server *s, struct shard *shard)
 {
     uint64_t at = 0, key;
     void *value;
@@ -200,11 +201,11 @@ void peers_tell(struct server *s, struct shard *shard)
 
 /* Returns the newest connection on which server `id` sends to this server, or NULL. That
  * connection serves as the fallback for sending when the dialed connection fails. */
-static struct peer_conn *newest_inbound(const struct server *s, struct server_id id)
+static struct peer_conn *newest_inbound_conn(const struct server *s, struct server_id id)
 {
     struct peer_conn *best = NULL;
 
-    for (struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling) {
+    for (struct peer_conn *c = peer_first_conn(s, id); c != NULL; c = c->next_of_server) {
         if (!is_inbound(c, id)) continue;
         if (best == NULL || c->conn.v > best->conn.v) best = c;
     }
@@ -212,19 +213,20 @@ static struct peer_conn *newest_inbound(const struct server *s, struct server_id
 }
 
 /* Returns a connection that this server has dialed to the peer of `c` after `c`, or NULL. */
-static struct peer_conn *newer_dial(const struct server *s, const struct peer_conn *c)
+static struct peer_conn *find_newer_dial(const struct server *s, const struct peer_conn *c)
 {
-    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL; other = other->sibling)
+    for (struct peer_conn *other = peer_first_conn(s, c->id); other != NULL;
+         other = other->next_of_server)
         if (other->dialed && !peer_conn_is_tunnel(other) && other->conn.v > c->conn.v) return other;
     return NULL;
 }
 
-bool peer_conn_resolve_dials(struct server *s, struct peer_conn *c)
+bool peer_conn_drop_duplicate_dials(struct server *s, struct peer_conn *c)
 {
     struct peer_conn *newer;
 
     if (!c->dialed || peer_conn_is_tunnel(c)) return true;
-    while ((newer = newer_dial(s, c)) != NULL && newer->state == PEER_DIALING)
+    while ((newer = find_newer_dial(s, c)) != NULL && newer->state == PEER_DIALING)
         peer_conn_close(s, newer, "an earlier attempt has succeeded");
     /* A handshake with another address may never complete. */
     if (newer == NULL || strcmp(newer->address, c->address) != 0) return true;
@@ -232,70 +234,72 @@ bool peer_conn_resolve_dials(struct server *s, struct peer_conn *c)
     return false;
 }
 
-static void conn_lost(struct server *s, struct peer_conn *c)
+static void on_conn_lost(struct server *s, struct peer_conn *c)
 {
     const struct server_id id = c->id;
     const struct conn_id conn = c->conn;
     const bool was_up = c->state == PEER_UP;
-    if (c->claims) s->peer->events->claimed(s, c->address, (struct bytes){0});
+    if (c->is_verified_foreign_claim)
+        s->peer->events->on_foreign_join_address(s, c->address, (struct bytes){0});
     struct peer *p = id.v == 0 ? NULL : peer_find(s, id);
     if (s->peer->join_conn == c) {
         s->peer->join_conn = NULL;
         s->peer->join_at.ns = s->now.ns + 500 * NS_PER_MS;
     }
     /* Queued messages cannot continue on another connection. */
-    const bool lost_bulk = send_queues_wait(&c->queues);
-    const bool was_way = p != NULL && p->way == c;
-    if (was_way) {
-        p->way = NULL;
+    const bool lost_bulk = send_queues_have_messages(&c->queues);
+    const bool was_send_conn = p != NULL && p->send_conn == c;
+    if (was_send_conn) {
+        p->send_conn = NULL;
         p->batch.len = 0;
     }
     const bool was_tunnel = p != NULL && was_up && peer_conn_is_tunnel(c);
     if (was_tunnel) p->closed_tunnels[c->dialed] = c->tunnel.id;
     if (p != NULL && c->dialed && !peer_conn_is_tunnel(c)) {
-        const uint64_t wait_ms = p->dial_tries > 4 ? DIAL_MOST_MS
-                                                   : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
+        const uint64_t wait_ms = p->n_dial_attempts > 4
+                                     ? DIAL_BACKOFF_MAX_MS
+                                     : (uint64_t)DIAL_BACKOFF_MIN_MS << p->n_dial_attempts;
         /* The pause counts from the start of a failed attempt. An attempt that times out
          * has sent its last SYN a second ago, and a member that has lost its disk must get
          * a SYN every second (server/lost_disk.c). */
-        const struct instant since = c->state == PEER_DIALING ? c->opened : s->now;
+        const struct instant since = c->state == PEER_DIALING ? c->opened_at : s->now;
         /* A third attempt would replace the second connection, and the requests on the second
          * connection would end as UNCERTAIN. */
-        if (newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
-        if (p->dial_tries < 16) p->dial_tries++;
+        if (find_newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
+        if (p->n_dial_attempts < 16) p->n_dial_attempts++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */
-        if (p->recorded.len > 0) p->address = p->recorded;
+        if (p->meta_address.len > 0) p->address = p->meta_address;
     }
-    if (p != NULL) peer_dial_at(s, p, p->dial_at.ns);
-    vouch_conn_lost(s, c);
+    if (p != NULL) peer_schedule_dial(s, p, p->dial_at.ns);
+    idle_heartbeat_on_conn_lost(s, c);
     peer_conn_free(s, c);
-    if (was_way) p->way = newest_inbound(s, id);
-    if (was_way || was_tunnel) relay_report_closed(s, p);
-    if (was_up) s->peer->events->lost(s, conn);
-    if (lost_bulk) unsent(s, id);
-    if (was_up && p != NULL) peer_lost(s, id);
-    if (was_way && p->way != NULL) peer_notify_up(s, id);
+    if (was_send_conn) p->send_conn = newest_inbound_conn(s, id);
+    if (was_send_conn || was_tunnel) relay_report_closed(s, p);
+    if (was_up) s->peer->events->on_conn_lost(s, conn);
+    if (lost_bulk) notify_messages_dropped(s, id);
+    if (was_up && p != NULL) notify_lost_unless_connected(s, id);
+    if (was_send_conn && p->send_conn != NULL) peer_notify_up(s, id);
 }
 
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
 {
-    probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
+    probe_record_result(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     if (peer_conn_is_tunnel(c)) {
-        relay_close(s, c);
+        relay_send_close(s, c);
     } else {
-        struct server_action *a = server_act(s, SERVER_CLOSE);
+        struct server_action *a = server_add_action(s, SERVER_CLOSE);
         a->conn = c->conn;
         a->text = why;
     }
-    conn_lost(s, c);
+    on_conn_lost(s, c);
 }
 
 /* ---- events ---- */
 
 /* Returns whether `c` is an accepted connection that is not known to come from a
  * member. */
-static bool is_stranger(const struct peer_conn *c)
+static bool is_unidentified(const struct peer_conn *c)
 {
     return !c->dialed && (c->state != PEER_UP || c->id.v == 0);
 }
@@ -303,29 +307,29 @@ static bool is_stranger(const struct peer_conn *c)
 /* Closes the oldest unidentified connection if there are too many, so that such
  * connections cannot exhaust the file descriptors. A real member identifies itself within
  * two round trips. */
-static void limit_strangers(struct server *s)
+static void limit_unidentified_conns(struct server *s)
 {
     struct peer_conn *oldest = NULL;
     uint64_t at = 0, key;
-    const uint32_t most = STRANGERS_MAX + peers_known(s);
+    const uint32_t conns_max = UNIDENTIFIED_CONNS_MAX + peers_count(s);
     uint32_t n = 0;
     void *value;
 
-    if (++s->peer->strangers_most <= most) return;
+    if (++s->peer->n_unidentified_estimate <= conns_max) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!is_stranger(c)) continue;
+        if (!is_unidentified(c)) continue;
         n++;
         if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
     }
-    s->peer->strangers_most = n;
-    if (n > most) peer_conn_close(s, oldest, "too many connections from non-members");
+    s->peer->n_unidentified_estimate = n;
+    if (n > conns_max) peer_conn_close(s, oldest, "too many connections from non-members");
 }
 
-void peer_conn_accepted(struct server *s, struct peer_conn *c)
+void peer_conn_on_accepted(struct server *s, struct peer_conn *c)
 {
-    c->state = PEER_GREETING;
-    limit_strangers(s);
+    c->state = PEER_HANDSHAKING;
+    limit_unidentified_conns(s);
 }
 
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed)
@@ -334,19 +338,19 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
     /* This server gave up the connection attempt before it succeeded, so close the
      * socket. */
     if (c == NULL) {
-        server_act(s, SERVER_CLOSE)->conn = conn;
+        server_add_action(s, SERVER_CLOSE)->conn = conn;
         return;
     }
     if (dialed) {
-        c->state = PEER_GREETING;
-        c->opened = s->now;
+        c->state = PEER_HANDSHAKING;
+        c->opened_at = s->now;
         peer_conn_activate(s, c);
         peer_send_hello(s, c);
         return;
     }
     const size_t len = address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX;
     if (len > 0) memcpy(c->address, address.at, len);
-    peer_conn_accepted(s, c);
+    peer_conn_on_accepted(s, c);
 }
 
 /* The loss is logged only if no other connection to that server remains. A single
@@ -360,15 +364,15 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     const bool was_up = c->state == PEER_UP && id.v != 0, joins = c == s->peer->join_conn;
     char address[sizeof c->address], name[META_LABEL_MAX];
     memcpy(address, c->address, sizeof address);
-    if (c->probe != NULL) probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
-    conn_lost(s, c);
+    if (c->probe != NULL) probe_record_result(s, c, PROBE_NO_REPLY, bytes_of_str(why));
+    on_conn_lost(s, c);
     if (joins)
-        notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s", address,
-                     why);
-    else if (was_up && !peer_reachable(s, id))
-        notice_event(s, NOTICE_CONNECTION, id.v, LOG_INFO,
-                     "lost the connection with server %s at %s: %s",
-                     meta_server_label(&s->meta, id, name), address, why);
+        notice_log_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s", address,
+                         why);
+    else if (was_up && !peer_is_reachable(s, id))
+        notice_log_event(s, NOTICE_CONNECTION_LOST, id.v, LOG_INFO,
+                         "lost the connection with server %s at %s: %s",
+                         meta_server_label(&s->meta, id, name), address, why);
 }
 
 void peers_dial_due(struct server *s)
@@ -378,15 +382,16 @@ void peers_dial_due(struct server *s)
 
     if (s->peer->dial_at.ns == 0 || s->now.ns < s->peer->dial_at.ns) return;
     s->peer->dial_at.ns = 0;
-    s->peer->dialed_at = s->now;
-    s->peer->visits += s->peer->all.count;
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    s->peer->last_dial_scan_at = s->now;
+    s->peer->n_conn_visits += s->peer->by_id.count;
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         struct peer *p = value;
         if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
         const bool is_due = s->now.ns >= p->dial_at.ns;
         /* Allow this attempt the full handshake timeout before the next one. If the
-         * attempt fails sooner, conn_lost() schedules an earlier retry. */
-        peer_dial_at(s, p, is_due ? s->now.ns + GREETING_MS * NS_PER_MS : p->dial_at.ns);
+         * attempt fails sooner, on_conn_lost() schedules an earlier retry. */
+        peer_schedule_dial(s, p,
+                           is_due ? s->now.ns + HANDSHAKE_TIMEOUT_MS * NS_PER_MS : p->dial_at.ns);
         if (is_due) dial(s, meta_text_bytes(&p->address), p->id);
     }
 }
@@ -394,25 +399,26 @@ void peers_dial_due(struct server *s)
 static bool has_timed_out(const struct server *s, const struct peer_conn *c)
 {
     const bool joins = c == s->peer->join_conn;
-    const uint64_t greeting_ms = joins || c->probe != NULL ? JOIN_GREETING_MS
-                                 : c->joining              ? JOINING_MS
-                                                           : GREETING_MS;
-    if (c->state != PEER_UP || is_stranger(c) || c->probe != NULL)
-        return s->now.ns >= c->opened.ns + greeting_ms * NS_PER_MS;
+    const uint64_t handshake_ms = joins || c->probe != NULL ? JOIN_HANDSHAKE_TIMEOUT_MS
+                                  : c->has_join_request     ? JOIN_REPLY_TIMEOUT_MS
+                                                            : HANDSHAKE_TIMEOUT_MS;
+    if (c->state != PEER_UP || is_unidentified(c) || c->probe != NULL)
+        return s->now.ns >= c->opened_at.ns + handshake_ms * NS_PER_MS;
     /* With a --join list, another member can be tried if this one does not reply. */
     if (joins && s->peer->probes != NULL)
-        return s->now.ns >= c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * NS_PER_MS;
+        return s->now.ns >=
+               c->opened_at.ns + server_request_timeout_ns(s) + IDLE_TIMEOUT_MS * NS_PER_MS;
     return c->id.v != 0 && c != s->peer->join_conn &&
-           s->now.ns >= c->heard.ns + SILENT_MS * NS_PER_MS;
+           s->now.ns >= c->last_contact.ns + IDLE_TIMEOUT_MS * NS_PER_MS;
 }
 
 void peer_report_no_handshake(struct server *s, const struct peer_conn *c)
 {
     if (c != s->peer->join_conn) return;
-    notice_event(s, NOTICE_JOINING, 0, LOG_WARNING,
-                 "no sennit handshake from %s; check that --join is the --peer "
-                 "address of a member; retrying",
-                 c->address);
+    notice_log_event(s, NOTICE_JOINING, 0, LOG_WARNING,
+                     "no sennit handshake from %s; check that --join is the --peer "
+                     "address of a member; retrying",
+                     c->address);
 }
 
 void peers_close_timed_out(struct server *s)

@@ -9,16 +9,16 @@
 struct server;
 
 /* Reports a new connection: either accepted from `address`, or the result of a
- * SERVER_DIAL action. */
+ * SERVER_CONNECT action. */
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed);
 /* Reports that the connection uses TLS. Call this directly after server_peer_open().
  * `channel_binding` has the 32 bytes of RFC 9266. */
 void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel_binding);
-/* Returns the buffer for the connection's next input, and sets `room` to its size. */
-uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room);
-/* Reports that `len` bytes were received into the buffer from server_peer_space(). */
-void server_peer_data(struct server *s, struct conn_id conn, size_t len);
-/* Reports that a connection has closed, or that a SERVER_DIAL action has failed. */
+/* Returns the buffer for the connection's next input, and sets `capacity` to its size. */
+uint8_t *server_peer_read_buffer(struct server *s, struct conn_id conn, size_t *capacity);
+/* Reports that `len` bytes were received into the buffer from server_peer_read_buffer(). */
+void server_peer_received(struct server *s, struct conn_id conn, size_t len);
+/* Reports that a connection has closed, or that a SERVER_CONNECT action has failed. */
 void server_peer_closed(struct server *s, struct conn_id conn, const char *why);
 /* Reports that the event loop has been busy for `ns` without reading input, and that the
  * host has sent busy notices meanwhile (busy.h). Call this after server_time(). */

@@ -29,24 +29,24 @@
 #include "base/hash.h"
 #include "peer/peer_state.h"
 
-enum { VOUCH_BEAT = 1, VOUCH_WAKE, VOUCH_DENY, BEATS_PER_ELECTION = 4 };
+enum { IDLE_MSG_BEAT = 1, IDLE_MSG_WAKE, IDLE_MSG_DENY, BEATS_PER_ELECTION = 4 };
 
 /* ---- the sets ---- */
 
 /* A term is never 0, so the map can store it directly as a non-NULL pointer. */
 static_assert(sizeof(void *) >= sizeof(uint64_t), "a term must fit in a pointer");
 
-static void *from_term(struct term term)
+static void *term_to_pointer(struct term term)
 {
     return (void *)(uintptr_t)term.v;
 }
 
-static struct term to_term(const void *value)
+static struct term pointer_to_term(const void *value)
 {
     return (struct term){(uint64_t)(uintptr_t)value};
 }
 
-static uint64_t digest_of(struct group_id group, struct term term)
+static uint64_t hash_group_term(struct group_id group, struct term term)
 {
     uint8_t at[12];
 
@@ -55,49 +55,49 @@ static uint64_t digest_of(struct group_id group, struct term term)
     return hash64((struct bytes){at, sizeof at});
 }
 
-void vouches_init(struct vouches *v, struct mem *mem)
+void idle_group_set_init(struct idle_group_set *v, struct mem *mem)
 {
-    *v = (struct vouches){.terms = hmap_new(mem)};
+    *v = (struct idle_group_set){.terms = hmap_new(mem)};
 }
 
-void vouches_free(struct vouches *v)
+void idle_group_set_free(struct idle_group_set *v)
 {
     hmap_free(&v->terms);
-    v->sum = 0;
+    v->checksum = 0;
 }
 
-static bool take_out(struct vouches *v, struct group_id group)
+static bool set_remove(struct idle_group_set *v, struct group_id group)
 {
     const void *was = hmap_remove(&v->terms, group.v);
 
     if (was == NULL) return false;
-    v->sum -= digest_of(group, to_term(was));
+    v->checksum -= hash_group_term(group, pointer_to_term(was));
     return true;
 }
 
-static void put_in(struct vouches *v, struct group_id group, struct term term)
+static void set_add(struct idle_group_set *v, struct group_id group, struct term term)
 {
-    take_out(v, group);
-    hmap_put(&v->terms, group.v, from_term(term));
-    v->sum += digest_of(group, term);
+    set_remove(v, group);
+    hmap_put(&v->terms, group.v, term_to_pointer(term));
+    v->checksum += hash_group_term(group, term);
 }
 
-static bool is_empty(const struct vouches *v)
+static bool set_is_empty(const struct idle_group_set *v)
 {
     return v->terms.count == 0;
 }
 
 /* Returns the set of idle groups in `v`, and leaves `v` empty. The caller frees the
  * result. */
-static struct vouches take_all(struct vouches *v)
+static struct idle_group_set set_drain(struct idle_group_set *v)
 {
-    const struct vouches all = *v;
+    const struct idle_group_set all = *v;
 
-    vouches_init(v, all.terms.mem);
+    idle_group_set_init(v, all.terms.mem);
     return all;
 }
 
-static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
+static uint64_t heartbeat_timeout_ns(const struct server *s, const struct peer_conn *c)
 {
     return rtt_timeout_ns(s->config.limits.election_ns, RAFT_ELECTION_ROUND_TRIPS,
                           peer_rtt_ns(s, c->id));
@@ -105,137 +105,141 @@ static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
 
 /* ---- sending ---- */
 
-static bool say(struct server *s, struct server_id to, struct group_id group, uint8_t kind,
-                uint64_t sum)
+static bool send_idle_message(struct server *s, struct server_id to, struct group_id group,
+                              uint8_t kind, uint64_t sum)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_IDLE, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_IDLE, &start);
 
     if (body == NULL) return false;
     buf_put_u8(body, kind);
     buf_put_u64(body, sum);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
     return true;
 }
 
-void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg *msg)
+void idle_heartbeat_on_append_sent(struct server *s, struct group_state *gs,
+                                   const struct raft_msg *msg)
 {
     struct peer *p = peer_find(s, msg->to);
 
     /* The caller has just queued the Raft message `msg` for this peer, so a connection to
      * the peer must exist. */
-    check(p != NULL && p->way != NULL);
-    gs->vouched = true;
-    if (is_empty(&p->way->out_vouches)) {
-        p->way->beat_at = p->way->beats_began = s->now;
-        peer_timer_by(&s->peer->vouch_at, s->now.ns);
+    check(p != NULL && p->send_conn != NULL);
+    gs->announced_idle = true;
+    if (set_is_empty(&p->send_conn->idle_groups_out)) {
+        p->send_conn->next_heartbeat_at = p->send_conn->heartbeats_started_at = s->now;
+        peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, s->now.ns);
     }
-    put_in(&p->way->out_vouches, gs->group, msg->term);
+    set_add(&p->send_conn->idle_groups_out, gs->group, msg->term);
 }
 
-void vouch_end(struct server *s, struct group_state *gs)
+void idle_heartbeat_remove_group(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!gs->vouched) return;
-    gs->vouched = false;
+    if (!gs->announced_idle) return;
+    gs->announced_idle = false;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!take_out(&c->out_vouches, gs->group)) continue;
+        if (!set_remove(&c->idle_groups_out, gs->group)) continue;
         /* WAKE informs the follower that the group is no longer idle. If the message is
          * lost, the checksum in the next idle heartbeat will not match the follower's, so
          * the follower wakes anyway. */
-        (void)say(s, c->id, gs->group, VOUCH_WAKE, 0);
+        (void)send_idle_message(s, c->id, gs->group, IDLE_MSG_WAKE, 0);
     }
 }
 
 /* Sends DENY to the leader, which ends the leader's idle state too. An idle leader sends
  * no Raft messages and so gets no replies. Without DENY, a leader that was replaced would
  * not learn of the new term. */
-void vouch_woken(struct server *s, struct group_state *gs)
+void idle_heartbeat_on_follower_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!gs->followed) return;
-    gs->followed = false;
+    if (!gs->leader_announced_idle) return;
+    gs->leader_announced_idle = false;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        if (hmap_find(&c->in_vouches.terms, gs->group.v) != NULL)
-            (void)say(s, c->id, gs->group, VOUCH_DENY, 1);
+        if (hmap_find(&c->idle_groups_in.terms, gs->group.v) != NULL)
+            (void)send_idle_message(s, c->id, gs->group, IDLE_MSG_DENY, 1);
     }
 }
 
 /* ---- receiving ---- */
 
-static struct shard *shard_at(const struct server *s, struct group_id group,
-                              struct group_state **gs)
+static struct shard *find_local_replica(const struct server *s, struct group_id group,
+                                        struct group_state **gs)
 {
     *gs = server_group_state_find(s, group);
     return group_state_replica(*gs);
 }
 
-static void silent(struct server *s, struct group_id group, struct server_id peer)
+static void report_peer_unresponsive(struct server *s, struct group_id group, struct server_id peer)
 {
     struct group_state *gs;
-    struct shard *shard = shard_at(s, group, &gs);
+    struct shard *shard = find_local_replica(s, group, &gs);
 
-    if (shard != NULL && shard_on_peer_unreachable(shard, peer, s->now)) group_state_touch(s, gs);
+    if (shard != NULL && shard_on_peer_unreachable(shard, peer, s->now))
+        group_state_mark_dirty(s, gs);
 }
 
-void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
-                 const struct raft_msg *msg)
+void idle_heartbeat_on_raft_message(struct server *s, struct peer_conn *c, struct group_state *gs,
+                                    const struct raft_msg *msg)
 {
     if (msg->kind != RAFT_APPEND || !(msg->flags & RAFT_IDLE)) return;
-    const void *known = hmap_find(&c->in_vouches.terms, gs->group.v);
+    const void *known = hmap_find(&c->idle_groups_in.terms, gs->group.v);
     /* Ignore a delayed message from an older term. */
-    if (known != NULL && to_term(known).v > msg->term.v) return;
-    if (is_empty(&c->in_vouches)) {
-        c->vouched_at = s->now;
-        peer_timer_by(&s->peer->vouch_at, s->now.ns + timeout_ns(s, c));
+    if (known != NULL && pointer_to_term(known).v > msg->term.v) return;
+    if (set_is_empty(&c->idle_groups_in)) {
+        c->heartbeat_matched_at = s->now;
+        peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at,
+                                  s->now.ns + heartbeat_timeout_ns(s, c));
     }
-    put_in(&c->in_vouches, gs->group, msg->term);
-    gs->followed = true;
+    set_add(&c->idle_groups_in, gs->group, msg->term);
+    gs->leader_announced_idle = true;
 }
 
-static void wake(struct server *s, struct peer_conn *c, struct group_id group)
+static void on_wake_message(struct server *s, struct peer_conn *c, struct group_id group)
 {
     struct group_state *gs;
-    struct shard *shard = shard_at(s, group, &gs);
+    struct shard *shard = find_local_replica(s, group, &gs);
 
-    take_out(&c->in_vouches, group);
-    if (shard != NULL && shard_on_leader_wake(shard, c->id, s->now)) group_state_touch(s, gs);
+    set_remove(&c->idle_groups_in, group);
+    if (shard != NULL && shard_on_leader_wake(shard, c->id, s->now)) group_state_mark_dirty(s, gs);
 }
 
 /* Wakes all idle groups that this server leads and covers with heartbeats on connection
- * `c`, and empties that set. If `tell` is set, also sends WAKE for each group. */
-static void wake_led(struct server *s, struct peer_conn *c, bool tell)
+ * `c`, and empties that set. If `sends_wake` is set, also sends WAKE for each group. */
+static void wake_led_groups(struct server *s, struct peer_conn *c, bool sends_wake)
 {
-    struct vouches all = take_all(&c->out_vouches);
+    struct idle_group_set all = set_drain(&c->idle_groups_out);
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&all.terms, &at, &key, &value)) {
         const struct group_id group = {(uint32_t)key};
-        if (tell) (void)say(s, c->id, group, VOUCH_WAKE, 0);
-        silent(s, group, c->id);
+        if (sends_wake) (void)send_idle_message(s, c->id, group, IDLE_MSG_WAKE, 0);
+        report_peer_unresponsive(s, group, c->id);
     }
-    vouches_free(&all);
+    idle_group_set_free(&all);
 }
 
-static void wake_followed(struct server *s, struct peer_conn *c)
+static void wake_followed_groups(struct server *s, struct peer_conn *c)
 {
-    struct vouches all = take_all(&c->in_vouches);
+    struct idle_group_set all = set_drain(&c->idle_groups_in);
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&all.terms, &at, &key, &value))
-        silent(s, (struct group_id){(uint32_t)key}, c->id);
-    vouches_free(&all);
+        report_peer_unresponsive(s, (struct group_id){(uint32_t)key}, c->id);
+    idle_group_set_free(&all);
 }
 
-bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group, struct bytes body)
+bool idle_heartbeat_on_message(struct server *s, struct peer_conn *c, struct group_id group,
+                               struct bytes body)
 {
     struct cursor in = cursor_of(body);
     uint8_t kind;
@@ -243,104 +247,112 @@ bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
 
     if (!get_u8(&in, &kind) || !get_u64(&in, &sum) || cursor_remaining(&in) != 0) return false;
     switch (kind) {
-    case VOUCH_BEAT:
-        if (sum == c->in_vouches.sum)
-            c->vouched_at = s->now;
+    case IDLE_MSG_BEAT:
+        if (sum == c->idle_groups_in.checksum)
+            c->heartbeat_matched_at = s->now;
         else
-            s->stats.vouches_differ++;
-        c->pong_due = true;
+            s->stats.idle_heartbeat_mismatches++;
+        c->must_reply_to_heartbeat = true;
         return true;
-    case VOUCH_WAKE: wake(s, c, group); return true;
-    case VOUCH_DENY: {
+    case IDLE_MSG_WAKE: on_wake_message(s, c, group); return true;
+    case IDLE_MSG_DENY: {
         struct peer *p = peer_find(s, c->id);
         if (sum != 0)
-            silent(s, group, c->id);
-        else if (p != NULL && p->way != NULL)
-            wake_led(s, p->way, true);
+            report_peer_unresponsive(s, group, c->id);
+        else if (p != NULL && p->send_conn != NULL)
+            wake_led_groups(s, p->send_conn, true);
         return true;
     }
     }
     return false;
 }
 
-void vouch_way_replaced(struct server *s, struct peer_conn *c)
+void idle_heartbeat_on_conn_replaced(struct server *s, struct peer_conn *c)
 {
-    if (s->config.mutant != MUTANT_idle_on_old_connection) wake_led(s, c, true);
+    if (s->config.mutant != MUTANT_idle_on_old_connection) wake_led_groups(s, c, true);
 }
 
-void vouch_conn_lost(struct server *s, struct peer_conn *c)
+void idle_heartbeat_on_conn_lost(struct server *s, struct peer_conn *c)
 {
-    wake_led(s, c, false);
-    wake_followed(s, c);
+    wake_led_groups(s, c, false);
+    wake_followed_groups(s, c);
 }
 
 /* ---- timers ---- */
 
-static uint64_t beat_ns(const struct server *s)
+static uint64_t heartbeat_interval_ns(const struct server *s)
 {
     return s->config.limits.election_ns / BEATS_PER_ELECTION;
 }
 
-static bool is_due(const struct server *s)
+static bool is_timer_due(const struct server *s)
 {
-    return s->peer->vouch_at.ns != 0 && s->now.ns >= s->peer->vouch_at.ns;
+    return s->peer->idle_heartbeat_at.ns != 0 && s->now.ns >= s->peer->idle_heartbeat_at.ns;
 }
 
-static bool is_stale(const struct server *s, const struct peer_conn *c, struct instant since)
+static bool has_heartbeat_timed_out(const struct server *s, const struct peer_conn *c,
+                                    struct instant since)
 {
-    return s->now.ns >= since.ns + timeout_ns(s, c);
+    return s->now.ns >= since.ns + heartbeat_timeout_ns(s, c);
 }
 
-void vouch_on_iteration(struct server *s)
+void idle_heartbeat_check_timeouts(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!is_due(s)) return;
+    if (!is_timer_due(s)) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         /* Before the first BEAT, only the replies to pings arrived on the connection. */
-        if (!is_empty(&c->out_vouches) && is_stale(s, c, c->heard) &&
-            is_stale(s, c, c->beats_began))
-            wake_led(s, c, true);
-        if (is_empty(&c->in_vouches) || !is_stale(s, c, c->vouched_at)) continue;
+        if (!set_is_empty(&c->idle_groups_out) && has_heartbeat_timed_out(s, c, c->last_contact) &&
+            has_heartbeat_timed_out(s, c, c->heartbeats_started_at))
+            wake_led_groups(s, c, true);
+        if (set_is_empty(&c->idle_groups_in) ||
+            !has_heartbeat_timed_out(s, c, c->heartbeat_matched_at))
+            continue;
         if (s->config.mutant == MUTANT_missed_beat_ignored) {
-            c->vouched_at = s->now;
+            c->heartbeat_matched_at = s->now;
             continue;
         }
-        s->stats.vouches_lost++;
-        wake_followed(s, c);
-        (void)say(s, c->id, (struct group_id){0}, VOUCH_DENY, 0);
+        s->stats.idle_heartbeat_timeouts++;
+        wake_followed_groups(s, c);
+        (void)send_idle_message(s, c->id, (struct group_id){0}, IDLE_MSG_DENY, 0);
     }
 }
 
 /* Sends the connection's idle heartbeat if it is due. The heartbeats of all connections
  * are due at the same times, so that one event loop iteration sends them all. */
-static void beat_if_due(struct server *s, struct peer_conn *c)
+static void send_heartbeat_if_due(struct server *s, struct peer_conn *c)
 {
-    const struct instant replied = c->heard.ns > c->beats_began.ns ? c->heard : c->beats_began;
+    const struct instant replied = c->last_contact.ns > c->heartbeats_started_at.ns
+                                       ? c->last_contact
+                                       : c->heartbeats_started_at;
 
-    if (s->now.ns >= c->beat_at.ns) {
-        c->beat_at.ns = (s->now.ns / beat_ns(s) + 1) * beat_ns(s);
-        (void)say(s, c->id, (struct group_id){0}, VOUCH_BEAT, c->out_vouches.sum);
+    if (s->now.ns >= c->next_heartbeat_at.ns) {
+        c->next_heartbeat_at.ns = (s->now.ns / heartbeat_interval_ns(s) + 1) *
+                                  heartbeat_interval_ns(s);
+        (void)send_idle_message(s, c->id, (struct group_id){0}, IDLE_MSG_BEAT,
+                                c->idle_groups_out.checksum);
     }
-    peer_timer_by(&s->peer->vouch_at, c->beat_at.ns);
-    peer_timer_by(&s->peer->vouch_at, replied.ns + timeout_ns(s, c));
+    peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, c->next_heartbeat_at.ns);
+    peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at, replied.ns + heartbeat_timeout_ns(s, c));
 }
 
-void vouch_beats(struct server *s)
+void idle_heartbeat_send_due(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (!is_due(s)) return;
-    s->peer->vouch_at.ns = 0;
-    s->peer->visits += s->peer->conns.count;
+    if (!is_timer_due(s)) return;
+    s->peer->idle_heartbeat_at.ns = 0;
+    s->peer->n_conn_visits += s->peer->conns.count;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!is_empty(&c->out_vouches)) beat_if_due(s, c);
-        if (!is_empty(&c->in_vouches))
-            peer_timer_by(&s->peer->vouch_at, c->vouched_at.ns + timeout_ns(s, c));
+        if (!set_is_empty(&c->idle_groups_out)) send_heartbeat_if_due(s, c);
+        if (!set_is_empty(&c->idle_groups_in))
+            peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at,
+                                      c->heartbeat_matched_at.ns + heartbeat_timeout_ns(s, c));
     }
 }
 
@@ -353,24 +365,24 @@ static void verify_leader(const struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        check(is_empty(&c->out_vouches) || peer_find(s, c->id)->way == c);
+        check(set_is_empty(&c->idle_groups_out) || peer_find(s, c->id)->send_conn == c);
     }
 }
 
-void vouch_verify(const struct server *s, const struct group_state *gs)
+void idle_heartbeat_verify(const struct server *s, const struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
     bool found = false;
 
-    if (gs->vouched) verify_leader(s);
+    if (gs->announced_idle) verify_leader(s);
     const struct raft_info info = shard_raft_status(gs->shard);
     if (!info.is_idle || info.role == RAFT_LEADER || group_state_replica(gs) == NULL) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        const void *term = hmap_find(&c->in_vouches.terms, gs->group.v);
-        found = found ||
-                (c->id.v == info.leader.v && term != NULL && to_term(term).v == info.term.v);
+        const void *term = hmap_find(&c->idle_groups_in.terms, gs->group.v);
+        found = found || (c->id.v == info.leader.v && term != NULL &&
+                          pointer_to_term(term).v == info.term.v);
     }
     check(found);
 }

@@ -9,32 +9,33 @@
 
 enum { REPEAT_MS = 1000, EXPIRES_MS = 3000, LINK_BYTES = 8 };
 
-static struct server_id relay_to(const struct peer *p)
+static struct server_id relay_to_peer(const struct peer *p)
 {
-    return p == NULL || p->way == NULL ? (struct server_id){0} : p->way->tunnel.relay;
+    return p == NULL || p->send_conn == NULL ? (struct server_id){0} : p->send_conn->tunnel.relay;
 }
 
 /* Returns the relay through which `from` sends to `to`, or 0. */
-static struct server_id relay_from(const struct server *s, struct server_id from,
-                                   struct server_id to)
+static struct server_id relay_for_direction(const struct server *s, struct server_id from,
+                                            struct server_id to)
 {
     const struct server_id none = {0};
 
-    if (from.v == s->identity.server.v) return relay_to(peer_find(s, to));
+    if (from.v == s->identity.server.v) return relay_to_peer(peer_find(s, to));
     const struct peer *p = peer_find(s, from);
-    if (p == NULL || p->way == NULL || s->now.ns >= p->links_at.ns + EXPIRES_MS * NS_PER_MS)
+    if (p == NULL || p->send_conn == NULL ||
+        s->now.ns >= p->broken_links_at.ns + EXPIRES_MS * NS_PER_MS)
         return none;
-    for (size_t at = 0; at < p->links.len; at += LINK_BYTES)
-        if (load_u32le(p->links.at + at) == to.v)
-            return (struct server_id){load_u32le(p->links.at + at + 4)};
+    for (size_t at = 0; at < p->broken_links.len; at += LINK_BYTES)
+        if (load_u32le(p->broken_links.at + at) == to.v)
+            return (struct server_id){load_u32le(p->broken_links.at + at + 4)};
     return none;
 }
 
-struct server_id links_relay(const struct server *s, struct server_id a, struct server_id b)
+struct server_id links_relay_between(const struct server *s, struct server_id a, struct server_id b)
 {
-    const struct server_id relay = relay_from(s, a, b);
+    const struct server_id relay = relay_for_direction(s, a, b);
 
-    return relay.v != 0 ? relay : relay_from(s, b, a);
+    return relay.v != 0 ? relay : relay_for_direction(s, b, a);
 }
 
 bool links_any_broken(const struct server *s, struct server_id id)
@@ -42,7 +43,7 @@ bool links_any_broken(const struct server *s, struct server_id id)
     const struct peer *p = peer_find(s, id);
 
     if (id.v == s->identity.server.v) return s->peer->links_len > 0;
-    return p != NULL && p->links.len > 0;
+    return p != NULL && p->broken_links.len > 0;
 }
 
 uint64_t links_relayed_bytes(const struct server *s)
@@ -50,29 +51,29 @@ uint64_t links_relayed_bytes(const struct server *s)
     return s->peer->relayed_bytes;
 }
 
-bool links_message(struct server *s, const struct heard *heard)
+bool links_on_message(struct server *s, const struct peer_message *message)
 {
-    struct peer *p = peer_find(s, heard->from);
+    struct peer *p = peer_find(s, message->from);
 
-    if (heard->body.len % LINK_BYTES != 0 || heard->body.len / LINK_BYTES > META_SERVERS_MAX)
+    if (message->body.len % LINK_BYTES != 0 || message->body.len / LINK_BYTES > META_SERVERS_MAX)
         return false;
     if (p == NULL) return true;
-    p->links.len = 0;
-    buf_put(&p->links, heard->body.at, heard->body.len);
-    p->links_at = s->now;
+    p->broken_links.len = 0;
+    buf_put(&p->broken_links, message->body.at, message->body.len);
+    p->broken_links_at = s->now;
     return true;
 }
 
 static void log_link(struct server *s, const struct meta_server *other, struct server_id relay)
 {
     if (relay.v != 0)
-        notice_state(s, NOTICE_LINK, other->id.v, LOG_WARNING,
-                     "broken link to server '%s' at %s: traffic goes through server "
-                     "'%s'; check the network between this server and that address",
-                     other->name.at, other->peer_address.at, meta_server_name(&s->meta, relay));
-    else if (peer_reachable(s, other->id))
-        notice_end(s, NOTICE_LINK, other->id.v, "direct link to server '%s' restored",
-                   other->name.at);
+        notice_log_state(s, NOTICE_LINK_BROKEN, other->id.v, LOG_WARNING,
+                         "broken link to server '%s' at %s: traffic goes through server "
+                         "'%s'; check the network between this server and that address",
+                         other->name.at, other->peer_address.at, meta_server_name(&s->meta, relay));
+    else if (peer_is_reachable(s, other->id))
+        notice_log_state_end(s, NOTICE_LINK_BROKEN, other->id.v,
+                             "direct link to server '%s' restored", other->name.at);
 }
 
 static void send_report(struct server *s, struct bytes report)
@@ -80,42 +81,43 @@ static void send_report(struct server *s, struct bytes report)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
-        struct buf *body = peer_say(s, to, (struct group_id){0}, MESSAGE_LINKS, &start);
+        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_LINKS, &start);
         if (body == NULL) continue;
         buf_put(body, report.at, report.len);
-        peer_said(s, to, start);
+        peer_message_end(s, to, start);
     }
 }
 
 void links_on_iteration(struct server *s)
 {
-    struct peers *all = s->peer;
+    struct peers *peers = s->peer;
     struct buf report = buf_new(s->mem);
     bool all_direct = true;
 
-    if (all->n_tunnels == 0 && !all->had_broken_link) return;
+    if (peers->n_tunnels == 0 && !peers->had_broken_link) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *other = s->meta.servers[i];
-        const struct server_id relay = relay_to(peer_find(s, other->id));
+        const struct server_id relay = relay_to_peer(peer_find(s, other->id));
         log_link(s, other, relay);
-        all_direct &= other->id.v == s->identity.server.v || peer_reachable(s, other->id);
+        all_direct &= other->id.v == s->identity.server.v || peer_is_reachable(s, other->id);
         if (relay.v == 0) continue;
         buf_put_u32(&report, other->id.v);
         buf_put_u32(&report, relay.v);
     }
-    all->had_broken_link = report.len > 0 || (all->had_broken_link && !all_direct);
-    const bool is_due = report.len > 0 && s->now.ns >= all->links_sent.ns + REPEAT_MS * NS_PER_MS;
-    if (is_due || report.len != all->links_len) {
+    peers->had_broken_link = report.len > 0 || (peers->had_broken_link && !all_direct);
+    const bool is_due = report.len > 0 &&
+                        s->now.ns >= peers->links_sent_at.ns + REPEAT_MS * NS_PER_MS;
+    if (is_due || report.len != peers->links_len) {
         send_report(s, buf_bytes(&report));
-        all->links_sent = s->now;
-        all->links_len = report.len;
+        peers->links_sent_at = s->now;
+        peers->links_len = report.len;
     }
     buf_free(&report);
 }
 
 bool links_is_connecting(const struct server *s, struct server_id id)
 {
-    for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+    for (const struct peer_conn *c = peer_first_conn(s, id); c != NULL; c = c->next_of_server)
         if (c->dialed && c->state != PEER_UP) return true;
     return false;
 }

@@ -6,14 +6,15 @@
 
 /* ---- removed members ---- */
 
-static void refuse_removed(struct server *s)
+static void refuse_removed_servers(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (c->dialed || c->state != PEER_UP || !meta_server_was_removed(&s->meta, c->id)) continue;
-        peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
+        peer_refuse_with_code(s, c, REFUSED_REMOVED,
+                              "the refused server was removed from the cluster");
         /* Closing the connection has modified the hash table, so restart the
          * iteration. */
         at = 0;
@@ -22,24 +23,24 @@ static void refuse_removed(struct server *s)
 
 /* This server must stop connecting to former members, because their addresses may have
  * been reused. */
-void peers_forget_strangers(struct server *s)
+void peers_remove_non_members(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         const struct peer *p = value;
         const bool known = p->address.len > 0 || meta_server_was_removed(&s->meta, p->id);
         if (!known || meta_server(&s->meta, p->id) != NULL) continue;
-        peer_forget(s, p->id);
+        peer_remove(s, p->id);
         /* Removing the peer has modified the hash table, so restart the iteration. */
         at = 0;
     }
-    refuse_removed(s);
+    refuse_removed_servers(s);
 }
 
 /* ---- joining ---- */
 
-void peer_send_join(struct server *s, struct peer_conn *c)
+void peer_send_join_request(struct server *s, struct peer_conn *c)
 {
     const struct join_request j = {
         .name = bytes_of_str(s->identity.name),
@@ -49,18 +50,18 @@ void peer_send_join(struct server *s, struct peer_conn *c)
         .region = c->feature >= META_FEATURE_REGIONS ? s->config.region : BYTES_OF(""),
         .replace_lost = s->config.limits.replace_lost != 0 && c->feature >= META_FEATURE_BOOTSTRAP,
     };
-    const struct frame head = peer_frame_head(s, c, FRAME_JOIN);
+    const struct frame head = peer_frame_header(s, c, FRAME_JOIN);
     const size_t at = frame_begin(&c->out, &head);
     join_request_encode(&c->out, &j);
     frame_end(&c->out, at);
 }
 
-void peer_joined_reply(struct server *s, struct conn_id conn, const struct join_reply *j)
+void peer_send_join_reply(struct server *s, struct conn_id conn, const struct join_reply *j)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
     peer_conn_activate(s, c);
-    const struct frame head = peer_frame_head(s, c, FRAME_JOINED);
+    const struct frame head = peer_frame_header(s, c, FRAME_JOINED);
     const size_t at = frame_begin(&c->out, &head);
     join_reply_encode(&c->out, j);
     frame_end(&c->out, at);
@@ -68,29 +69,29 @@ void peer_joined_reply(struct server *s, struct conn_id conn, const struct join_
 
 /* A waiting server repeats its join request every second, so the message is logged only
  * once per process run of that server. */
-void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
+void peer_log_waiting_joiner(struct server *s, struct conn_id conn, struct bytes why)
 {
     const struct peer_conn *c = peer_conn_find(s, conn);
 
-    if (c == NULL || c->incarnation.v == s->peer->joiner_told.v) return;
+    if (c == NULL || c->incarnation.v == s->peer->logged_joiner.v) return;
     if (why.len >= 4 && memcmp(why.at, "ERR ", 4) == 0) return;
-    s->peer->joiner_told = c->incarnation;
+    s->peer->logged_joiner = c->incarnation;
     server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address, (int)why.len,
                (const char *)why.at);
 }
 
-static void refuse_joiner(struct server *s, const struct peer_conn *c)
+static void refuse_outdated_joiner(struct server *s, const struct peer_conn *c)
 {
     char text[200] = "ERR ";
-    peer_outdated_text(s, c, text + 4);
+    peer_format_outdated_error(s, c, text + 4);
     const struct join_reply no = {.text = bytes_of_str(text)};
-    peer_joined_reply(s, c->conn, &no);
+    peer_send_join_reply(s, c->conn, &no);
 }
 
-bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
+bool peer_on_join_request(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct join_request j;
-    if (c->joining || c->id.v != 0 || !join_request_decode(f->body, &j)) {
+    if (c->has_join_request || c->id.v != 0 || !join_request_decode(f->body, &j)) {
         peer_refuse(s, c, "malformed join request");
         return false;
     }
@@ -100,16 +101,16 @@ bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f)
                     "through another member");
         return false;
     }
-    c->joining = true;
+    c->has_join_request = true;
     if (peer_conn_is_outdated(s, c)) {
-        refuse_joiner(s, c);
+        refuse_outdated_joiner(s, c);
         return true;
     }
-    s->peer->events->asks_to_join(s, c->conn, f->incarnation, &j);
+    s->peer->events->on_join_request(s, c->conn, f->incarnation, &j);
     return true;
 }
 
-bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f)
+bool peer_on_join_reply(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct join_reply j;
     if (c != s->peer->join_conn || !join_reply_decode(f->body, &j)) {
@@ -117,7 +118,7 @@ bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f
         return false;
     }
     s->peer->join_conn = NULL;
-    s->peer->events->joined(s, &j);
+    s->peer->events->on_join_reply(s, &j);
     peer_conn_close(s, c, "joined");
     return false;
 }
@@ -125,7 +126,7 @@ bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f
 /* Returns the address through which to join, which is empty while none is known. */
 static struct bytes join_address(const struct server *s)
 {
-    return s->peer->probes != NULL ? s->peer->probes->member : s->config.join;
+    return s->peer->probes != NULL ? s->peer->probes->member_address : s->config.join;
 }
 
 void peers_join_on_iteration(struct server *s)
@@ -137,7 +138,7 @@ void peers_join_on_iteration(struct server *s)
     s->peer->join_conn = peer_dial_address(s, member);
 }
 
-struct instant peers_join_wake(const struct server *s)
+struct instant peers_join_wake_at(const struct server *s)
 {
     const bool is_due = s->peer->join_conn == NULL && join_address(s).len > 0;
 

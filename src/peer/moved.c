@@ -18,20 +18,21 @@
 #include "meta/record.h"
 #include "peer/peer_state.h"
 
-enum { TELL_MS = 1000, SHARED_TURNS = 5 };
+enum { ANNOUNCE_INTERVAL_MS = 1000, CONFLICT_CHECKS_BEFORE_LOG = 5 };
 
-static void say_place(struct server *s, struct server_id to, struct server_id who,
-                      struct bytes address)
+static void send_address(struct server *s, struct server_id to, struct server_id who,
+                         struct bytes address)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED, &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED,
+                                          &start);
     if (body == NULL) return;
     buf_put_u32(body, who.v);
     buf_put_blob(body, address);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
-bool moved_message(struct server *s, struct server_id from, struct bytes body)
+bool peer_on_moved_message(struct server *s, struct server_id from, struct bytes body)
 {
     struct cursor in = cursor_of(body);
     struct server_id who;
@@ -42,16 +43,16 @@ bool moved_message(struct server *s, struct server_id from, struct bytes body)
         return false;
     struct peer *p = peer_find(s, who);
     if (p == NULL) return true;
-    if (who.v == from.v) p->told = true;
+    if (who.v == from.v) p->has_announced_address = true;
     /* A third server has passed on this address. Ignore it if the address's owner is
      * connected, because the owner can announce its address itself. */
-    else if (p->way != NULL)
+    else if (p->send_conn != NULL)
         return true;
-    peer_place(s, p, address);
+    peer_set_address(s, p, address);
     return true;
 }
 
-static bool has_moved(const struct server *s)
+static bool has_own_address_changed(const struct server *s)
 {
     const struct meta_server *self = meta_server(&s->meta, s->identity.server);
 
@@ -59,24 +60,24 @@ static bool has_moved(const struct server *s)
            !bytes_equal(meta_text_bytes(&self->peer_address), s->config.advertise_peer);
 }
 
-static void pass_on(struct server *s, const struct peer *moved)
+static void forward_address(struct server *s, const struct peer *moved)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         const struct peer *p = value;
-        if (p != moved && p->way != NULL)
-            say_place(s, p->id, moved->id, meta_text_bytes(&moved->address));
+        if (p != moved && p->send_conn != NULL)
+            send_address(s, p->id, moved->id, meta_text_bytes(&moved->address));
     }
 }
 
-static bool is_dialed(const struct server *s, struct bytes address)
+static bool is_address_dialed(const struct server *s, struct bytes address)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         const struct peer *p = value;
         if (bytes_equal(meta_text_bytes(&p->address), address)) return true;
     }
@@ -88,14 +89,14 @@ static bool is_dialed(const struct server *s, struct bytes address)
     return false;
 }
 
-static bool misses_a_peer(const struct server *s)
+static bool has_unreachable_peer(const struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->peer->all, &at, &key, &value))
-        if (((const struct peer *)value)->way == NULL) return true;
-    return s->peer->all.count == 0;
+    while (hmap_next(&s->peer->by_id, &at, &key, &value))
+        if (((const struct peer *)value)->send_conn == NULL) return true;
+    return s->peer->by_id.count == 0;
 }
 
 /* Returns the --join address to try now, or an empty one. The addresses of a list are
@@ -105,23 +106,23 @@ static struct bytes next_join_address(const struct server *s)
     const struct probes *list = s->peer->probes;
 
     if (list == NULL) return s->config.join;
-    if (!misses_a_peer(s)) return (struct bytes){0};
-    return list->at[s->peer->join_turns++ % list->n].address;
+    if (!has_unreachable_peer(s)) return (struct bytes){0};
+    return list->at[s->peer->next_join_address++ % list->n].address;
 }
 
 /* Connects to a --join address while the meta shard has no leader. At other times the
  * address is not used, because it may now belong to an unrelated server. */
-static void look_for_others(struct server *s)
+static void dial_join_address_if_leaderless(struct server *s)
 {
     const struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (root == NULL || root->shard == NULL || shard_leader(root->shard).v != 0) return;
     const struct bytes join = next_join_address(s);
     if (join.len == 0 || bytes_equal(join, s->config.advertise_peer)) return;
-    if (!is_dialed(s, join)) (void)peer_dial_address(s, join);
+    if (!is_address_dialed(s, join)) (void)peer_dial_address(s, join);
 }
 
-static const struct meta_server *who_shares(const struct server *s)
+static const struct meta_server *find_address_conflict(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *other = s->meta.servers[i];
@@ -137,12 +138,12 @@ static const struct meta_server *who_shares(const struct server *s)
  * seconds. A joining server is refused for such a conflict, but a member is not, because
  * two members that swap addresses would block each other. The delay tells the cases
  * apart: a swap resolves quickly, but a wrong --advertise flag persists. */
-static void tell_shared(struct server *s)
+static void log_address_conflict(struct server *s)
 {
-    const struct meta_server *other = who_shares(s);
+    const struct meta_server *other = find_address_conflict(s);
 
-    s->peer->shared_turns = other == NULL ? 0 : s->peer->shared_turns + 1;
-    if (s->peer->shared_turns != SHARED_TURNS) return;
+    s->peer->n_address_conflicts = other == NULL ? 0 : s->peer->n_address_conflicts + 1;
+    if (s->peer->n_address_conflicts != CONFLICT_CHECKS_BEFORE_LOG) return;
     server_log(s, LOG_ERROR,
                "address conflict: server '%s' advertises %s (clients) and %s (peers), and this "
                "server advertises %.*s and %.*s; give each server its own --advertise-client "
@@ -152,20 +153,21 @@ static void tell_shared(struct server *s)
                (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
 }
 
-void moved_on_iteration(struct server *s)
+void peers_announce_addresses(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
-    if (s->now.ns < s->peer->moved_at.ns) return;
-    s->peer->moved_at.ns = s->now.ns + TELL_MS * NS_PER_MS;
-    look_for_others(s);
-    tell_shared(s);
-    const bool moved = has_moved(s);
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
+    if (s->now.ns < s->peer->announce_addresses_at.ns) return;
+    s->peer->announce_addresses_at.ns = s->now.ns + ANNOUNCE_INTERVAL_MS * NS_PER_MS;
+    dial_join_address_if_leaderless(s);
+    log_address_conflict(s);
+    const bool moved = has_own_address_changed(s);
+    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
         const struct peer *p = value;
-        if (moved && p->way != NULL)
-            say_place(s, p->id, s->identity.server, s->config.advertise_peer);
-        if (p->told && strcmp(p->address.at, p->recorded.at) != 0) pass_on(s, p);
+        if (moved && p->send_conn != NULL)
+            send_address(s, p->id, s->identity.server, s->config.advertise_peer);
+        if (p->has_announced_address && strcmp(p->address.at, p->meta_address.at) != 0)
+            forward_address(s, p);
     }
 }

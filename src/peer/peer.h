@@ -3,13 +3,13 @@
  * does not interpret message bodies. Each higher module registers a handler for its
  * message kinds.
  *
- *      peers_listen(s, MESSAGE_REPORT, report_message);       once, at startup
+ *      peers_register_handler(s, MESSAGE_REPORT, report_message);       once, at startup
  *
  *      size_t start;
- *      struct buf *body = peer_say(s, to, group, MESSAGE_REPORT, &start);
+ *      struct buf *body = peer_message_begin(s, to, group, MESSAGE_REPORT, &start);
  *      if (body != NULL) {                                    NULL if it cannot be sent
  *          report_encode(body, &report);
- *          peer_said(s, to, start);                           sent in this iteration
+ *          peer_message_end(s, to, start);                           sent in this iteration
  *      }
  *
  * A peer's "way" is the connection on which this server currently sends to that peer.
@@ -38,38 +38,38 @@ enum peer_traffic {
 
 struct peer { /* Another server of the cluster. */
     struct server_id id;
-    struct meta_text address;  /* The address to connect to. */
-    struct meta_text recorded; /* The address last seen in the cluster metadata. */
+    struct meta_text address;      /* The address to connect to. */
+    struct meta_text meta_address; /* The address last seen in the cluster metadata. */
     /* The peer has itself announced its address, which may differ from the one in the
      * cluster metadata (moved.c). */
-    bool told;
-    struct peer_conn *way;  /* The connection used for sending to this server, or NULL. */
-    struct instant dial_at; /* Time of the next connection attempt. */
-    uint32_t dial_tries;
+    bool has_announced_address;
+    struct peer_conn *send_conn; /* The connection used for sending to this server, or NULL. */
+    struct instant dial_at;      /* Time of the next connection attempt. */
+    uint32_t n_dial_attempts;
     /* Small messages for the peer that were queued in this event loop iteration and will
      * share one frame. */
     struct buf batch;
     uint64_t traffic[PEER_TRAFFIC_END];
-    struct instant heard; /* When the last frame from the peer arrived. */
+    struct instant last_contact; /* When the last frame from the peer arrived. */
     /* When the last frame arrived that proves that the link works in both directions. A
      * HELLO on a connection that the other server opened does not prove that. */
-    struct instant responded;
+    struct instant last_reply_at;
     /* When the first of the peer's busy notices arrived (busy.h), or 0 if another frame
      * has arrived since. */
     struct instant busy_since;
     /* When a query of all servers, such as KEYSPACE HEALTH, last timed out waiting for
      * the peer, or 0. */
-    struct instant missed;
+    struct instant query_timed_out_at;
     /* Identifies the current run of the peer's process. The value changes at each
      * restart. */
     struct incarnation incarnation;
-    struct clock_heard clock;
+    struct clock_estimate clock;
     uint64_t round_trip_ns; /* The duration of the last ping, or 0 before the first. */
 
     /* The next fields time the attempts to reach the peer through a third server when the
      * direct link is broken (relay.c). */
-    struct instant known_since, relay_tried;
-    uint32_t relay_tries;
+    struct instant known_since, relay_tried_at;
+    uint32_t n_relay_attempts;
     /* The last tunnel to the peer that this server tried to open. */
     struct conn_id dialed_tunnel;
     /* Ids of the last closed incoming and outgoing tunnel (a connection through a third
@@ -78,8 +78,8 @@ struct peer { /* Another server of the cluster. */
 
     /* The server's last report of its broken links, and when the report arrived
      * (links.c). */
-    struct buf links;
-    struct instant links_at;
+    struct buf broken_links;
+    struct instant broken_links_at;
 
     struct peer_departure { /* See route/departure.h. */
         /* The run of the peer that has announced its departure, and when the notice expires. */
@@ -89,13 +89,13 @@ struct peer { /* Another server of the cluster. */
         /* The latest time at which this meta leader removes the peer, or 0. */
         struct instant removal_at;
         /* The number of this server's departure to which the peer has replied DRAINED. */
-        uint64_t drained;
+        uint64_t drained_departure;
     } departure;
 };
 
 /* ---- messages ---- */
 
-struct heard {
+struct peer_message {
     struct server_id from;
     struct group_id group;
     struct bytes body; /* Valid only during the handler call, unless `block` is set. */
@@ -104,67 +104,67 @@ struct heard {
     struct block *block;
 };
 /* Handles a received message. Returns false if the message is malformed. */
-typedef bool heard_fn(struct server *s, const struct heard *heard);
+typedef bool peer_message_fn(struct server *s, const struct peer_message *message);
 /* Registers the handler for one kind of message. */
-void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener);
+void peers_register_handler(struct server *s, enum message_kind kind, peer_message_fn *handler);
 
 /* Starts a message to server `to`, and returns the buffer to which the caller appends the
  * body. The caller then passes `*start`, the message's offset in that buffer, to
- * peer_said(). Returns NULL if there is no connection or its output is full. */
-struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
-                     enum message_kind kind, size_t *start);
-/* Finishes the message that peer_say() started. */
-void peer_said(struct server *s, struct server_id to, size_t start);
+ * peer_message_end(). Returns NULL if there is no connection or its output is full. */
+struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
+                               enum message_kind kind, size_t *start);
+/* Finishes the message that peer_message_begin() started. */
+void peer_message_end(struct server *s, struct server_id to, size_t start);
 /* Finishes a small message that must not wait for the group's bulk data, such as a
  * heartbeat. */
-void peer_said_urgent(struct server *s, struct server_id to, size_t start);
+void peer_message_end_urgent(struct server *s, struct server_id to, size_t start);
 /* Returns the backpressure on the replication messages of a group. */
 struct backpressure peers_backpressure(const struct server *s, struct group_id group);
-/* Finishes the message that peer_say() started, and includes the large value `far` by
- * reference instead of copying it. far->at is the offset, in the buffer that peer_say()
- * returned, at which the value belongs. */
-void peer_said_around(struct server *s, struct server_id to, size_t start,
-                      const struct external_section *far);
+/* Finishes the message that peer_message_begin() started, and includes the large value `external`
+ * by reference instead of copying it. far->at is the offset, in the buffer that
+ * peer_message_begin() returned, at which the value belongs. */
+void peer_message_end_with_external(struct server *s, struct server_id to, size_t start,
+                                    const struct external_section *external);
 struct peer_unsent {
     uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */
 };
 /* Returns the size of the messages that wait to be sent to server `id`. */
-struct peer_unsent peer_unsent(const struct server *s, struct server_id id);
+struct peer_unsent peer_unsent_bytes(const struct server *s, struct server_id id);
 /* Returns whether a large message to or from server `id` is in transit. */
-bool peer_is_moving(const struct server *s, struct server_id id);
+bool peer_has_large_in_transit(const struct server *s, struct server_id id);
 
 /* ---- known servers ---- */
 
 /* Returns the peer with this id, or NULL. */
 struct peer *peer_find(const struct server *s, struct server_id id);
 /* Returns the number of known peers. */
-uint32_t peers_known(const struct server *s);
+uint32_t peers_count(const struct server *s);
 /* Returns the number of peer connections in any state. */
-uint32_t peers_connections(const struct server *s);
+uint32_t peers_count_connections(const struct server *s);
 /* Records a server's address from the cluster metadata, and connects to that address. */
-void peer_learn(struct server *s, struct server_id id, const char *address);
+void peer_set_meta_address(struct server *s, struct server_id id, const char *address);
 /* Changes the address used to connect to `p`, and schedules an immediate attempt if the
  * address is new. */
-void peer_place(struct server *s, struct peer *p, struct bytes address);
+void peer_set_address(struct server *s, struct peer *p, struct bytes address);
 /* Closes the sending connection to a server and deletes its struct peer. */
-void peer_forget(struct server *s, struct server_id id);
+void peer_remove(struct server *s, struct server_id id);
 /* Drops the peers that are no longer in the cluster metadata, and refuses the connections
  * of removed servers. */
-void peers_forget_strangers(struct server *s);
+void peers_remove_non_members(struct server *s);
 /* Refuses the connections of servers that do not support the cluster's feature level
  * (protocol version). Also closes each connection on which this server announced a lower
  * level than it supports, so that the connection is reopened with the real level. */
-void peers_refuse_old(struct server *s);
+void peers_refuse_outdated(struct server *s);
 /* Returns when the last frame from the server arrived, or 0 if none has. */
-struct instant peer_heard(const struct server *s, struct server_id id);
+struct instant peer_last_contact(const struct server *s, struct server_id id);
 /* Returns the highest feature level that the server supports, or 0 without a
  * connection. */
-uint32_t peer_feature(const struct server *s, struct server_id id);
+uint32_t peer_feature_level(const struct server *s, struct server_id id);
 /* Returns the id of the connection used for sending to the server, or 0 if there is
  * none. */
-struct conn_id peer_way(const struct server *s, struct server_id id);
+struct conn_id peer_send_conn_id(const struct server *s, struct server_id id);
 /* Returns when the sending connection to `p` was opened. The connection must exist. */
-struct instant peer_way_since(const struct peer *p);
+struct instant peer_send_conn_opened_at(const struct peer *p);
 /* Returns the estimated round-trip time to the server (base/rtt.h), or 0 if unknown. */
 static inline uint64_t peer_rtt_ns(const struct server *s, struct server_id id)
 {
@@ -176,65 +176,65 @@ static inline uint64_t peers_rtt_max_ns(const struct server *s)
     return s->rtts.max_ns;
 }
 /* Returns whether there is a connection for sending to the server. */
-bool peer_reachable(const struct server *s, struct server_id id);
+bool peer_is_reachable(const struct server *s, struct server_id id);
 /* Informs `shard`, a newly created local replica, of each server that is currently
  * connected. */
-void peers_tell(struct server *s, struct shard *shard);
+void peers_report_connected_to_shard(struct server *s, struct shard *shard);
 
 /* ---- joining ---- */
 
 /* Callbacks through which this module notifies higher modules. */
 struct peers_events {
-    /* Called when the established peer connection `way` has been lost. */
-    void (*lost)(struct server *s, struct conn_id way);
+    /* Called when the established peer connection `conn` has been lost. */
+    void (*on_conn_lost)(struct server *s, struct conn_id conn);
     /* A connection to a server was established or replaced. */
-    void (*up)(struct server *s);
+    void (*on_conn_up)(struct server *s);
     /* Called once for each Raft group when another server becomes reachable, because that
      * server may have a replica of the group. */
-    void (*way)(struct server *s, struct group_state *gs);
-    /* A server asks to join the cluster. Reply with peer_joined_reply(). */
-    void (*asks_to_join)(struct server *s, struct conn_id way, struct incarnation incarnation,
-                         const struct join_request *j);
+    void (*on_group_reachable)(struct server *s, struct group_state *gs);
+    /* A server asks to join the cluster. Reply with peer_send_join_reply(). */
+    void (*on_join_request)(struct server *s, struct conn_id conn, struct incarnation incarnation,
+                            const struct join_request *j);
     /* The reply to this server's join request has arrived. */
-    void (*joined)(struct server *s, const struct join_reply *j);
+    void (*on_join_reply)(struct server *s, const struct join_reply *j);
     /* A server of another cluster has addressed this server as a member of that cluster,
      * which happens after this server lost its disk. The other server will send its
      * cluster's join address next. */
-    void (*suspected)(struct server *s);
+    void (*on_foreign_claim)(struct server *s);
     /* The server at address `by`, which treats this server as a member of its own,
      * different cluster, has sent that cluster's join address. `join` is empty if no
      * address was sent. */
-    void (*claimed)(struct server *s, const char *by, struct bytes join);
+    void (*on_foreign_join_address)(struct server *s, const char *by, struct bytes join);
     /* Appends to `out` the data for the frame that refuses the removed server `to`. */
-    void (*refuses_removed)(struct server *s, struct server_id to, struct buf *out);
+    void (*encode_removal_data)(struct server *s, struct server_id to, struct buf *out);
     /* Server `from` has refused this server as removed, and has sent that `data`. */
-    void (*was_removed)(struct server *s, struct server_id from, struct bytes data);
+    void (*on_removed)(struct server *s, struct server_id from, struct bytes data);
 };
 /* Sends the reply to a join request. Does nothing if the connection has closed. */
-void peer_joined_reply(struct server *s, struct conn_id conn, const struct join_reply *j);
+void peer_send_join_reply(struct server *s, struct conn_id conn, const struct join_reply *j);
 /* Logs why a joining server has to wait, once per process run of that server. */
-void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why);
+void peer_log_waiting_joiner(struct server *s, struct conn_id conn, struct bytes why);
 /* Connects to the --join address and asks to join the cluster, about once a second. */
 void peers_join_on_iteration(struct server *s);
 /* Returns the time of the next join attempt, or 0 while an attempt is in progress. */
-struct instant peers_join_wake(const struct server *s);
+struct instant peers_join_wake_at(const struct server *s);
 
 /* ---- setup and the event loop ---- */
 /* Allocates the module's state. */
-void peers_begin(struct server *s, const struct peers_events *events);
+void peers_init(struct server *s, const struct peers_events *events);
 /* Handles the received frames that the last event loop iteration had no time for. */
 void peers_receive_deferred(struct server *s);
 /* Opens connections that are due, closes timed-out ones, and sends the queued
  * messages. */
 void peers_end_iteration(struct server *s);
 /* Returns when the module next has work to do, or 0 if it has none. */
-struct instant peers_wake(const struct server *s);
+struct instant peers_wake_at(const struct server *s);
 /* Frees all peers and connections. */
 void peers_free(struct server *s);
-/* Records that the host has sent `taken` bytes on a peer connection, and removes them
+/* Records that the host has sent `sent_bytes` bytes on a peer connection, and removes them
  * from the connection's output buffer. */
-void peer_sent(struct server *s, struct conn_id conn, size_t taken);
+void peer_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes);
 /* Allows sending again on a connection whose last send was partial. */
-void peer_writable(struct server *s, struct conn_id conn);
+void peer_on_writable(struct server *s, struct conn_id conn);
 /* Once a second, announces changed server addresses to the connected peers (moved.c). */
-void moved_on_iteration(struct server *s);
+void peers_announce_addresses(struct server *s);

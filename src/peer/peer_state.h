@@ -21,19 +21,19 @@
 #include "peer/send_queue.h"
 #include "peer/transmit.h"
 
-enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
+enum peer_conn_state { PEER_DIALING = 1, PEER_HANDSHAKING, PEER_UP };
 
 /* The set of idle groups, with their terms, that a connection's idle heartbeats cover.
- * `sum` is a checksum of the set. */
-struct vouches {
+ * `checksum` is a checksum of the set. */
+struct idle_group_set {
     /* Maps the id of an idle Raft group to the term in which it became idle. */
     struct hmap terms;
-    uint64_t sum;
+    uint64_t checksum;
 };
 
 struct partial_message {
     struct buf bytes; /* The pieces received so far. */
-    uint64_t stream, total;
+    uint64_t stream, total_bytes;
 };
 
 /* A connection to another server. This server sends on a connection that it opened
@@ -45,39 +45,39 @@ struct peer_conn {
     enum peer_conn_state state;
     /* The other server's id. 0 while unknown, and for a server that is asking to join. */
     struct server_id id;
-    struct instant opened, heard, ping_at;
+    struct instant opened_at, last_contact, ping_at;
     /* The replicas consider the other server lost, because its own connection has ended.
      * That server may still continue on this connection. */
     bool awaits_fallback;
     /* The connection is in the list of active connections (activity.c). */
     bool is_active;
-    struct peer_conn *active_before, *active_next;
-    /* The server under which peers.by_server lists this connection, and the next
+    struct peer_conn *active_prev, *active_next;
+    /* The server under which peers.conns_by_server lists this connection, and the next
      * connection with that server. */
-    struct server_id listed;
-    struct peer_conn *sibling;
+    struct server_id listed_under;
+    struct peer_conn *next_of_server;
     uint32_t read_bytes;    /* The free space that `in` must have for the next read. */
     uint64_t carried_bytes; /* Sent and received since the buffers were last trimmed. */
     struct incarnation incarnation;
-    uint32_t feature; /* The feature level in the other server's HELLO. */
-    uint32_t said;    /* The feature level in this server's HELLO. */
+    uint32_t feature;           /* The feature level in the other server's HELLO. */
+    uint32_t announced_feature; /* The feature level in this server's HELLO. */
     struct proofs proofs;
     /* The other server has proved the cluster secret for a refusal that follows. */
     bool refusal_is_proved;
-    bool hello_got, joining;
-    bool joiner; /* The other server is not yet a member of any cluster. */
+    bool has_hello, has_join_request;
+    bool has_no_cluster; /* The other server is not yet a member of any cluster. */
     /* The other server has completed the handshake, including any proof of the cluster
      * secret, and treats this server as a member of its own, different cluster (see
-     * `claimed`). */
-    bool claims;
+     * `is_foreign_claim`). */
+    bool is_verified_foreign_claim;
     /* The other server belongs to another cluster and treats this server as a member of
      * that cluster. That happens after this server has lost its disk
      * (server/lost_disk.c). */
-    bool claimed;
+    bool is_foreign_claim;
     struct probe *probe; /* Set if this connection is a probe (probe.h). */
     struct buf in;
     struct buf out; /* Encoded frames waiting to be sent. */
-    bool send_busy;
+    bool is_sending;
     struct send_queues queues;
     struct transmit transmit;
     /* The incoming messages that arrive in pieces, for even and odd stream numbers. */
@@ -85,27 +85,27 @@ struct peer_conn {
     struct decompressor *decompressor; /* NULL until a compressed frame arrives. */
     /* `in` has compressed frames that wait for the next event loop iteration. */
     bool is_deferred;
-    bool is_paused;           /* The host does not read from the socket. */
-    struct instant ping_sent; /* When the oldest ping without a reply was sent, or 0. */
+    bool is_paused;              /* The host does not read from the socket. */
+    struct instant ping_sent_at; /* When the oldest ping without a reply was sent, or 0. */
     /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
-     * (idle_heartbeat.c). `out_vouches` has the groups that the heartbeats sent on this
-     * connection cover, and `in_vouches` those that the received heartbeats cover. */
-    struct vouches out_vouches, in_vouches;
+     * (idle_heartbeat.c). `idle_groups_out` has the groups that the heartbeats sent on this
+     * connection cover, and `idle_groups_in` those that the received heartbeats cover. */
+    struct idle_group_set idle_groups_out, idle_groups_in;
     /* When to send the next shared heartbeat for the idle Raft groups that this server
      * leads. */
-    struct instant beat_at;
-    struct instant beats_began; /* When `out_vouches` last stopped being empty. */
+    struct instant next_heartbeat_at;
+    struct instant heartbeats_started_at; /* When `idle_groups_out` last stopped being empty. */
     /* When the last shared heartbeat for idle Raft groups arrived whose checksum matched
-     * this server's set of those groups (`in_vouches`). */
-    struct instant vouched_at;
-    bool pong_due;
-    bool has_notice; /* The host has the connection's busy notice (busy.h). */
+     * this server's set of those groups (`idle_groups_in`). */
+    struct instant heartbeat_matched_at;
+    bool must_reply_to_heartbeat;
+    bool has_busy_notice; /* The host has the connection's busy notice (busy.h). */
     struct tunnel tunnel;
     char address[META_ADDRESS_MAX + 1];
 };
 
 enum {
-    PEER_SPARE_BYTES = 64 * 1024,
+    PEER_DISCARD_BYTES = 64 * 1024,
     PEER_PING_MS = 1000,
     /* The size of a connection's reads grows from the first value to the second. */
     PEER_READ_MIN_BYTES = 512,
@@ -113,44 +113,44 @@ enum {
 };
 
 struct peers {
-    heard_fn *listeners[MESSAGE_KIND_END];
+    peer_message_fn *handlers[MESSAGE_KIND_END];
     const struct peers_events *events;
     struct hmap conns; /* Maps a connection id to its struct peer_conn. */
-    struct hmap all;   /* Maps a server id to its struct peer. */
+    struct hmap by_id; /* Maps a server id to its struct peer. */
     /* Maps a server id to the first of the connections with that server. */
-    struct hmap by_server;
+    struct hmap conns_by_server;
     /* The active connections, and the times of the next periodic work (activity.c). */
     struct peer_conn *active_first, *active_last;
     struct instant check_at, trim_at;
     /* The earliest times at which an idle heartbeat or its timeout, and a connection
      * attempt, can be due. 0 if there is none. */
-    struct instant vouch_at, dial_at;
-    struct instant dialed_at; /* When the peers were last examined for due attempts. */
-    uint32_t strangers_most;  /* At least the number of unidentified connections. */
+    struct instant idle_heartbeat_at, dial_at;
+    struct instant last_dial_scan_at; /* When the peers were last examined for due attempts. */
+    uint32_t n_unidentified_estimate; /* At least the number of unidentified connections. */
     /* How often the iterations have examined a connection. The simulator limits this. */
-    uint64_t visits;
+    uint64_t n_conn_visits;
     struct peer_conn *join_conn;
     struct probes *probes; /* NULL unless --join has several addresses. */
     /* Time of the next attempt to connect to the --join address. */
     struct instant join_at;
     /* Identifies the process run of the joining server for which "join request is
      * waiting" was last logged, so that the line is logged only once per run. */
-    struct incarnation joiner_told;
-    uint32_t join_turns; /* Selects the address of a --join list to try next (moved.c). */
+    struct incarnation logged_joiner;
+    uint32_t next_join_address; /* Selects the address of a --join list to try next (moved.c). */
     /* Time of the next announcement of changed addresses (moved.c). */
-    struct instant moved_at;
+    struct instant announce_addresses_at;
     /* Number of consecutive periodic checks that found another member using one of this
      * server's addresses. An error is logged if the conflict persists (moved.c). */
-    uint32_t shared_turns;
+    uint32_t n_address_conflicts;
     /* A feature level to announce in HELLO that is lower than this server's real level,
      * because an older server refused the real one. 0 to announce the real level. */
-    uint32_t says;
-    uint8_t *spare; /* Scratch buffer for input on a connection that is already closed. */
+    uint32_t lowered_feature;
+    uint8_t *discard_buf; /* Scratch buffer for input on a connection that is already closed. */
     /* Scratch array for the entries of the Raft message that is being decoded. */
     struct raft_entry *entries;
     uint64_t next_conn, next_stream;
-    struct instant wake;             /* When a connection next has output to write, or 0. */
-    struct instant compressed_until; /* See takes_compression() in transmit.c. */
+    struct instant wake_at;          /* When a connection next has output to write, or 0. */
+    struct instant compressed_until; /* See should_compress() in transmit.c. */
     uint32_t n_compressors;
     struct buf decompressed;     /* The body of the frame that is being handled. */
     uint64_t decompressed_bytes; /* The total in this event loop iteration. */
@@ -162,21 +162,21 @@ struct peers {
      * servers, and the time of the last periodic check. */
     uint32_t n_tunnels;
     uint64_t relayed_bytes;
-    struct instant relay_checked;
+    struct instant relay_checked_at;
 
     /* When this server last sent its report of broken links, and the report's length
      * (links.c). */
-    struct instant links_sent;
+    struct instant links_sent_at;
     size_t links_len;
     bool had_broken_link; /* A link broke, and may not have been logged as restored. */
 
     struct clock clock;
     /* When to send this server's next clock reading to the other servers. */
-    struct instant clocks_at;
-    /* The state of this server's clock (such as CLOCK_OFF) that was last logged. */
-    enum clock_state clock_said;
+    struct instant send_clock_at;
+    /* The state of this server's clock (such as CLOCK_SKEWED) that was last logged. */
+    enum clock_state logged_clock_state;
     struct instant clock_saved_at;
-    struct instant agree_at; /* See agree_unless_recent() in clocks.c. */
+    struct instant next_clock_update_at; /* See update_time_unless_recent() in clocks.c. */
     /* The running job that saves the cluster time, or NULL. */
     struct clock_job *clock_job;
 };
@@ -184,7 +184,7 @@ struct peers {
 /* Keeps only one of `c`, whose handshake is complete, and this server's later attempts to reach
  * the same server. That server closes an older connection when a newer one arrives, which would
  * lose the requests on `c`. Returns false if `c` was closed and freed. */
-MUST_USE bool peer_conn_resolve_dials(struct server *s, struct peer_conn *c);
+MUST_USE bool peer_conn_drop_duplicate_dials(struct server *s, struct peer_conn *c);
 /* Opens a connection to an address at which no particular server is expected. */
 struct peer_conn *peer_dial_address(struct server *s, struct bytes address);
 
@@ -197,22 +197,22 @@ static inline bool peer_conn_is_tunnel(const struct peer_conn *c)
 /* Creates a connection with a new id. The caller sets its state. */
 struct peer_conn *peer_conn_new(struct server *s, bool dialed);
 /* Starts waiting for the HELLO on an accepted connection. */
-void peer_conn_accepted(struct server *s, struct peer_conn *c);
+void peer_conn_on_accepted(struct server *s, struct peer_conn *c);
 /* Handles the complete frames in c->in. This function may close and free `c`, so the
  * caller must not use `c` afterwards. */
-void peer_conn_parse(struct server *s, struct peer_conn *c);
+void peer_conn_handle_frames(struct server *s, struct peer_conn *c);
 /* Closes and frees the connection. */
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
 
-/* Returns the first of the connections with server `id`, or NULL. `sibling` leads to the
+/* Returns the first of the connections with server `id`, or NULL. `next_of_server` leads to the
  * others. The list includes the tunnels whose other end has not sent its HELLO yet. */
-static inline struct peer_conn *peer_conns_of(const struct server *s, struct server_id id)
+static inline struct peer_conn *peer_first_conn(const struct server *s, struct server_id id)
 {
-    return hmap_find(&s->peer->by_server, id.v);
+    return hmap_find(&s->peer->conns_by_server, id.v);
 }
 
 /* Moves the timer `at` to `due_ns`, unless the timer is set to an earlier time. */
-static inline void peer_timer_by(struct instant *at, uint64_t due_ns)
+static inline void peer_set_timer_if_earlier(struct instant *at, uint64_t due_ns)
 {
     if (at->ns == 0 || due_ns < at->ns) at->ns = due_ns != 0 ? due_ns : 1;
 }
@@ -228,18 +228,18 @@ void peers_check_connections(struct server *s);
 
 /* ---- peer.c ---- */
 /* Returns the peer with this id, created if necessary. */
-struct peer *peer_get(struct server *s, struct server_id id);
+struct peer *peer_get_or_create(struct server *s, struct server_id id);
 
 /* ---- connection.c ---- */
 /* Returns whether this server sends to `p` on a direct connection that it dialed. */
 bool peer_is_dialed_directly(const struct peer *p);
 /* Returns the connection with this id, or NULL. */
 struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id);
-/* Adds the connection to the list that peer_conns_of() returns for server `id`, and
+/* Adds the connection to the list that peer_first_conn() returns for server `id`, and
  * removes it from any other list. An id of 0 only removes it. */
-void peer_conn_list(struct server *s, struct peer_conn *c, struct server_id id);
+void peer_conn_index_by_server(struct server *s, struct peer_conn *c, struct server_id id);
 /* Schedules the next connection attempt to `p`. */
-void peer_dial_at(struct server *s, struct peer *p, uint64_t at_ns);
+void peer_schedule_dial(struct server *s, struct peer *p, uint64_t at_ns);
 /* Frees a connection without notifying other modules. */
 void peer_conn_free(struct server *s, struct peer_conn *c);
 /* Informs all local replicas that contact with server `id` was lost. */
@@ -260,10 +260,10 @@ void peers_close_timed_out(struct server *s);
 
 /* ---- send.c ---- */
 /* Asks for another event loop iteration by time `at`, unless that is 0. */
-void peers_wake_by(struct server *s, struct instant at);
+void peers_request_wake(struct server *s, struct instant at);
 /* Returns the header for a frame of this kind on connection `c`. */
-struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
-                             enum frame_kind kind);
+struct frame peer_frame_header(const struct server *s, const struct peer_conn *c,
+                               enum frame_kind kind);
 /* Queues an empty BATCH frame, which shows the receiver that the connection works. */
 void peer_send_empty_batch(struct server *s, struct peer_conn *c);
 /* Moves the small messages queued for `p` into a BATCH frame on its sending
@@ -281,7 +281,7 @@ void receive_end_iteration(struct server *s);
 /* Periodically finds and reports the groups whose data waits for a slow link. */
 void backlog_on_iteration(struct server *s);
 /* Handles a BACKLOG message. Returns false if the message is malformed. */
-MUST_USE bool backlog_message(struct server *s, struct bytes body);
+MUST_USE bool backlog_on_message(struct server *s, struct bytes body);
 
 /* ---- ping.c ---- */
 /* Records the duration of the handshake that `c` has just completed, and schedules the
@@ -299,8 +299,8 @@ void ping_on_empty_batch(struct server *s, struct peer_conn *c);
 /* ---- handshake.c ---- */
 /* Logs the refusal, sends a REFUSED frame with the code `what` and the text `why`, and
  * closes and frees the connection. */
-void peer_refuse_for(struct server *s, struct peer_conn *c, enum refusal_reason what,
-                     const char *why);
+void peer_refuse_with_code(struct server *s, struct peer_conn *c, enum refusal_reason what,
+                           const char *why);
 /* Logs the refusal, sends a REFUSED frame with the generic code REFUSED_OTHER and the
  * text `why`, and closes and frees the connection. */
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
@@ -313,7 +313,7 @@ void peer_send_hello(struct server *s, struct peer_conn *c);
 /* Returns whether the other server's feature level is below the cluster's. */
 bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c);
 /* Writes the refusal text for a server whose feature level is too low. */
-void peer_outdated_text(const struct server *s, const struct peer_conn *c, char out[160]);
+void peer_format_outdated_error(const struct server *s, const struct peer_conn *c, char out[160]);
 /* Handles a HELLO frame. Returns false if the connection was closed and freed. */
 bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f);
 /* Checks a PROOF of the cluster secret. Returns false if the connection was closed and
@@ -325,21 +325,21 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
 
 /* ---- membership.c ---- */
 /* Queues this server's request to join the cluster. */
-void peer_send_join(struct server *s, struct peer_conn *c);
+void peer_send_join_request(struct server *s, struct peer_conn *c);
 /* Handles a request to join. Returns false if the connection was closed and freed. */
-bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f);
+bool peer_on_join_request(struct server *s, struct peer_conn *c, const struct frame *f);
 /* Handles the reply to this server's join request. Closes and frees the connection, and
  * returns false. */
-bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f);
+bool peer_on_join_reply(struct server *s, struct peer_conn *c, const struct frame *f);
 
 /* ---- probe.c ---- */
 /* Allocates the state of the probes if --join has several addresses. */
-void probes_begin(struct server *s);
+void probes_init(struct server *s);
 /* Frees the state of the probes. */
 void probes_free(struct server *s);
 /* Records the result of the probe on `c`. Does nothing if `c` is not an open probe. */
-void probe_end(struct server *s, const struct peer_conn *c, enum probe_result result,
-               struct bytes text);
+void probe_record_result(struct server *s, const struct peer_conn *c, enum probe_result result,
+                         struct bytes text);
 /* Handles any frame on a connection that is a probe. Returns false if the connection was
  * closed and freed. */
 bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f);
@@ -347,10 +347,10 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
  * freed. */
 bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame *f);
 /* Notes a HELLO in which a member of a cluster addresses this server by name. */
-void probes_note_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
-                       const struct hello *h);
+void probes_on_member_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
+                            const struct hello *h);
 
 /* ---- moved.c ---- */
 /* Handles a MOVED message, which announces a server's new address. Returns false if the
  * message is malformed. */
-MUST_USE bool moved_message(struct server *s, struct server_id from, struct bytes body);
+MUST_USE bool peer_on_moved_message(struct server *s, struct server_id from, struct bytes body);

@@ -17,19 +17,19 @@ enum { PING_REQUEST = 0, PING_REPLY = 1 };
 
 static bool has_timed_pings(const struct peer_conn *c)
 {
-    return c->feature >= META_FEATURE_PING && c->said >= META_FEATURE_PING;
+    return c->feature >= META_FEATURE_PING && c->announced_feature >= META_FEATURE_PING;
 }
 
-static bool is_way(const struct server *s, const struct peer_conn *c)
+static bool is_send_conn(const struct server *s, const struct peer_conn *c)
 {
     const struct peer *p = peer_find(s, c->id);
 
-    return p != NULL && p->way == c;
+    return p != NULL && p->send_conn == c;
 }
 
 static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind, uint64_t sent_ns)
 {
-    const struct frame head = peer_frame_head(s, c, FRAME_PING);
+    const struct frame head = peer_frame_header(s, c, FRAME_PING);
     const size_t at = frame_begin(&c->out, &head);
 
     buf_put_u8(&c->out, kind);
@@ -38,9 +38,9 @@ static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind, uint6
 }
 
 /* Records a round trip on `c` that began at `sent`, if messages take that connection. */
-static void add_sample(struct server *s, const struct peer_conn *c, struct instant sent)
+static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct instant sent)
 {
-    if (!is_way(s, c)) return;
+    if (!is_send_conn(s, c)) return;
     const uint64_t ns = s->now.ns - sent.ns;
     peer_find(s, c->id)->round_trip_ns = ns;
     if (s->config.mutant != MUTANT_rtt_ignored)
@@ -51,29 +51,29 @@ void ping_on_handshake(struct server *s, struct peer_conn *c)
 {
     /* A handshake is slow if a server is starting, so a ping follows immediately. */
     c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * NS_PER_MS);
-    if (c->dialed) add_sample(s, c, c->opened);
+    if (c->dialed) add_rtt_sample(s, c, c->opened_at);
 }
 
 /* Returns the time of the next ping. If possible that is the time of the next clock
  * reading, so that the two share a packet. */
-static struct instant next_ping(const struct server *s)
+static struct instant next_ping_at(const struct server *s)
 {
-    const struct instant clocks_at = s->peer->clocks_at;
+    const struct instant clocks_at = s->peer->send_clock_at;
 
-    if (s->peer->clock.agreed && clocks_at.ns > s->now.ns) return clocks_at;
+    if (s->peer->clock.is_agreed && clocks_at.ns > s->now.ns) return clocks_at;
     return (struct instant){s->now.ns + PEER_PING_MS * NS_PER_MS};
 }
 
 void ping_if_due(struct server *s, struct peer_conn *c)
 {
     if (c->state != PEER_UP || c->id.v == 0 || s->now.ns < c->ping_at.ns) return;
-    c->ping_at = next_ping(s);
-    if (!c->dialed && !(has_timed_pings(c) && is_way(s, c))) return;
+    c->ping_at = next_ping_at(s);
+    if (!c->dialed && !(has_timed_pings(c) && is_send_conn(s, c))) return;
     if (has_timed_pings(c))
         send_ping(s, c, PING_REQUEST, s->now.ns);
     else
         peer_send_empty_batch(s, c);
-    if (c->ping_sent.ns == 0) c->ping_sent = s->now;
+    if (c->ping_sent_at.ns == 0) c->ping_sent_at = s->now;
 }
 
 bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
@@ -89,11 +89,11 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
     }
     if (kind == PING_REQUEST) {
         send_ping(s, c, PING_REPLY, sent.ns);
-    } else if (c->ping_sent.ns != 0 && sent.ns >= c->ping_sent.ns) {
+    } else if (c->ping_sent_at.ns != 0 && sent.ns >= c->ping_sent_at.ns) {
         /* A server that has stalled replies to many pings together. Only the first reply
          * counts, so that one stall does not look like a slower path. */
-        c->ping_sent.ns = 0;
-        add_sample(s, c, sent);
+        c->ping_sent_at.ns = 0;
+        add_rtt_sample(s, c, sent);
     }
     return true;
 }
@@ -101,7 +101,7 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
 void ping_on_empty_batch(struct server *s, struct peer_conn *c)
 {
     if (!c->dialed) peer_send_empty_batch(s, c);
-    if (has_timed_pings(c) || c->ping_sent.ns == 0) return;
-    add_sample(s, c, c->ping_sent);
-    c->ping_sent.ns = 0;
+    if (has_timed_pings(c) || c->ping_sent_at.ns == 0) return;
+    add_rtt_sample(s, c, c->ping_sent_at);
+    c->ping_sent_at.ns = 0;
 }

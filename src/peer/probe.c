@@ -18,29 +18,29 @@ static bool sorts_before(struct bytes a, struct bytes b)
     return order != 0 ? order < 0 : a.len < b.len;
 }
 
-static void insert_sorted(struct probes *all, struct bytes address)
+static void insert_sorted(struct probes *probes, struct bytes address)
 {
-    uint32_t i = all->n++;
+    uint32_t i = probes->n++;
 
-    check(all->n <= SERVER_JOIN_MAX);
-    for (; i > 0 && sorts_before(address, all->at[i - 1].address); i--)
-        all->at[i].address = all->at[i - 1].address;
-    all->at[i].address = address;
+    check(probes->n <= SERVER_JOIN_MAX);
+    for (; i > 0 && sorts_before(address, probes->at[i - 1].address); i--)
+        probes->at[i].address = probes->at[i - 1].address;
+    probes->at[i].address = address;
 }
 
-void probes_begin(struct server *s)
+void probes_init(struct server *s)
 {
     const struct bytes list = s->config.join;
 
     if (list.len == 0 || memchr(list.at, ',', list.len) == NULL) return;
-    struct probes *all = s->peer->probes = mem_alloc_zeroed(s->mem, sizeof *all);
+    struct probes *probes = s->peer->probes = mem_alloc_zeroed(s->mem, sizeof *probes);
     for (size_t start = 0, i = 0; i <= list.len; i++) {
         if (i < list.len && list.at[i] != ',') continue;
-        insert_sorted(all, (struct bytes){list.at + start, i - start});
+        insert_sorted(probes, (struct bytes){list.at + start, i - start});
         start = i + 1;
     }
-    for (uint32_t i = 0; i < all->n; i++)
-        all->list_hash = hash64_seed(all->at[i].address, all->list_hash);
+    for (uint32_t i = 0; i < probes->n; i++)
+        probes->list_hash = hash64_seed(probes->at[i].address, probes->list_hash);
 }
 
 void probes_free(struct server *s)
@@ -48,7 +48,7 @@ void probes_free(struct server *s)
     if (s->peer->probes != NULL) mem_free(s->mem, s->peer->probes, sizeof *s->peer->probes);
 }
 
-struct probes *probes_of(const struct server *s)
+struct probes *probes_get(const struct server *s)
 {
     return s->peer->probes;
 }
@@ -66,20 +66,20 @@ void probe_copy_text(char *out, size_t out_bytes, struct bytes text)
 
 void probes_start_round(struct server *s, bool sends_init)
 {
-    struct probes *all = s->peer->probes;
+    struct probes *probes = s->peer->probes;
 
-    check(all->n_open == 0);
-    all->n_open = all->n;
-    all->sends_init = sends_init;
-    for (uint32_t i = 0; i < all->n; i++) {
-        struct probe *p = &all->at[i];
+    check(probes->n_open == 0);
+    probes->n_open = probes->n;
+    probes->sends_init = sends_init;
+    for (uint32_t i = 0; i < probes->n; i++) {
+        struct probe *p = &probes->at[i];
         *p = (struct probe){.address = p->address, .is_open = true};
         peer_dial_address(s, p->address)->probe = p;
     }
 }
 
-void probe_end(struct server *s, const struct peer_conn *c, enum probe_result result,
-               struct bytes text)
+void probe_record_result(struct server *s, const struct peer_conn *c, enum probe_result result,
+                         struct bytes text)
 {
     if (c->probe == NULL || !c->probe->is_open) return;
     c->probe->is_open = false;
@@ -89,46 +89,46 @@ void probe_end(struct server *s, const struct peer_conn *c, enum probe_result re
 }
 
 /* Records the result, and closes and frees the connection. Returns false. */
-static bool finish(struct server *s, struct peer_conn *c, enum probe_result result,
-                   struct bytes text)
+static bool finish_probe(struct server *s, struct peer_conn *c, enum probe_result result,
+                         struct bytes text)
 {
-    probe_end(s, c, result, text);
+    probe_record_result(s, c, result, text);
     peer_conn_close(s, c, "probed");
     return false;
 }
 
 static void send_probe(struct server *s, struct peer_conn *c, const struct probe_body *b)
 {
-    const struct frame head = peer_frame_head(s, c, FRAME_PROBE);
+    const struct frame head = peer_frame_header(s, c, FRAME_PROBE);
     const size_t at = frame_begin(&c->out, &head);
 
     probe_encode(&c->out, b);
     frame_end(&c->out, at);
 }
 
-static bool handshake_done(struct server *s, struct peer_conn *c)
+static bool on_handshake_done(struct server *s, struct peer_conn *c)
 {
-    const struct probes *all = s->peer->probes;
+    const struct probes *probes = s->peer->probes;
 
-    if (c->probe->cluster.v != 0) return finish(s, c, PROBE_MEMBER, BYTES_OF(""));
+    if (c->probe->cluster.v != 0) return finish_probe(s, c, PROBE_MEMBER, BYTES_OF(""));
     if (c->feature < META_FEATURE_BOOTSTRAP)
-        return finish(s, c, PROBE_OBJECTS, BYTES_OF("runs an older version of sennit"));
+        return finish_probe(s, c, PROBE_OBJECTS, BYTES_OF("runs an older version of sennit"));
     c->state = PEER_UP;
     send_probe(s, c,
-               &(struct probe_body){.list_hash = all->list_hash,
-                                    .flag = all->sends_init && c->probe == all->at});
+               &(struct probe_body){.list_hash = probes->list_hash,
+                                    .flag = probes->sends_init && c->probe == probes->at});
     return true;
 }
 
 static bool on_hello(struct server *s, struct peer_conn *c, const struct frame *f,
                      const struct hello *h)
 {
-    c->hello_got = true;
-    proof_their_hello(s, c, f, h);
+    c->has_hello = true;
+    proof_record_peer_hello(s, c, f, h);
     c->probe->cluster = f->cluster;
     c->probe->incarnation = f->incarnation;
     probe_copy_text(c->probe->name, sizeof c->probe->name, h->name);
-    if (s->config.secret.len == 0) return handshake_done(s, c);
+    if (s->config.secret.len == 0) return on_handshake_done(s, c);
     proof_send(s, c);
     return true;
 }
@@ -141,73 +141,74 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
     if (f->kind == FRAME_REFUSED && f->body.len > 0) {
         const struct bytes why = {f->body.at + 1, f->body.len - 1};
         (void)peer_adjust_announced_level(s, c, (enum refusal_reason)f->body.at[0], why);
-        return finish(s, c, PROBE_NO_REPLY, why);
+        return finish_probe(s, c, PROBE_NO_REPLY, why);
     }
-    if (f->kind == FRAME_HELLO && !c->hello_got && hello_decode(f->body, &hello))
+    if (f->kind == FRAME_HELLO && !c->has_hello && hello_decode(f->body, &hello))
         return on_hello(s, c, f, &hello);
-    if (f->kind == FRAME_PROOF && c->hello_got && c->state != PEER_UP)
+    if (f->kind == FRAME_PROOF && c->has_hello && c->state != PEER_UP)
         return proof_accept(s, c, f->body)
-                   ? handshake_done(s, c)
-                   : finish(s, c, PROBE_NO_REPLY, BYTES_OF("wrong cluster secret"));
+                   ? on_handshake_done(s, c)
+                   : finish_probe(s, c, PROBE_NO_REPLY, BYTES_OF("wrong cluster secret"));
     if (f->kind != FRAME_PROBE || c->state != PEER_UP || !probe_decode(f->body, &reply))
-        return finish(s, c, PROBE_NO_REPLY, BYTES_OF("unexpected reply"));
+        return finish_probe(s, c, PROBE_NO_REPLY, BYTES_OF("unexpected reply"));
     if (reply.list_hash != s->peer->probes->list_hash)
-        return finish(s, c, PROBE_OBJECTS, BYTES_OF("has a different --join list"));
-    return finish(s, c, reply.flag ? PROBE_OBJECTS : PROBE_EMPTY, reply.text);
+        return finish_probe(s, c, PROBE_OBJECTS, BYTES_OF("has a different --join list"));
+    return finish_probe(s, c, reply.flag ? PROBE_OBJECTS : PROBE_NO_CLUSTER, reply.text);
 }
 
 /* ---- being probed ---- */
 
-void probes_note_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
-                       const struct hello *h)
+void probes_on_member_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
+                            const struct hello *h)
 {
-    struct probes *all = s->peer->probes;
+    struct probes *probes = s->peer->probes;
 
-    if (all == NULL || c->dialed || f->cluster.v == 0 ||
+    if (probes == NULL || c->dialed || f->cluster.v == 0 ||
         !bytes_equal(h->to_name, bytes_of_str(s->identity.name)))
         return;
-    all->claimed_at = s->now;
-    probe_copy_text(all->claimed_by, sizeof all->claimed_by, h->name);
+    probes->claimed_at = s->now;
+    probe_copy_text(probes->claimed_by, sizeof probes->claimed_by, h->name);
 }
 
 /* Returns whether this server knows that a cluster exists, and if so writes how. An
  * unanswered join request counts, because its reply may make this server a member. */
 static bool knows_cluster(const struct server *s, char out[PROBE_TEXT_MAX])
 {
-    const struct probes *all = s->peer->probes;
+    const struct probes *probes = s->peer->probes;
 
     if (s->identity.cluster.v != 0 || s->peer->join_conn != NULL) {
         snprintf(out, PROBE_TEXT_MAX, "is joining a cluster");
         return true;
     }
-    if (all->claimed_at.ns == 0 || s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * NS_PER_MS)
+    if (probes->claimed_at.ns == 0 ||
+        s->now.ns >= probes->claimed_at.ns + CLAIM_VALID_MS * NS_PER_MS)
         return false;
     snprintf(out, PROBE_TEXT_MAX,
              "is a member of the cluster of server '%s', which must be added to --join",
-             all->claimed_by);
+             probes->claimed_by);
     return true;
 }
 
 bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame *f)
 {
-    struct probes *all = s->peer->probes;
+    struct probes *probes = s->peer->probes;
     struct probe_body request, reply = {.list_hash = 0};
     char objection[PROBE_TEXT_MAX];
 
-    if (c->dialed || c->joining || c->id.v != 0 || !probe_decode(f->body, &request)) {
+    if (c->dialed || c->has_join_request || c->id.v != 0 || !probe_decode(f->body, &request)) {
         peer_refuse(s, c, "unexpected or malformed probe");
         return false;
     }
-    if (all != NULL) {
-        reply.list_hash = all->list_hash;
+    if (probes != NULL) {
+        reply.list_hash = probes->list_hash;
         reply.flag = knows_cluster(s, objection);
-        reply.text = bytes_of_str(reply.flag ? objection : all->problem);
-        if (request.flag && request.list_hash == all->list_hash &&
+        reply.text = bytes_of_str(reply.flag ? objection : probes->problem);
+        if (request.flag && request.list_hash == probes->list_hash &&
             f->incarnation.v != s->incarnation.v)
-            all->received_init = true;
+            probes->received_init = true;
     }
     /* A connection carries one request, so that unread replies cannot pile up. */
-    c->joining = true;
+    c->has_join_request = true;
     send_probe(s, c, &reply);
     return true;
 }

@@ -23,7 +23,7 @@ enum probe_result {
     PROBE_MEMBER,       /* The server belongs to the cluster `cluster`. */
     /* The server belongs to no cluster, knows of none, and has the same --join list.
      * `text` has the problems that the server found in its own last round, if any. */
-    PROBE_EMPTY,
+    PROBE_NO_CLUSTER,
     /* The server belongs to no cluster, but objects to a new one. `text` says why. */
     PROBE_OBJECTS,
 };
@@ -48,14 +48,14 @@ struct probes {
     /* The problems that the last round found, which this server reports when probed. */
     char problem[PROBE_TEXT_MAX];
     /* The member through which to join the cluster, or empty if none is known. */
-    struct bytes member;
+    struct bytes member_address;
     /* When and from where a cluster last connected to this server as to its member. */
     struct instant claimed_at;
     char claimed_by[META_ADDRESS_MAX + 1];
 };
 
 /* Returns the state of the probes, or NULL unless --join has several addresses. */
-struct probes *probes_of(const struct server *s);
+struct probes *probes_get(const struct server *s);
 /* Starts a round. The round has ended when `n_open` is 0. */
 void probes_start_round(struct server *s, bool sends_init);
 /* Copies a text from another server to `out`, truncated to fit and with a question mark

@@ -8,7 +8,7 @@
 
 /* The first byte of each kind of message that is signed with a secret. The bytes differ,
  * so that no result is valid for another purpose. */
-enum purpose {
+enum signature_purpose {
     SIMPLE_DIALER = 'd',
     SIMPLE_ACCEPTOR = 'a',
     BOUND_DIALER = 'D',
@@ -25,25 +25,26 @@ struct signed_message {
     size_t len;
 };
 
-static void append(struct signed_message *m, const void *bytes, size_t len)
+static void append_to_message(struct signed_message *m, const void *bytes, size_t len)
 {
     check(len <= sizeof m->at - m->len);
     memcpy(m->at + m->len, bytes, len);
     m->len += len;
 }
 
-static struct signed_message message_of(enum purpose purpose, const void *bytes, size_t len)
+static struct signed_message signed_message_new(enum signature_purpose purpose, const void *bytes,
+                                                size_t len)
 {
     struct signed_message m = {{(uint8_t)purpose}, 1};
 
-    append(&m, bytes, len);
+    append_to_message(&m, bytes, len);
     return m;
 }
 
-static void sign(const struct server *s, struct bytes secret, const struct signed_message *m,
-                 uint8_t out[PROOF_BYTES])
+static void sign_message(const struct server *s, struct bytes secret,
+                         const struct signed_message *m, uint8_t out[PROOF_BYTES])
 {
-    s->config.mac(secret, (struct bytes){m->at, m->len}, out);
+    s->config.hmac(secret, (struct bytes){m->at, m->len}, out);
 }
 
 /* Compares in constant time. */
@@ -53,14 +54,14 @@ static bool is_signed_with(const struct server *s, struct bytes secret,
     uint8_t want[PROOF_BYTES], differs = 0;
 
     if (secret.len == 0 || proof.len != PROOF_BYTES) return false;
-    sign(s, secret, m, want);
+    sign_message(s, secret, m, want);
     for (size_t i = 0; i < PROOF_BYTES; i++)
         differs |= (uint8_t)(want[i] ^ proof.at[i]);
     return differs == 0;
 }
 
-static enum secret_match match(const struct server *s, const struct signed_message *m,
-                               struct bytes proof)
+static enum secret_match match_secret(const struct server *s, const struct signed_message *m,
+                                      struct bytes proof)
 {
     if (is_signed_with(s, s->config.secret, m, proof)) return MATCHES_FIRST;
     return is_signed_with(s, s->config.secret_second, m, proof) ? MATCHES_SECOND : MATCHES_NONE;
@@ -78,12 +79,12 @@ static void digest_hello(struct server *s, const struct frame *head, const struc
     buf_put_u64(&text, head->to.v);
     buf_put_u64(&text, head->incarnation.v);
     hello_encode(&text, h);
-    s->config.mac(BYTES_OF("hello"), buf_bytes(&text), out);
+    s->config.hmac(BYTES_OF("hello"), buf_bytes(&text), out);
     buf_free(&text);
 }
 
-void proof_own_hello(struct server *s, struct peer_conn *c, const struct frame *head,
-                     struct hello *h)
+void proof_record_own_hello(struct server *s, struct peer_conn *c, const struct frame *head,
+                            struct hello *h)
 {
     uint8_t hidden[PROOF_BYTES];
 
@@ -92,15 +93,15 @@ void proof_own_hello(struct server *s, struct peer_conn *c, const struct frame *
     if (s->config.secret.len == 0) return;
     /* A few outputs of the generator reveal all later ones. A predictable nonce would let
      * an attacker obtain a proof in advance. */
-    const struct signed_message m = message_of(NONCE, h->nonce, sizeof h->nonce);
-    sign(s, s->config.secret, &m, hidden);
+    const struct signed_message m = signed_message_new(NONCE, h->nonce, sizeof h->nonce);
+    sign_message(s, s->config.secret, &m, hidden);
     memcpy(h->nonce, hidden, sizeof h->nonce);
     memcpy(c->proofs.own_nonce, h->nonce, sizeof h->nonce);
     digest_hello(s, head, h, c->proofs.own_hello);
 }
 
-void proof_their_hello(struct server *s, struct peer_conn *c, const struct frame *f,
-                       const struct hello *h)
+void proof_record_peer_hello(struct server *s, struct peer_conn *c, const struct frame *f,
+                             const struct hello *h)
 {
     c->feature = h->feature_level;
     if (s->config.secret.len == 0) return;
@@ -114,17 +115,17 @@ void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel
 
     check(channel_binding.len == PROOF_BYTES);
     if (c == NULL) return;
-    check(!c->hello_got);
+    check(!c->has_hello);
     c->proofs.has_tls = true;
     memcpy(c->proofs.channel_binding, channel_binding.at, PROOF_BYTES);
 }
 
 /* ---- proofs ---- */
 
-static bool is_bound(const struct peer_conn *c)
+static bool uses_bound_proofs(const struct peer_conn *c)
 {
-    return c->proofs.has_tls ||
-           (c->said >= META_FEATURE_BOUND_PROOF && c->feature >= META_FEATURE_BOUND_PROOF);
+    return c->proofs.has_tls || (c->announced_feature >= META_FEATURE_BOUND_PROOF &&
+                                 c->feature >= META_FEATURE_BOUND_PROOF);
 }
 
 /* Returns the message that this server signs, or with `own` false the other server. */
@@ -133,33 +134,33 @@ static struct signed_message proof_message(const struct peer_conn *c, bool own)
     const struct proofs *p = &c->proofs;
     const bool by_dialer = c->dialed == own;
 
-    if (!is_bound(c))
-        return message_of(by_dialer ? SIMPLE_DIALER : SIMPLE_ACCEPTOR,
-                          own ? p->their_nonce : p->own_nonce, PROOF_NONCE_BYTES);
-    struct signed_message m = message_of(by_dialer ? BOUND_DIALER : BOUND_ACCEPTOR,
-                                         p->channel_binding, PROOF_BYTES);
-    append(&m, c->dialed ? p->own_hello : p->their_hello, PROOF_BYTES);
-    append(&m, c->dialed ? p->their_hello : p->own_hello, PROOF_BYTES);
+    if (!uses_bound_proofs(c))
+        return signed_message_new(by_dialer ? SIMPLE_DIALER : SIMPLE_ACCEPTOR,
+                                  own ? p->their_nonce : p->own_nonce, PROOF_NONCE_BYTES);
+    struct signed_message m = signed_message_new(by_dialer ? BOUND_DIALER : BOUND_ACCEPTOR,
+                                                 p->channel_binding, PROOF_BYTES);
+    append_to_message(&m, c->dialed ? p->own_hello : p->their_hello, PROOF_BYTES);
+    append_to_message(&m, c->dialed ? p->their_hello : p->own_hello, PROOF_BYTES);
     return m;
 }
 
 static void send_signed(struct server *s, struct peer_conn *c, struct bytes secret,
                         const struct signed_message *m)
 {
-    const struct frame head = peer_frame_head(s, c, FRAME_PROOF);
+    const struct frame head = peer_frame_header(s, c, FRAME_PROOF);
     const size_t at = frame_begin(&c->out, &head);
 
-    sign(s, secret, m, buf_extend(&c->out, PROOF_BYTES));
+    sign_message(s, secret, m, buf_extend(&c->out, PROOF_BYTES));
     frame_end(&c->out, at);
     peer_conn_activate(s, c);
 }
 
-static void prove(struct server *s, struct peer_conn *c, struct bytes secret)
+static void send_proof_with_secret(struct server *s, struct peer_conn *c, struct bytes secret)
 {
     const struct signed_message m = proof_message(c, true);
 
     /* The other server is about to be refused, and could misuse a simple proof. */
-    if (c->dialed && !is_bound(c) && peer_conn_is_outdated(s, c)) return;
+    if (c->dialed && !uses_bound_proofs(c) && peer_conn_is_outdated(s, c)) return;
     send_signed(s, c, secret, &m);
     c->proofs.is_sent = true;
 }
@@ -167,34 +168,36 @@ static void prove(struct server *s, struct peer_conn *c, struct bytes secret)
 void proof_send(struct server *s, struct peer_conn *c)
 {
     /* At most one end waits, because the other end has announced a lower level. */
-    const bool waits = s->config.secret_second.len > 0 && c->hello_got && !is_bound(c) &&
-                       c->said >= META_FEATURE_BOUND_PROOF;
+    const bool waits = s->config.secret_second.len > 0 && c->has_hello && !uses_bound_proofs(c) &&
+                       c->announced_feature >= META_FEATURE_BOUND_PROOF;
 
-    if (!waits) prove(s, c, s->config.secret);
+    if (!waits) send_proof_with_secret(s, c, s->config.secret);
 }
 
 bool proof_accept(struct server *s, struct peer_conn *c, struct bytes proof)
 {
     const struct signed_message m = proof_message(c, false);
-    const enum secret_match found = match(s, &m, proof);
+    const enum secret_match found = match_secret(s, &m, proof);
 
     if (found == MATCHES_NONE) return false;
     c->proofs.is_accepted = true;
     memcpy(c->proofs.valid, proof.at, PROOF_BYTES);
     memcpy(c->proofs.latest, proof.at, PROOF_BYTES);
     if (!c->proofs.is_sent)
-        prove(s, c, found == MATCHES_FIRST ? s->config.secret : s->config.secret_second);
+        send_proof_with_secret(s, c,
+                               found == MATCHES_FIRST ? s->config.secret : s->config.secret_second);
     return true;
 }
 
 /* Returns the secret that authenticates an open connection. */
-static enum secret_match secret_of(const struct server *s, const struct peer_conn *c)
+static enum secret_match conn_secret(const struct server *s, const struct peer_conn *c)
 {
     const struct signed_message m = proof_message(c, false);
-    const enum secret_match latest = match(s, &m, (struct bytes){c->proofs.latest, PROOF_BYTES});
+    const enum secret_match latest = match_secret(s, &m,
+                                                  (struct bytes){c->proofs.latest, PROOF_BYTES});
 
     if (latest != MATCHES_NONE) return latest;
-    return match(s, &m, (struct bytes){c->proofs.valid, PROOF_BYTES});
+    return match_secret(s, &m, (struct bytes){c->proofs.valid, PROOF_BYTES});
 }
 
 bool proof_accept_renewal(struct server *s, struct peer_conn *c, struct bytes proof)
@@ -202,18 +205,18 @@ bool proof_accept_renewal(struct server *s, struct peer_conn *c, struct bytes pr
     const struct signed_message m = proof_message(c, false);
     char name[META_LABEL_MAX];
 
-    if (!is_bound(c) || proof.len != PROOF_BYTES) return false;
-    if (match(s, &m, (struct bytes){c->proofs.latest, PROOF_BYTES}) != MATCHES_NONE)
+    if (!uses_bound_proofs(c) || proof.len != PROOF_BYTES) return false;
+    if (match_secret(s, &m, (struct bytes){c->proofs.latest, PROOF_BYTES}) != MATCHES_NONE)
         memcpy(c->proofs.valid, c->proofs.latest, PROOF_BYTES);
     memcpy(c->proofs.latest, proof.at, PROOF_BYTES);
-    if (match(s, &m, proof) != MATCHES_NONE)
+    if (match_secret(s, &m, proof) != MATCHES_NONE)
         memcpy(c->proofs.valid, proof.at, PROOF_BYTES);
     else
-        notice_event(s, NOTICE_REFUSED, c->id.v, LOG_WARNING,
-                     "unknown cluster secret: server %s has changed to a secret that "
-                     "this server does not accept, so its next connection will be "
-                     "refused; set second-cluster-secret-file on this server",
-                     meta_server_label(&s->meta, c->id, name));
+        notice_log_event(s, NOTICE_REFUSED, c->id.v, LOG_WARNING,
+                         "unknown cluster secret: server %s has changed to a secret that "
+                         "this server does not accept, so its next connection will be "
+                         "refused; set second-cluster-secret-file on this server",
+                         meta_server_label(&s->meta, c->id, name));
     return true;
 }
 
@@ -224,16 +227,16 @@ static struct signed_message refusal_message(const struct peer_conn *c, bool bou
     const struct proofs *p = &c->proofs;
 
     if (!bound)
-        return message_of(SIMPLE_ACCEPTOR, c->dialed ? p->own_nonce : p->their_nonce,
-                          PROOF_NONCE_BYTES);
-    struct signed_message m = message_of(BOUND_REFUSAL, p->channel_binding, PROOF_BYTES);
-    append(&m, c->dialed ? p->own_hello : p->their_hello, PROOF_BYTES);
+        return signed_message_new(SIMPLE_ACCEPTOR, c->dialed ? p->own_nonce : p->their_nonce,
+                                  PROOF_NONCE_BYTES);
+    struct signed_message m = signed_message_new(BOUND_REFUSAL, p->channel_binding, PROOF_BYTES);
+    append_to_message(&m, c->dialed ? p->own_hello : p->their_hello, PROOF_BYTES);
     return m;
 }
 
 void proof_send_for_refusal(struct server *s, struct peer_conn *c)
 {
-    const bool bound = c->proofs.has_tls || (s->config.feature >= META_FEATURE_BOUND_PROOF &&
+    const bool bound = c->proofs.has_tls || (s->config.feature_level >= META_FEATURE_BOUND_PROOF &&
                                              c->feature >= META_FEATURE_BOUND_PROOF);
     const struct signed_message m = refusal_message(c, bound);
 
@@ -246,10 +249,10 @@ bool proof_of_refusal_is_valid(const struct server *s, const struct peer_conn *c
     const struct signed_message bound = refusal_message(c, true),
                                 simple = refusal_message(c, false);
 
-    if (match(s, &bound, proof) != MATCHES_NONE) return true;
+    if (match_secret(s, &bound, proof) != MATCHES_NONE) return true;
     /* Every server gives a simple proof in the acceptor's role to anybody. */
     return !c->proofs.has_tls && s->meta.cluster.feature_level < META_FEATURE_BOUND_PROOF &&
-           match(s, &simple, proof) != MATCHES_NONE;
+           match_secret(s, &simple, proof) != MATCHES_NONE;
 }
 
 /* ---- changing the secrets ---- */
@@ -261,18 +264,19 @@ static void renew_proofs(struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->proofs.is_sent && is_bound(c) && c->id.v != 0) prove(s, c, s->config.secret);
+        if (c->proofs.is_sent && uses_bound_proofs(c) && c->id.v != 0)
+            send_proof_with_secret(s, c, s->config.secret);
     }
 }
 
-static void close_untrusted(struct server *s)
+static void close_untrusted_conns(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!c->proofs.is_accepted || secret_of(s, c) != MATCHES_NONE) continue;
+        if (!c->proofs.is_accepted || conn_secret(s, c) != MATCHES_NONE) continue;
         peer_refuse(s, c, "the connection's cluster secret is no longer accepted");
         /* Closing the connection has modified the hash table, so restart the
          * iteration. */
@@ -287,11 +291,11 @@ void server_set_cluster_secrets(struct server *s, struct bytes first, struct byt
     check(first.len > 0 && s->config.secret.len > 0);
     s->config.secret = first;
     s->config.secret_second = second;
-    if (s->config.mutant != MUTANT_removed_secret_trusted) close_untrusted(s);
+    if (s->config.mutant != MUTANT_removed_secret_trusted) close_untrusted_conns(s);
     if (first_changed && s->config.mutant != MUTANT_proof_not_renewed) renew_proofs(s);
 }
 
-uint32_t peers_using_second_secret(const struct server *s)
+uint32_t peers_count_using_second_secret(const struct server *s)
 {
     uint64_t at = 0, key;
     uint32_t n = 0;
@@ -300,7 +304,7 @@ uint32_t peers_using_second_secret(const struct server *s)
     if (s->config.secret_second.len == 0) return 0;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        n += c->proofs.is_accepted && secret_of(s, c) == MATCHES_SECOND;
+        n += c->proofs.is_accepted && conn_secret(s, c) == MATCHES_SECOND;
     }
     return n;
 }
@@ -308,11 +312,11 @@ uint32_t peers_using_second_secret(const struct server *s)
 bool secret_fingerprint(const struct server *s, struct bytes secret, char out[FINGERPRINT_TEXT_MAX])
 {
     const uint64_t cluster = s->identity.cluster.v;
-    const struct signed_message m = message_of(FINGERPRINT, &cluster, sizeof cluster);
+    const struct signed_message m = signed_message_new(FINGERPRINT, &cluster, sizeof cluster);
     uint8_t digest[PROOF_BYTES];
 
     if (secret.len == 0 || cluster == 0) return false;
-    sign(s, secret, &m, digest);
+    sign_message(s, secret, &m, digest);
     snprintf(out, FINGERPRINT_TEXT_MAX, "%08x", (unsigned)load_u32be(digest));
     return true;
 }

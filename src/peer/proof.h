@@ -47,11 +47,11 @@ struct proofs {
 };
 
 /* Puts a new nonce into `h`, and records this server's HELLO, whose header is `head`. */
-void proof_own_hello(struct server *s, struct peer_conn *c, const struct frame *head,
-                     struct hello *h);
+void proof_record_own_hello(struct server *s, struct peer_conn *c, const struct frame *head,
+                            struct hello *h);
 /* Records the other server's HELLO. */
-void proof_their_hello(struct server *s, struct peer_conn *c, const struct frame *f,
-                       const struct hello *h);
+void proof_record_peer_hello(struct server *s, struct peer_conn *c, const struct frame *f,
+                             const struct hello *h);
 /* Queues this server's proof, unless it must wait for the other server's proof. Both
  * HELLO frames must have been recorded. */
 void proof_send(struct server *s, struct peer_conn *c);

@@ -8,8 +8,8 @@
 /* Maximum size of a message that is reassembled from pieces. A request can hold two
  * values of maximum size (client-query-buffer-limit). The extra 32 MiB are for the
  * request's encoding. */
-#define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
-static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
+#define LARGE_MESSAGE_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
+static_assert(LARGE_MESSAGE_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
               "the largest reply plus one error per command of an EXEC must fit");
 
 /* A few bytes can decompress to megabytes. So an event loop iteration defers the further
@@ -18,8 +18,8 @@ enum { DECOMPRESS_BYTES_MAX = 4 << 20 };
 
 /* ---- incoming messages ---- */
 
-static bool on_raft(struct server *s, struct peer_conn *c, const struct message *m,
-                    struct block *block)
+static bool on_raft_message(struct server *s, struct peer_conn *c, const struct message *m,
+                            struct block *block)
 {
     struct raft_msg msg;
     if (!raft_msg_decode(m->body, &msg, s->peer->entries, SERVER_ENTRIES_MAX)) return false;
@@ -29,8 +29,8 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
     struct group_state *gs = server_group_state_find(s, m->group);
     if (group_state_replica(gs) == NULL) return true; /* The shard has no replica here. */
     if (!shard_receive_raft(gs->shard, &msg, s->now)) return false;
-    vouch_heard(s, c, gs, &msg);
-    group_state_touch(s, gs);
+    idle_heartbeat_on_raft_message(s, c, gs, &msg);
+    group_state_mark_dirty(s, gs);
     return true;
 }
 
@@ -44,27 +44,27 @@ static bool on_early_message(struct server *s, const struct peer_conn *c, const 
 
     if (m->kind != MESSAGE_FORWARD) return true;
     if (!forward_decode(m->body, &f)) return false;
-    struct buf *body = peer_say(s, c->id, m->group, MESSAGE_FORWARD_REPLY, &start);
+    struct buf *body = peer_message_begin(s, c->id, m->group, MESSAGE_FORWARD_REPLY, &start);
     if (body == NULL) return true;
     forward_reply_encode(body, &(struct forward_reply){.id = f.id, .status = FORWARD_REFUSED});
-    peer_said(s, c->id, start);
+    peer_message_end(s, c->id, start);
     return true;
 }
 
 static bool on_message(struct server *s, struct peer_conn *c, const struct message *m,
                        struct block *block)
 {
-    const struct heard heard = {c->id, m->group, m->body, block};
+    const struct peer_message message = {c->id, m->group, m->body, block};
 
     if (UNLIKELY(!s->wal_open)) return on_early_message(s, c, m);
     switch (m->kind) {
-    case MESSAGE_RAFT: return on_raft(s, c, m, block);
-    case MESSAGE_IDLE: return vouch_message(s, c, m->group, m->body);
-    case MESSAGE_MOVED: return moved_message(s, c->id, m->body);
-    case MESSAGE_CLOCK: return clocks_message(s, c->id, m->body);
-    case MESSAGE_RELAY: return relay_message(s, c, m->body);
-    case MESSAGE_BACKLOG: return backlog_message(s, m->body);
-    case MESSAGE_LINKS: return links_message(s, &heard);
+    case MESSAGE_RAFT: return on_raft_message(s, c, m, block);
+    case MESSAGE_IDLE: return idle_heartbeat_on_message(s, c, m->group, m->body);
+    case MESSAGE_MOVED: return peer_on_moved_message(s, c->id, m->body);
+    case MESSAGE_CLOCK: return clock_sync_on_message(s, c->id, m->body);
+    case MESSAGE_RELAY: return relay_on_message(s, c, m->body);
+    case MESSAGE_BACKLOG: return backlog_on_message(s, m->body);
+    case MESSAGE_LINKS: return links_on_message(s, &message);
     case MESSAGE_FORWARD:
     case MESSAGE_FORWARD_REPLY:
     case MESSAGE_STATUS:
@@ -81,15 +81,15 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_FEED:
     case MESSAGE_PAUSED:
     case MESSAGE_DEPARTURE:
-    case MESSAGE_REPORT: return s->peer->listeners[m->kind](s, &heard);
+    case MESSAGE_REPORT: return s->peer->handlers[m->kind](s, &message);
     case MESSAGE_KIND_END: break;
     }
     return false;
 }
 
-void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener)
+void peers_register_handler(struct server *s, enum message_kind kind, peer_message_fn *handler)
 {
-    s->peer->listeners[kind] = listener;
+    s->peer->handlers[kind] = handler;
 }
 
 /* Dispatches the messages in `body`. If `block` is not NULL, the block contains `body`,
@@ -114,7 +114,7 @@ static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body, s
 static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
 {
     struct piece p;
-    if (!piece_decode(body, &p) || p.total > BULK_BYTES_MAX) {
+    if (!piece_decode(body, &p) || p.total > LARGE_MESSAGE_BYTES_MAX) {
         peer_refuse(s, c, "malformed piece");
         return false;
     }
@@ -122,40 +122,40 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
     if (p.offset == 0) {
         m->bytes.len = 0;
         m->stream = p.stream;
-        m->total = p.total;
+        m->total_bytes = p.total;
         buf_reserve(&m->bytes, p.total);
     }
-    if (p.stream != m->stream || p.offset != m->bytes.len || p.total != m->total)
+    if (p.stream != m->stream || p.offset != m->bytes.len || p.total != m->total_bytes)
         /* An earlier piece of this message was missed. Drop this piece too, which is safe
          * because senders must tolerate the loss of any message. */
         return true;
     buf_put(&m->bytes, p.bytes.at, p.bytes.len);
     if (m->bytes.len < p.total) return true;
-    struct block *whole = block_from_buf(&m->bytes);
-    m->stream = m->total = 0;
-    const bool alive = on_batch(s, c, buf_bytes(&whole->bytes), whole);
-    block_unref(whole);
-    return alive;
+    struct block *complete = block_from_buf(&m->bytes);
+    m->stream = m->total_bytes = 0;
+    const bool is_open = on_batch(s, c, buf_bytes(&complete->bytes), complete);
+    block_unref(complete);
+    return is_open;
 }
 
 /* Replaces the FRAME_COMPRESSED `f` with the original frame. Returns NULL, or else the
  * reason to close the connection. */
-static const char *decompress(struct server *s, struct peer_conn *c, struct frame *f)
+static const char *decompress_frame(struct server *s, struct peer_conn *c, struct frame *f)
 {
     if (c->id.v == 0 || peer_conn_is_tunnel(c)) return "unexpected compressed frame";
     if (c->decompressor == NULL) c->decompressor = decompressor_new(s->mem);
-    const char *error = decompressor_take(c->decompressor, f, &s->peer->decompressed);
+    const char *error = decompressor_decompress(c->decompressor, f, &s->peer->decompressed);
     s->peer->decompressed_bytes += f->body.len;
     return error;
 }
 
 /* Handles a BATCH, PIECE or COMPRESSED frame. Returns false if the connection was
  * closed. */
-static bool on_data(struct server *s, struct peer_conn *c, const struct frame *received)
+static bool on_data_frame(struct server *s, struct peer_conn *c, const struct frame *received)
 {
     struct frame f = *received;
     struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
-    const char *error = f.kind == FRAME_COMPRESSED ? decompress(s, c, &f) : NULL;
+    const char *error = f.kind == FRAME_COMPRESSED ? decompress_frame(s, c, &f) : NULL;
 
     if (error != NULL) {
         peer_refuse(s, c, error);
@@ -170,12 +170,12 @@ static bool on_data(struct server *s, struct peer_conn *c, const struct frame *r
 
 static bool on_mark_or_receipt(struct server *s, struct peer_conn *c, const struct frame *f)
 {
-    if (transmit_on_frame(s, c, f)) return true;
+    if (transmit_on_mark_or_receipt(s, c, f)) return true;
     peer_refuse(s, c, "malformed mark or receipt");
     return false;
 }
 
-static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
+static bool on_busy_notice(struct server *s, struct peer_conn *c, struct bytes body)
 {
     if (c->id.v == 0 || busy_on_notice(s, c, body)) return true;
     peer_refuse(s, c, "malformed busy notice");
@@ -186,24 +186,24 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
     if (f->kind == FRAME_REFUSED) return peer_on_refused(s, c, f);
-    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.far.v) {
+    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.remote.v) {
         peer_refuse(s, c, "the frame is not from the other end of the tunnel");
         return false;
     }
     /* A busy notice is a sign of life only for a limited time, which busy.c decides. */
     const bool is_notice = f->kind == FRAME_BUSY;
-    if (!is_notice) c->heard = s->now;
-    if (c->hello_got) {
+    if (!is_notice) c->last_contact = s->now;
+    if (c->has_hello) {
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
             (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
-             s->identity.cluster.v != 0 && !c->claimed)) {
+             s->identity.cluster.v != 0 && !c->is_foreign_claim)) {
             peer_refuse(s, c, "the frame is from a different sender, cluster or incarnation");
             return false;
         }
         struct peer *p = c->id.v == 0 || is_notice ? NULL : peer_find(s, c->id);
-        if (p != NULL) p->heard = s->now;
+        if (p != NULL) p->last_contact = s->now;
         if (p != NULL) p->busy_since.ns = 0;
-        if (p != NULL && c->state == PEER_UP) p->responded = s->now;
+        if (p != NULL && c->state == PEER_UP) p->last_reply_at = s->now;
     }
     switch (f->kind) {
     case FRAME_HELLO: return peer_on_hello(s, c, f);
@@ -225,32 +225,32 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "received a message before the handshake was complete");
         return false;
     }
-    if (is_notice) return on_notice(s, c, f->body);
+    if (is_notice) return on_busy_notice(s, c, f->body);
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
     if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT) return on_mark_or_receipt(s, c, f);
-    if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
+    if (f->kind == FRAME_JOIN) return peer_on_join_request(s, c, f);
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
-    if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
+    if (f->kind == FRAME_JOINED) return peer_on_join_reply(s, c, f);
     if (f->kind == FRAME_BATCH && f->body.len == 0) {
         ping_on_empty_batch(s, c);
         return true;
     }
-    return on_data(s, c, f);
+    return on_data_frame(s, c, f);
 }
 
-uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room)
+uint8_t *server_peer_read_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) {
-        *room = PEER_SPARE_BYTES;
-        return s->peer->spare;
+        *capacity = PEER_DISCARD_BYTES;
+        return s->peer->discard_buf;
     }
     buf_reserve(&c->in, c->read_bytes);
-    *room = c->in.cap - c->in.len;
+    *capacity = c->in.cap - c->in.len;
     return c->in.at + c->in.len;
 }
 
-void server_peer_data(struct server *s, struct conn_id conn, size_t len)
+void server_peer_received(struct server *s, struct conn_id conn, size_t len)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
@@ -258,10 +258,10 @@ void server_peer_data(struct server *s, struct conn_id conn, size_t len)
     if (len >= c->read_bytes && c->read_bytes < PEER_READ_MAX_BYTES) c->read_bytes *= 8;
     c->carried_bytes += len;
     buf_extend(&c->in, len);
-    if (!c->is_deferred) peer_conn_parse(s, c);
+    if (!c->is_deferred) peer_conn_handle_frames(s, c);
 }
 
-void peer_conn_parse(struct server *s, struct peer_conn *c)
+void peer_conn_handle_frames(struct server *s, struct peer_conn *c)
 {
     size_t at = 0;
 
@@ -273,9 +273,9 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
         const enum frame_result got = frame_decode(left, &used, &want, &f);
         if (got == FRAME_INCOMPLETE) break;
         if (got != FRAME_OK) {
-            if (!c->hello_got) peer_report_no_handshake(s, c);
+            if (!c->has_hello) peer_report_no_handshake(s, c);
             peer_refuse(s, c,
-                        !c->hello_got && tls_is_hello(left)
+                        !c->has_hello && tls_is_hello(left)
                             ? "received a TLS handshake, but tls-peers is off"
                             : frame_result_text(got));
             return;
@@ -294,7 +294,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
 /* ---- deferred frames ---- */
 
 /* Returns the connection with deferred frames that has waited longest, or NULL. */
-static struct peer_conn *next_deferred(const struct server *s)
+static struct peer_conn *next_deferred_conn(const struct server *s)
 {
     struct peer_conn *next = NULL;
     uint64_t at = 0, key;
@@ -302,7 +302,8 @@ static struct peer_conn *next_deferred(const struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->is_deferred && (next == NULL || c->heard.ns < next->heard.ns)) next = c;
+        if (c->is_deferred && (next == NULL || c->last_contact.ns < next->last_contact.ns))
+            next = c;
     }
     return next;
 }
@@ -310,10 +311,10 @@ static struct peer_conn *next_deferred(const struct server *s)
 void peers_receive_deferred(struct server *s)
 {
     while (s->peer->any_deferred && s->peer->decompressed_bytes < DECOMPRESS_BYTES_MAX) {
-        struct peer_conn *c = next_deferred(s);
+        struct peer_conn *c = next_deferred_conn(s);
         if (c == NULL) return;
         c->is_deferred = false;
-        peer_conn_parse(s, c);
+        peer_conn_handle_frames(s, c);
     }
 }
 
@@ -330,7 +331,7 @@ void receive_end_iteration(struct server *s)
         s->peer->any_deferred |= c->is_deferred;
         if (c->is_paused == c->is_deferred) continue;
         c->is_paused = c->is_deferred;
-        server_act(s, c->is_paused ? SERVER_PAUSE : SERVER_RESUME)->conn = c->conn;
+        server_add_action(s, c->is_paused ? SERVER_PAUSE : SERVER_RESUME)->conn = c->conn;
     }
-    if (s->peer->any_deferred) peers_wake_by(s, s->now);
+    if (s->peer->any_deferred) peers_request_wake(s, s->now);
 }

@@ -39,27 +39,27 @@ struct tunnel {
     /* The third server through which the connection runs, or 0 for a direct
      * connection. */
     struct server_id relay;
-    struct server_id far; /* The server at the other end of the relayed connection. */
-    uint64_t id;          /* The tunnel id, chosen by the server that opened the tunnel. */
+    struct server_id remote; /* The server at the other end of the relayed connection. */
+    uint64_t id;             /* The tunnel id, chosen by the server that opened the tunnel. */
     /* Number of bytes sent through the relay, and how many of them the other end has
      * acknowledged. */
-    uint64_t sent, acked;
+    uint64_t sent_bytes, sent_acked_bytes;
     /* Number of bytes received through the relay, and how many of them this server has
      * acknowledged. */
-    uint64_t received, confirmed;
+    uint64_t received_bytes, received_acked_bytes;
 };
 
 /* Opens tunnels to unreachable servers, and closes tunnels that are no longer needed. */
 void relay_on_iteration(struct server *s);
 /* Handles a RELAY message that arrived on `c`. Returns false if the message is
  * malformed. */
-MUST_USE bool relay_message(struct server *s, struct peer_conn *c, struct bytes body);
+MUST_USE bool relay_on_message(struct server *s, struct peer_conn *c, struct bytes body);
 /* Sends the tunnel's pending output, as long as the number of unacknowledged bytes is
  * below the limit (WINDOW_BYTES). */
 void relay_flush(struct server *s, struct peer_conn *c);
 /* Informs the other end that the relayed connection (tunnel) `c` is closed, by sending
  * CLOSE through the relay. */
-void relay_close(struct server *s, const struct peer_conn *c);
+void relay_send_close(struct server *s, const struct peer_conn *c);
 /* Informs peer `p` of the most recently closed relayed connections (tunnels) to it, by
  * sending CLOSE on the current connection. `p` then ignores old requests that the relay
  * still holds, so they cannot run after newer ones (RL3 at the top of this file). */

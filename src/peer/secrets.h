@@ -12,7 +12,7 @@ enum { FINGERPRINT_TEXT_MAX = 9 };
 void server_set_cluster_secrets(struct server *s, struct bytes first, struct bytes second);
 /* Returns the number of open connections whose other end last proved the second secret.
  * Removing that secret would close them. */
-uint32_t peers_using_second_secret(const struct server *s);
+uint32_t peers_count_using_second_secret(const struct server *s);
 /* Writes 8 hexadecimal digits that identify `secret` within this cluster. Returns false
  * if the secret is empty or the server has no cluster yet.
  *

@@ -7,13 +7,13 @@
 enum {
     PEER_OUT_MAX = 64 << 20,
     /* An empty output buffer keeps at most 1/KEPT_PART of the memory limit. */
-    KEPT_PART = 32,
+    OUT_BUFFER_MEMORY_DIVISOR = 32,
     BATCH_BYTES = 256 * 1024, /* A batch is sent once it exceeds this size. */
 };
 static_assert(BATCH_BYTES + PIECE_BYTES_MAX <= COMPRESSION_BODY_MAX, "a batch must fit");
 
-struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
-                             enum frame_kind kind)
+struct frame peer_frame_header(const struct server *s, const struct peer_conn *c,
+                               enum frame_kind kind)
 {
     /* A member that sends a probe hides its identity, so that the probed server does not
      * use the connection for messages. */
@@ -29,43 +29,43 @@ struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
 
 void peer_send_empty_batch(struct server *s, struct peer_conn *c)
 {
-    const struct frame head = peer_frame_head(s, c, FRAME_BATCH);
+    const struct frame head = peer_frame_header(s, c, FRAME_BATCH);
     frame_end(&c->out, frame_begin(&c->out, &head));
 }
 
 void peer_flush_batch(struct server *s, struct peer *p)
 {
     if (p->batch.len == 0) return;
-    transmit_batch(s, p->way, buf_bytes(&p->batch));
+    transmit_batch(s, p->send_conn, buf_bytes(&p->batch));
     p->batch.len = 0;
 }
 
 /* ---- outgoing messages ---- */
 
-struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
-                     enum message_kind kind, size_t *start)
+struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
+                               enum message_kind kind, size_t *start)
 {
     struct peer *p = peer_find(s, to);
-    if (p == NULL || p->way == NULL) return NULL;
-    if (p->way->out.len > PEER_OUT_MAX) return NULL;
+    if (p == NULL || p->send_conn == NULL) return NULL;
+    if (p->send_conn->out.len > PEER_OUT_MAX) return NULL;
     /* Raft limits its own data, and its heartbeats must not be dropped. */
-    if (p->way->queues.unsent.small_bytes > PEER_OUT_MAX && kind != MESSAGE_RAFT &&
-        send_queue_waits(&p->way->queues, group, kind))
+    if (p->send_conn->queues.unsent.small_bytes > PEER_OUT_MAX && kind != MESSAGE_RAFT &&
+        send_queue_has_messages(&p->send_conn->queues, group, kind))
         return NULL;
-    peer_conn_activate(s, p->way);
+    peer_conn_activate(s, p->send_conn);
     *start = message_begin(&p->batch, group, kind);
     return &p->batch;
 }
 
-void peer_said(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to, size_t start)
 {
     struct peer *p = peer_find(s, to);
     message_end(&p->batch, start);
-    send_queues_admit(s, p, start, NULL);
+    send_queues_enqueue_if_blocked(s, p, start, NULL);
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_said_urgent(struct server *s, struct server_id to, size_t start)
+void peer_message_end_urgent(struct server *s, struct server_id to, size_t start)
 {
     struct peer *p = peer_find(s, to);
     check(p->batch.len - start <= PIECE_BYTES_MAX);
@@ -73,21 +73,21 @@ void peer_said_urgent(struct server *s, struct server_id to, size_t start)
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_said_around(struct server *s, struct server_id to, size_t start,
-                      const struct external_section *far)
+void peer_message_end_with_external(struct server *s, struct server_id to, size_t start,
+                                    const struct external_section *external)
 {
     struct peer *p = peer_find(s, to);
-    message_end_with_extra(&p->batch, start, far->len);
-    send_queues_admit(s, p, start, far);
+    message_end_with_extra(&p->batch, start, external->len);
+    send_queues_enqueue_if_blocked(s, p, start, external);
 }
 
-struct peer_unsent peer_unsent(const struct server *s, struct server_id id)
+struct peer_unsent peer_unsent_bytes(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
 
-    if (p == NULL || p->way == NULL) return (struct peer_unsent){0};
-    struct peer_unsent unsent = p->way->queues.unsent;
-    unsent.small_bytes += p->way->out.len + p->batch.len;
+    if (p == NULL || p->send_conn == NULL) return (struct peer_unsent){0};
+    struct peer_unsent unsent = p->send_conn->queues.unsent;
+    unsent.small_bytes += p->send_conn->out.len + p->batch.len;
     return unsent;
 }
 
@@ -95,37 +95,39 @@ struct peer_unsent peer_unsent(const struct server *s, struct server_id id)
 
 static void conn_flush(struct server *s, struct peer_conn *c, bool more)
 {
-    if (c->send_busy || c->out.len == 0 || c->state == PEER_DIALING) return;
-    struct server_action *a = server_act(s, SERVER_SEND);
+    if (c->is_sending || c->out.len == 0 || c->state == PEER_DIALING) return;
+    struct server_action *a = server_add_action(s, SERVER_SEND);
     a->conn = c->conn;
     a->bytes = buf_bytes(&c->out);
-    a->more = more;
-    c->send_busy = true;
+    a->has_more = more;
+    c->is_sending = true;
 }
 
-void peer_sent(struct server *s, struct conn_id conn, size_t taken)
+void peer_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
-    const bool all = taken == c->out.len;
-    c->carried_bytes += taken;
-    buf_remove_prefix(&c->out, taken);
+    const bool all = sent_bytes == c->out.len;
+    c->carried_bytes += sent_bytes;
+    buf_remove_prefix(&c->out, sent_bytes);
     if (!all) return;
-    c->send_busy = false;
-    if (s->mem->limit != 0 && c->out.cap > s->mem->limit / KEPT_PART) buf_free(&c->out);
+    c->is_sending = false;
+    if (s->mem->limit != 0 && c->out.cap > s->mem->limit / OUT_BUFFER_MEMORY_DIVISOR)
+        buf_free(&c->out);
 }
 
-void peer_writable(struct server *s, struct conn_id conn)
+void peer_on_writable(struct server *s, struct conn_id conn)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
-    c->send_busy = false;
+    c->is_sending = false;
     peer_conn_activate(s, c);
 }
 
-void peers_wake_by(struct server *s, struct instant at)
+void peers_request_wake(struct server *s, struct instant at)
 {
-    if (at.ns != 0 && (s->peer->wake.ns == 0 || at.ns < s->peer->wake.ns)) s->peer->wake = at;
+    if (at.ns != 0 && (s->peer->wake_at.ns == 0 || at.ns < s->peer->wake_at.ns))
+        s->peer->wake_at = at;
 }
 
 /* Writes this iteration's frames to the output of `c`. Returns true if more can be written
@@ -135,29 +137,30 @@ static bool write_frames(struct server *s, struct peer_conn *c)
     struct peer *p = c->id.v != 0 ? peer_find(s, c->id) : NULL;
 
     transmit_begin_flush(s, c);
-    if (p != NULL && p->way == c && p->batch.len > 0) {
+    if (p != NULL && p->send_conn == c && p->batch.len > 0) {
         if (transmit_delays_batch(s, c, p->batch.len))
-            peers_wake_by(s, c->transmit.batch_at);
+            peers_request_wake(s, c->transmit.batch_at);
         else
             peer_flush_batch(s, p);
     }
     ping_if_due(s, c);
-    if (c->pong_due && c->state == PEER_UP) peer_send_empty_batch(s, c);
-    c->pong_due = false;
+    if (c->must_reply_to_heartbeat && c->state == PEER_UP) peer_send_empty_batch(s, c);
+    c->must_reply_to_heartbeat = false;
     const bool more = send_queues_serve(s, c);
     transmit_end_flush(s, c);
-    if (c->transmit.has_window) peers_wake_by(s, window_wake(c->transmit.window, s->now));
+    if (c->transmit.has_window) peers_request_wake(s, window_wake_at(c->transmit.window, s->now));
     return more;
 }
 
 /* Returns whether a connection that was just flushed may have more to send, although
  * nothing is queued for it or received on it. */
-static bool stays_active(const struct server *s, const struct peer_conn *c)
+static bool should_stay_active(const struct server *s, const struct peer_conn *c)
 {
     const struct transmit *t = &c->transmit;
 
-    return peer_conn_is_tunnel(c) || send_queues_wait(&c->queues) || s->now.ns < t->batch_at.ns ||
-           (t->has_window && window_wake(t->window, s->now).ns != 0);
+    return peer_conn_is_tunnel(c) || send_queues_have_messages(&c->queues) ||
+           s->now.ns < t->batch_at.ns ||
+           (t->has_window && window_wake_at(t->window, s->now).ns != 0);
 }
 
 void peers_flush(struct server *s, bool tunnels)
@@ -167,14 +170,14 @@ void peers_flush(struct server *s, bool tunnels)
     for (struct peer_conn *c = s->peer->active_first, *next; c != NULL; c = next) {
         next = c->active_next;
         if (peer_conn_is_tunnel(c) != tunnels) continue;
-        s->peer->visits++;
+        s->peer->n_conn_visits++;
         const bool more = write_frames(s, c);
         if (tunnels)
             relay_flush(s, c);
         else
             conn_flush(s, c, more);
-        if (send_queue_is_broken(&c->queues)) broken = c;
-        if (!stays_active(s, c)) peer_conn_deactivate(s, c);
+        if (send_queues_have_corrupt_value(&c->queues)) broken = c;
+        if (!should_stay_active(s, c)) peer_conn_deactivate(s, c);
     }
     if (broken != NULL) peer_conn_close(s, broken, "a stored value in a reply is corrupt");
 }

@@ -5,28 +5,28 @@
 enum { SMALL_BYTES = 16 << 10 };
 
 /* One message, or several short ones that fit into any slice. */
-struct queued {
+struct queued_peer_message {
     struct buf bytes;
-    uint64_t skip; /* Offset in `bytes` at which the message starts. */
+    uint64_t start_offset; /* Offset in `bytes` at which the message starts. */
     /* A large value inside the message. The value is sent from its own buffer instead of
      * being copied into `bytes`. */
-    struct external_section far;
-    uint64_t stream, sent;
+    struct external_section external;
+    uint64_t stream, sent_bytes;
     struct send_queue *queue;
-    struct queued *next;
+    struct queued_peer_message *next;
 };
 
-static uint64_t size_of(const struct queued *m)
+static uint64_t message_bytes(const struct queued_peer_message *m)
 {
-    return m->bytes.len - m->skip + m->far.len;
+    return m->bytes.len - m->start_offset + m->external.len;
 }
 
-static bool is_large(const struct queued *m)
+static bool is_large(const struct queued_peer_message *m)
 {
-    return m->far.block != NULL || size_of(m) > PIECE_BYTES_MAX;
+    return m->external.block != NULL || message_bytes(m) > PIECE_BYTES_MAX;
 }
 
-static void list_add(struct queued_list *list, struct queued *m)
+static void list_add(struct queued_message_list *list, struct queued_peer_message *m)
 {
     m->next = NULL;
     check(list->first == NULL || list->last != NULL);
@@ -34,37 +34,37 @@ static void list_add(struct queued_list *list, struct queued *m)
     list->last = m;
 }
 
-static struct queued *list_take(struct queued_list *list)
+static struct queued_peer_message *list_pop(struct queued_message_list *list)
 {
-    struct queued *m = list->first;
+    struct queued_peer_message *m = list->first;
 
     list->first = m->next;
     return m;
 }
 
-static void free_first(struct server *s, struct queued_list *list)
+static void free_first_message(struct server *s, struct queued_message_list *list)
 {
-    struct queued *m = list_take(list);
+    struct queued_peer_message *m = list_pop(list);
 
     buf_free(&m->bytes);
-    external_section_release(&m->far);
+    external_section_release(&m->external);
     mem_free(s->mem, m, sizeof *m);
 }
 
-void send_queues_free(struct server *s, struct send_queues *all)
+void send_queues_free(struct server *s, struct send_queues *queues)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (all->large.first != NULL)
-        free_first(s, &all->large);
-    while (hmap_next(&all->all, &at, &key, &value)) {
+    while (queues->large.first != NULL)
+        free_first_message(s, &queues->large);
+    while (hmap_next(&queues->by_key, &at, &key, &value)) {
         struct send_queue *q = value;
         while (q->messages.first != NULL)
-            free_first(s, &q->messages);
+            free_first_message(s, &q->messages);
         mem_free(s->mem, q, sizeof *q);
     }
-    hmap_free(&all->all);
+    hmap_free(&queues->by_key);
 }
 
 /* ---- finding a message's queue ---- */
@@ -83,32 +83,34 @@ static enum message_kind queue_kind(enum message_kind kind)
     return MESSAGE_KIND_END;
 }
 
-static uint64_t key_of(struct group_id group, enum message_kind kind)
+static uint64_t queue_key(struct group_id group, enum message_kind kind)
 {
     return (uint64_t)queue_kind(kind) << 32 | group.v;
 }
 
-static struct send_queue *find(const struct send_queues *all, struct group_id group,
-                               enum message_kind kind)
+static struct send_queue *find_queue(const struct send_queues *queues, struct group_id group,
+                                     enum message_kind kind)
 {
-    return send_queues_wait(all) ? hmap_find(&all->all, key_of(group, kind)) : NULL;
+    return send_queues_have_messages(queues) ? hmap_find(&queues->by_key, queue_key(group, kind))
+                                             : NULL;
 }
 
-static struct send_queue *queue_new(struct server *s, struct send_queues *all,
+static struct send_queue *queue_new(struct server *s, struct send_queues *queues,
                                     const struct message *m)
 {
     struct send_queue *q = mem_alloc_zeroed(s->mem, sizeof *q);
 
-    q->key = key_of(m->group, m->kind);
+    q->key = queue_key(m->group, m->kind);
     q->group = m->group;
     q->kind = queue_kind(m->kind);
-    hmap_put(&all->all, q->key, q);
+    hmap_put(&queues->by_key, q->key, q);
     return q;
 }
 
-bool send_queue_waits(const struct send_queues *all, struct group_id group, enum message_kind kind)
+bool send_queue_has_messages(const struct send_queues *queues, struct group_id group,
+                             enum message_kind kind)
 {
-    return find(all, group, kind) != NULL;
+    return find_queue(queues, group, kind) != NULL;
 }
 
 static uint64_t replication_space(const void *ctx, struct group_id group, struct server_id to)
@@ -116,11 +118,11 @@ static uint64_t replication_space(const void *ctx, struct group_id group, struct
     const struct server *s = ctx;
     const struct peer *p = peer_find(s, to);
 
-    if (p == NULL || p->way == NULL || s->config.mutant == MUTANT_no_backpressure)
+    if (p == NULL || p->send_conn == NULL || s->config.mutant == MUTANT_no_backpressure)
         return UINT64_MAX;
-    if (send_queues_wait(&p->way->queues))
-        return send_queue_waits(&p->way->queues, group, MESSAGE_RAFT) ? 0 : 1;
-    const uint64_t space = transmit_space(s, p->way);
+    if (send_queues_have_messages(&p->send_conn->queues))
+        return send_queue_has_messages(&p->send_conn->queues, group, MESSAGE_RAFT) ? 0 : 1;
+    const uint64_t space = transmit_bulk_space(s, p->send_conn);
     return space > p->batch.len ? space - p->batch.len : 1;
 }
 
@@ -131,24 +133,25 @@ struct backpressure peers_backpressure(const struct server *s, struct group_id g
 
 /* ---- adding messages ---- */
 
-static void schedule(struct send_queues *all, struct send_queue *q)
+static void schedule_queue(struct send_queues *queues, struct send_queue *q)
 {
     q->next = NULL;
-    *(all->first == NULL ? &all->first : &all->last->next) = q;
-    all->last = q;
+    *(queues->first == NULL ? &queues->first : &queues->last->next) = q;
+    queues->last = q;
 }
 
-static void release_large(struct send_queues *all, struct send_queue *q)
+static void move_large_to_list(struct send_queues *queues, struct send_queue *q)
 {
     while (q->messages.first != NULL && is_large(q->messages.first)) {
-        list_add(&all->large, list_take(&q->messages));
+        list_add(&queues->large, list_pop(&q->messages));
         q->n_large++;
     }
 }
 
-static struct queued *append(struct server *s, struct send_queue *q, struct buf bytes)
+static struct queued_peer_message *append_message(struct server *s, struct send_queue *q,
+                                                  struct buf bytes)
 {
-    struct queued *m = mem_alloc_zeroed(s->mem, sizeof *m);
+    struct queued_peer_message *m = mem_alloc_zeroed(s->mem, sizeof *m);
 
     m->bytes = bytes;
     m->queue = q;
@@ -158,166 +161,171 @@ static struct queued *append(struct server *s, struct send_queue *q, struct buf 
 
 /* To avoid copying a large message, the queue takes over the buffer, and the smaller
  * preceding messages are copied instead. */
-static void add_large(struct server *s, struct peer *p, struct send_queue *q, size_t start,
-                      const struct external_section *far)
+static void enqueue_large(struct server *s, struct peer *p, struct send_queue *q, size_t start,
+                          const struct external_section *external)
 {
-    struct queued *m = append(s, q, p->batch);
+    struct queued_peer_message *m = append_message(s, q, p->batch);
 
-    m->skip = start;
-    if (far != NULL) {
-        m->far = *far;
-        block_ref(far->block);
+    m->start_offset = start;
+    if (external != NULL) {
+        m->external = *external;
+        block_ref(external->block);
     }
     p->batch = buf_new(s->mem);
     buf_put(&p->batch, m->bytes.at, start);
-    p->way->queues.unsent.large_bytes += size_of(m);
-    release_large(&p->way->queues, q);
+    p->send_conn->queues.unsent.large_bytes += message_bytes(m);
+    move_large_to_list(&p->send_conn->queues, q);
 }
 
-static void add_small(struct server *s, struct peer *p, struct send_queue *q, size_t start)
+static void enqueue_small(struct server *s, struct peer *p, struct send_queue *q, size_t start)
 {
     const size_t len = p->batch.len - start;
-    struct queued *m = q->messages.first != NULL ? q->messages.last : NULL;
+    struct queued_peer_message *m = q->messages.first != NULL ? q->messages.last : NULL;
 
-    if (m == NULL) schedule(&p->way->queues, q);
-    if (m == NULL || is_large(m) || size_of(m) + len > WINDOW_SLICE_MIN_BYTES)
-        m = append(s, q, buf_new(s->mem));
+    if (m == NULL) schedule_queue(&p->send_conn->queues, q);
+    if (m == NULL || is_large(m) || message_bytes(m) + len > WINDOW_SLICE_MIN_BYTES)
+        m = append_message(s, q, buf_new(s->mem));
     buf_put(&m->bytes, p->batch.at + start, len);
     p->batch.len = start;
-    p->way->queues.unsent.small_bytes += len;
+    p->send_conn->queues.unsent.small_bytes += len;
 }
 
-static bool may_bypass(const struct server *s, const struct peer *p, const struct send_queue *q,
-                       size_t len)
+static bool can_bypass_queue(const struct server *s, const struct peer *p,
+                             const struct send_queue *q, size_t len)
 {
-    const bool others_wait = send_queues_wait(&p->way->queues);
+    const bool others_wait = send_queues_have_messages(&p->send_conn->queues);
 
     if (s->config.mutant == MUTANT_no_turns && others_wait) return false;
     if (q != NULL && q->messages.first != NULL) return false;
-    if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->way)) return true;
-    return !others_wait && p->batch.len <= transmit_space(s, p->way);
+    if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->send_conn)) return true;
+    return !others_wait && p->batch.len <= transmit_bulk_space(s, p->send_conn);
 }
 
-void send_queues_admit(struct server *s, struct peer *p, size_t start,
-                       const struct external_section *far)
+void send_queues_enqueue_if_blocked(struct server *s, struct peer *p, size_t start,
+                                    const struct external_section *external)
 {
-    struct send_queues *all = &p->way->queues;
+    struct send_queues *queues = &p->send_conn->queues;
     const struct message m = message_peek_header(&p->batch, start);
     const size_t len = p->batch.len - start;
-    const bool large = far != NULL || len > PIECE_BYTES_MAX;
-    struct send_queue *q = find(all, m.group, m.kind);
+    const bool large = external != NULL || len > PIECE_BYTES_MAX;
+    struct send_queue *q = find_queue(queues, m.group, m.kind);
 
-    if (!large && (queue_kind(m.kind) == MESSAGE_KIND_END || may_bypass(s, p, q, len))) return;
-    if (q == NULL) q = queue_new(s, all, &m);
+    if (!large && (queue_kind(m.kind) == MESSAGE_KIND_END || can_bypass_queue(s, p, q, len)))
+        return;
+    if (q == NULL) q = queue_new(s, queues, &m);
     if (large)
-        add_large(s, p, q, start, far);
+        enqueue_large(s, p, q, start, external);
     else
-        add_small(s, p, q, start);
+        enqueue_small(s, p, q, start);
 }
 
 /* ---- taking turns ---- */
 
 /* Returns the next contiguous unsent bytes of a message. They are empty while a large
  * value is still being read from disk. */
-static struct bytes next_run(const struct queued *m)
+static struct bytes next_unsent_bytes(const struct queued_peer_message *m)
 {
-    const struct external_section *far = &m->far;
-    const uint64_t head = (far->block != NULL ? far->insert_offset : m->bytes.len) - m->skip;
+    const struct external_section *external = &m->external;
+    const uint64_t head = (external->block != NULL ? external->insert_offset : m->bytes.len) -
+                          m->start_offset;
 
-    if (m->sent < head) return (struct bytes){m->bytes.at + m->skip + m->sent, head - m->sent};
-    const uint64_t in = m->sent - head;
-    if (far->block != NULL && in < far->len)
-        return (struct bytes){far->block->bytes.at + far->block_offset + in,
-                              external_section_present_bytes(far) - in};
-    const uint64_t at = far->insert_offset + (in - far->len);
+    if (m->sent_bytes < head)
+        return (struct bytes){m->bytes.at + m->start_offset + m->sent_bytes, head - m->sent_bytes};
+    const uint64_t in = m->sent_bytes - head;
+    if (external->block != NULL && in < external->len)
+        return (struct bytes){external->block->bytes.at + external->block_offset + in,
+                              external_section_present_bytes(external) - in};
+    const uint64_t at = external->insert_offset + (in - external->len);
     return (struct bytes){m->bytes.at + at, m->bytes.len - at};
 }
 
 /* Sends the next piece of `m`, and returns its size. The stream of a large message has an
  * even number, so that it can be in progress together with that of a smaller one. */
-static uint64_t send_piece(struct server *s, struct peer_conn *c, struct queued *m)
+static uint64_t send_piece(struct server *s, struct peer_conn *c, struct queued_peer_message *m)
 {
-    const uint64_t slice = transmit_slice(c);
-    struct piece piece = {.offset = m->sent, .total = size_of(m), .bytes = next_run(m)};
+    const uint64_t slice = transmit_slice_bytes(c);
+    struct piece piece = {
+        .offset = m->sent_bytes, .total = message_bytes(m), .bytes = next_unsent_bytes(m)};
 
-    if (m->sent == 0) m->stream = 2 * ++s->peer->next_stream + !is_large(m);
+    if (m->sent_bytes == 0) m->stream = 2 * ++s->peer->next_stream + !is_large(m);
     piece.stream = m->stream;
     if (piece.bytes.len > slice) piece.bytes.len = slice;
     transmit_piece(s, c, &piece);
-    m->sent += piece.bytes.len;
+    m->sent_bytes += piece.bytes.len;
     return piece.bytes.len;
 }
 
 /* Frees the queue if it is empty, and then lets its replica produce more data. */
-static void end_if_empty(struct server *s, struct send_queues *all, struct send_queue *q)
+static void free_queue_if_empty(struct server *s, struct send_queues *queues, struct send_queue *q)
 {
     if (q->messages.first != NULL || q->n_large > 0) return;
     struct group_state *gs = server_group_state_find(s, q->group);
 
-    if (gs != NULL && q->kind == MESSAGE_RAFT) group_state_touch(s, gs);
-    hmap_remove(&all->all, q->key);
+    if (gs != NULL && q->kind == MESSAGE_RAFT) group_state_mark_dirty(s, gs);
+    hmap_remove(&queues->by_key, q->key);
     mem_free(s->mem, q, sizeof *q);
 }
 
-static bool large_is_ready(const struct send_queues *all)
+static bool large_is_ready(const struct send_queues *queues)
 {
-    return all->large.first != NULL && next_run(all->large.first).len > 0;
+    return queues->large.first != NULL && next_unsent_bytes(queues->large.first).len > 0;
 }
 
-bool send_queue_is_broken(const struct send_queues *all)
+bool send_queues_have_corrupt_value(const struct send_queues *queues)
 {
-    const struct queued *m = all->large.first;
+    const struct queued_peer_message *m = queues->large.first;
 
-    return m != NULL && m->far.block != NULL && m->far.block->is_source_corrupt;
+    return m != NULL && m->external.block != NULL && m->external.block->is_source_corrupt;
 }
 
-static void serve_large(struct server *s, struct peer_conn *c)
+static void send_large_piece(struct server *s, struct peer_conn *c)
 {
-    struct send_queues *all = &c->queues;
-    struct queued *m = all->large.first;
+    struct send_queues *queues = &c->queues;
+    struct queued_peer_message *m = queues->large.first;
     struct send_queue *q = m->queue;
 
-    all->unsent.large_bytes -= send_piece(s, c, m);
-    if (m->sent < size_of(m)) return;
-    free_first(s, &all->large);
+    queues->unsent.large_bytes -= send_piece(s, c, m);
+    if (m->sent_bytes < message_bytes(m)) return;
+    free_first_message(s, &queues->large);
     q->n_large--;
-    end_if_empty(s, all, q);
+    free_queue_if_empty(s, queues, q);
 }
 
 /* Sends up to a slice of the queue's messages. Returns false if the first message must be
  * split while another queue's message is. */
 static bool serve_queue(struct server *s, struct peer_conn *c, struct send_queue *q)
 {
-    struct send_queues *all = &c->queues;
-    const uint64_t slice = transmit_slice(c);
+    struct send_queues *queues = &c->queues;
+    const uint64_t slice = transmit_slice_bytes(c);
     uint64_t sent = 0;
 
-    for (struct queued *m; (m = q->messages.first) != NULL; release_large(all, q)) {
-        if (m->sent == 0 && sent + size_of(m) <= slice) {
+    for (struct queued_peer_message *m; (m = q->messages.first) != NULL;
+         move_large_to_list(queues, q)) {
+        if (m->sent_bytes == 0 && sent + message_bytes(m) <= slice) {
             transmit_batch(s, c, buf_bytes(&m->bytes));
-            sent += size_of(m);
+            sent += message_bytes(m);
         } else {
-            if (sent > 0 || (all->split != NULL && all->split != m)) break;
+            if (sent > 0 || (queues->partly_sent != NULL && queues->partly_sent != m)) break;
             sent = send_piece(s, c, m);
-            all->split = m->sent < size_of(m) ? m : NULL;
-            if (all->split != NULL) break;
+            queues->partly_sent = m->sent_bytes < message_bytes(m) ? m : NULL;
+            if (queues->partly_sent != NULL) break;
         }
-        free_first(s, &q->messages);
+        free_first_message(s, &q->messages);
     }
-    all->unsent.small_bytes -= sent;
+    queues->unsent.small_bytes -= sent;
     return sent > 0;
 }
 
 /* Gives a turn to the next queue that can send. Returns false if there is none. */
 static bool serve_next_queue(struct server *s, struct peer_conn *c)
 {
-    struct send_queues *all = &c->queues;
+    struct send_queues *queues = &c->queues;
 
-    for (struct send_queue *q; (q = all->first) != NULL;) {
-        all->first = q->next;
+    for (struct send_queue *q; (q = queues->first) != NULL;) {
+        queues->first = q->next;
         const bool has_sent = serve_queue(s, c, q);
-        if (q->messages.first != NULL) schedule(all, q);
-        end_if_empty(s, all, q);
+        if (q->messages.first != NULL) schedule_queue(queues, q);
+        free_queue_if_empty(s, queues, q);
         if (has_sent) return true;
     }
     return false;
@@ -325,20 +333,21 @@ static bool serve_next_queue(struct server *s, struct peer_conn *c)
 
 bool send_queues_serve(struct server *s, struct peer_conn *c)
 {
-    struct send_queues *all = &c->queues;
+    struct send_queues *queues = &c->queues;
 
-    if (!send_queues_wait(all)) return false;
-    while (transmit_space(s, c) > 0 || transmit_is_starved(s, c, all->moved_at)) {
-        const bool is_large_next = all->is_large_next || s->config.mutant == MUTANT_no_turns;
-        if (!(is_large_next && large_is_ready(all)) && serve_next_queue(s, c)) {
-            all->is_large_next = true;
-        } else if (large_is_ready(all)) {
-            serve_large(s, c);
-            all->is_large_next = false;
+    if (!send_queues_have_messages(queues)) return false;
+    while (transmit_bulk_space(s, c) > 0 || transmit_is_starved(s, c, queues->last_progress_at)) {
+        const bool is_large_next = queues->is_large_next || s->config.mutant == MUTANT_no_turns;
+        if (!(is_large_next && large_is_ready(queues)) && serve_next_queue(s, c)) {
+            queues->is_large_next = true;
+        } else if (large_is_ready(queues)) {
+            send_large_piece(s, c);
+            queues->is_large_next = false;
         } else {
             return false;
         }
-        all->moved_at = s->now;
+        queues->last_progress_at = s->now;
     }
-    return transmit_window_is_open(s, c) && (all->unsent.small_bytes > 0 || large_is_ready(all));
+    return transmit_window_is_open(s, c) &&
+           (queues->unsent.small_bytes > 0 || large_is_ready(queues));
 }

@@ -9,7 +9,7 @@
  *
  *  - An urgent message, such as a heartbeat, bypasses the queues.
  *  - A small message bypasses them too, unless its own queue has messages.
- *  - In its turn, a queue sends one slice (window_slice()). A longer message is split into
+ *  - In its turn, a queue sends one slice (window_slice_bytes()). A longer message is split into
  *    PIECE frames. Only one queue at a time can have such a message in progress.
  *  - A large message, of more than PIECE_BYTES_MAX, leaves its queue when it reaches the
  *    front, and joins the connection's list of large messages. That list gets every
@@ -22,10 +22,10 @@
 #include "peer/peer.h"
 
 struct peer_conn;
-struct queued;
+struct queued_peer_message;
 
-struct queued_list {
-    struct queued *first, *last;
+struct queued_message_list {
+    struct queued_peer_message *first, *last;
 };
 
 struct send_queue {
@@ -34,40 +34,42 @@ struct send_queue {
     /* The kind of the queue's messages. MESSAGE_RAFT stands for all replication, and
      * MESSAGE_FORWARD for all requests and replies. */
     enum message_kind kind;
-    struct queued_list messages;
+    struct queued_message_list messages;
     uint32_t n_large; /* Messages of this queue in the list of large messages. */
     struct send_queue *next;
 };
 
 struct send_queues {
-    struct hmap all;                 /* Maps a key to its struct send_queue. */
+    struct hmap by_key;              /* Maps a key to its struct send_queue. */
     struct send_queue *first, *last; /* The queues with messages, in turn order. */
-    struct queued_list large;
-    const struct queued *split; /* The message of a queue that is partly sent, or NULL. */
+    struct queued_message_list large;
+    /* The message of a queue that is partly sent, or NULL. */
+    const struct queued_peer_message *partly_sent;
     bool is_large_next;
     struct peer_unsent unsent;
-    struct instant moved_at; /* When the last turn was taken. */
+    struct instant last_progress_at; /* When the last turn was taken. */
 };
 
 /* Frees the queues of a connection and their messages. */
-void send_queues_free(struct server *s, struct send_queues *all);
+void send_queues_free(struct server *s, struct send_queues *queues);
 /* Returns whether any message waits on the connection. */
-static inline bool send_queues_wait(const struct send_queues *all)
+static inline bool send_queues_have_messages(const struct send_queues *queues)
 {
-    return all->all.count > 0;
+    return queues->by_key.count > 0;
 }
 /* Returns whether earlier messages wait in the queue for this group and kind. */
-bool send_queue_waits(const struct send_queues *all, struct group_id group, enum message_kind kind);
+bool send_queue_has_messages(const struct send_queues *queues, struct group_id group,
+                             enum message_kind kind);
 
 /* Decides about the last message in p->batch, which begins at offset `start`. The message
- * stays there if it may be sent now, and otherwise moves to its queue. `far` is a value
+ * stays there if it may be sent now, and otherwise moves to its queue. `external` is a value
  * that belongs to the message, or NULL. */
-void send_queues_admit(struct server *s, struct peer *p, size_t start,
-                       const struct external_section *far);
+void send_queues_enqueue_if_blocked(struct server *s, struct peer *p, size_t start,
+                                    const struct external_section *external);
 /* Gives turns to the queues while the connection has space. Schedules each group whose
  * replication queue has become empty. Returns true if more can be sent as soon as the host
  * has written the output. */
 bool send_queues_serve(struct server *s, struct peer_conn *c);
 /* Returns true if the next large message can never be completed, because its value is
  * corrupt on disk. The connection must then be closed. */
-bool send_queue_is_broken(const struct send_queues *all);
+bool send_queues_have_corrupt_value(const struct send_queues *queues);

@@ -21,17 +21,17 @@ struct peer_conn;
 
 struct transmit {
     /* The next four fields describe the link. They are updated at `classify_at`. */
-    bool is_long, has_window, compresses, combines;
+    bool is_long_link, has_window, compresses, combines_batches;
     struct instant classify_at;
     /* A short round trip has been measured. A longer one is then due to overload. */
-    bool was_near;
+    bool has_seen_short_rtt;
     struct send_window *window; /* NULL if the connection has never had a window. */
     struct instant receipt_at;  /* When the last receipt arrived. */
-    uint64_t receipt_owed;      /* The number of the mark to reply to, or 0. */
+    uint64_t mark_to_confirm;   /* The number of the mark to reply to, or 0. */
     struct compressor *compressor;
     /* Bytes before compression that were written in this event loop iteration. */
     uint64_t iteration_bytes;
-    /* Small batches wait until this time, to be sent together (`combines`). */
+    /* Small batches wait until this time, to be sent together (`combines_batches`). */
     struct instant batch_at;
 };
 
@@ -43,17 +43,17 @@ void transmit_begin_flush(struct server *s, struct peer_conn *c);
 void transmit_end_flush(struct server *s, struct peer_conn *c);
 
 /* Returns how many bytes of bulk data the connection takes now. */
-uint64_t transmit_space(const struct server *s, const struct peer_conn *c);
+uint64_t transmit_bulk_space(const struct server *s, const struct peer_conn *c);
 /* Returns how many bytes of small messages the connection takes now. */
 uint64_t transmit_small_space(const struct server *s, const struct peer_conn *c);
 /* Returns whether the connection has no send window, or one with space. */
 bool transmit_window_is_open(const struct server *s, const struct peer_conn *c);
 /* Returns whether the link works, but urgent messages have kept its window full for long.
- * `moved_at` is the last time that a send queue took a turn. */
+ * `last_progress_at` is the last time that a send queue took a turn. */
 bool transmit_is_starved(const struct server *s, const struct peer_conn *c,
-                         struct instant moved_at);
+                         struct instant last_progress_at);
 /* Returns the number of bytes that a send queue may send in one turn. */
-uint64_t transmit_slice(const struct peer_conn *c);
+uint64_t transmit_slice_bytes(const struct peer_conn *c);
 /* Returns whether a batch of `bytes` should wait for more messages. If so, the caller
  * must try again at c->transmit.batch_at. */
 bool transmit_delays_batch(const struct server *s, const struct peer_conn *c, size_t bytes);
@@ -63,4 +63,5 @@ void transmit_batch(struct server *s, struct peer_conn *c, struct bytes messages
 /* Writes a PIECE frame. */
 void transmit_piece(struct server *s, struct peer_conn *c, const struct piece *piece);
 /* Handles a MARK or RECEIPT frame. Returns false if the frame is malformed. */
-MUST_USE bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame *f);
+MUST_USE bool transmit_on_mark_or_receipt(struct server *s, struct peer_conn *c,
+                                          const struct frame *f);

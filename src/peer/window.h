@@ -34,8 +34,8 @@ enum {
 };
 
 struct window_mark {
-    uint64_t offset; /* The value of send_window.sent at the mark. */
-    uint64_t flight; /* The bytes in flight at the mark. */
+    uint64_t offset;          /* The value of send_window.sent at the mark. */
+    uint64_t in_flight_bytes; /* The bytes in flight at the mark. */
     struct instant sent_at;
     bool was_full; /* Data was waiting for the window. */
     bool was_paused;
@@ -52,41 +52,41 @@ struct send_window {
     /* The last receipt's round trip and time in queues, and the fastest round trip. */
     uint64_t rtt_ns, queue_ns, rtt_min_ns;
     /* Until these times, the last short and the last long queue limit the growth. */
-    struct instant doubles_until, holds_until;
+    struct instant slow_growth_until, no_growth_until;
     /* The lowest one-way delay of this period and of the previous one, modulo 2^64. */
     uint64_t base_ns[2];
     bool has_base[2];
     int64_t period;
     struct instant paused_until;
 
-    uint64_t peak; /* The most bytes in flight since `peak_since`. */
+    uint64_t peak_in_flight; /* The most bytes in flight since `peak_since`. */
     struct instant peak_since;
 };
 
 /* Initializes the window of a link whose round trip is about `rtt_ns`. */
-void window_begin(struct send_window *w, uint64_t rtt_ns);
+void window_init(struct send_window *w, uint64_t rtt_ns);
 /* Starts the pause of step 3, and shrinks an unused window, when those are due. */
 void window_tick(struct send_window *w, struct instant now, struct wall_time wall);
 /* Returns the time by which the caller must check window_mark_is_due() again, or 0 if
  * any later event loop iteration will do. */
-struct instant window_wake(const struct send_window *w, struct instant now);
+struct instant window_wake_at(const struct send_window *w, struct instant now);
 
 /* Returns how many bytes of bulk data may be sent now. */
-uint64_t window_space(const struct send_window *w, struct instant now);
+uint64_t window_bulk_space(const struct send_window *w, struct instant now);
 /* Returns how many bytes of small messages may be sent now. They may exceed the window. */
 uint64_t window_small_space(const struct send_window *w);
 /* Returns how many bytes one sender may send before the next sender's turn. */
-uint64_t window_slice(const struct send_window *w);
+uint64_t window_slice_bytes(const struct send_window *w);
 /* Returns whether data waits in the link, so that the link limits the throughput. */
-bool window_sees_queue(const struct send_window *w);
+bool window_is_link_congested(const struct send_window *w);
 /* Counts `bytes` as sent. */
-void window_sent(struct send_window *w, uint64_t bytes);
+void window_on_sent(struct send_window *w, uint64_t bytes);
 
 /* Returns whether the caller must send a mark now. */
 bool window_mark_is_due(const struct send_window *w, struct instant now);
 /* Records a mark and returns its number. `is_full` says that data waits for the window. */
-uint64_t window_mark(struct send_window *w, struct instant now, bool is_full);
+uint64_t window_add_mark(struct send_window *w, struct instant now, bool is_full);
 /* Handles the receipt for mark `number`, which arrived at `their_ns` on the receiver's
  * clock. Returns false if no such mark awaits a receipt. */
-MUST_USE bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
-                             struct instant now);
+MUST_USE bool window_on_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
+                                struct instant now);

@@ -5,64 +5,68 @@
 #include "base/text.h"
 #include "pubsub/pubsub.h"
 
-enum { KNOWN_WITHIN_MS = 200 };
+enum { ACK_WAIT_MS = 200 };
 
-static const char *const subscribed[] = {"subscribe", "psubscribe", "ssubscribe"};
-static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsubscribe"};
+static const char *const subscribe_reply_names[] = {"subscribe", "psubscribe", "ssubscribe"};
+static const char *const unsubscribe_reply_names[] = {"unsubscribe", "punsubscribe",
+                                                      "sunsubscribe"};
 
 /* ---- SUBSCRIBE ---- */
 
 /* Returns the client's number of subscriptions. As in Redis, channels and patterns are
  * counted together, and shard channels separately. */
-static uint32_t listens(const struct client_ctx *c, enum subscription_kind kind)
+static uint32_t count_client_subscriptions(const struct client_ctx *c, enum subscription_kind kind)
 {
-    return kind == CHANNEL_SHARD ? c->n_listens[CHANNEL_SHARD]
-                                 : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
+    return kind == CHANNEL_SHARD
+               ? c->n_subscriptions[CHANNEL_SHARD]
+               : c->n_subscriptions[CHANNEL_NAME] + c->n_subscriptions[CHANNEL_PATTERN];
 }
 
 /* Confirms a subscription. The client receives only messages that arrive after this
  * point. */
-static void confirm_listener(struct reply *r, struct listener *l)
+static void confirm_subscription(struct reply *r, struct subscription *l)
 {
     struct client_ctx *c = l->client_ctx;
     const enum subscription_kind kind = l->channel->kind;
 
-    if (!l->confirmed) c->n_listens[kind]++;
-    l->confirmed = true;
+    if (!l->is_confirmed) c->n_subscriptions[kind]++;
+    l->is_confirmed = true;
     reply_push(r, 3);
-    reply_bulk_str(r, subscribed[kind]);
+    reply_bulk_str(r, subscribe_reply_names[kind]);
     reply_bulk(r, channel_name(l->channel));
-    reply_int(r, listens(c, kind));
+    reply_int(r, count_client_subscriptions(c, kind));
 }
 
-struct subscribe {
+struct subscribe_task {
     struct task task;
-    struct listener **at;
+    struct subscription **subscriptions;
     uint32_t n;
 };
 
-static bool all_known(struct server *s, const struct subscribe *t, bool give_up)
+static bool are_all_acknowledged(struct server *s, const struct subscribe_task *t,
+                                 bool stop_waiting)
 {
     for (uint32_t i = 0; i < t->n; i++)
-        if (!t->at[i]->confirmed && !channel_is_known(s, t->at[i]->channel->since, give_up))
+        if (!t->subscriptions[i]->is_confirmed &&
+            !pubsub_is_change_acked(s, t->subscriptions[i]->channel->first_change, stop_waiting))
             return false;
     return true;
 }
 
-static void subscribe_confirm(struct subscribe *t)
+static void subscribe_confirm(struct subscribe_task *t)
 {
-    struct reply r = {&t->task.answer->bytes, t->task.resp};
+    struct reply r = {&t->task.reply->bytes, t->task.resp};
 
     for (uint32_t i = 0; i < t->n; i++)
-        confirm_listener(&r, t->at[i]);
+        confirm_subscription(&r, t->subscriptions[i]);
 }
 
 static bool subscribe_step(struct server *s, struct task *task)
 {
-    struct subscribe *t = (struct subscribe *)(void *)task;
+    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
 
-    if (!all_known(s, t, false)) {
-        task_pause(s, task->deadline);
+    if (!are_all_acknowledged(s, t, false)) {
+        task_schedule_wakeup(s, task->deadline);
         return false;
     }
     subscribe_confirm(t);
@@ -70,88 +74,90 @@ static bool subscribe_step(struct server *s, struct task *task)
 }
 
 /* Confirms the subscriptions although some server has not acknowledged them in time. */
-static void subscribe_late(struct server *s, struct task *task)
+static void subscribe_on_timeout(struct server *s, struct task *task)
 {
-    struct subscribe *t = (struct subscribe *)(void *)task;
+    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
 
-    (void)all_known(s, t, true);
+    (void)are_all_acknowledged(s, t, true);
     subscribe_confirm(t);
 }
 
 static void subscribe_end(struct server *s, struct task *task)
 {
-    struct subscribe *t = (struct subscribe *)(void *)task;
+    struct subscribe_task *t = (struct subscribe_task *)(void *)task;
 
-    mem_free(s->mem, t->at, t->n * sizeof(struct listener *));
+    mem_free(s->mem, t->subscriptions, t->n * sizeof(struct subscription *));
 }
 
-static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe),
+static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe_task),
                                                 .step = subscribe_step,
-                                                .too_late = subscribe_late,
-                                                .end = subscribe_end};
+                                                .on_timeout = subscribe_on_timeout,
+                                                .cleanup = subscribe_end};
 
 /* Returns whether the client subscribes to Sentinel's failover channel. sennit publishes
  * nothing there, so the client would wait forever. After an error, such clients poll for
  * the master instead. */
-static bool is_for_sentinels(const struct bytes *args, uint32_t n_args)
+static bool has_sentinel_channel(const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 1; i < n_args; i++)
         if (bytes_equal(args[i], BYTES_OF("+switch-master"))) return true;
     return false;
 }
 
-static void subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                      const struct bytes *args, uint32_t n_args)
+static void execute_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                              const struct bytes *args, uint32_t n_args)
 {
-    if (is_for_sentinels(args, n_args)) {
-        client_ctx_error(s, c,
-                         "ERR Sentinel events are not published; use SENTINEL "
-                         "GET-MASTER-ADDR-BY-NAME");
+    if (has_sentinel_channel(args, n_args)) {
+        client_reply_error(s, c,
+                           "ERR Sentinel events are not published; use SENTINEL "
+                           "GET-MASTER-ADDR-BY-NAME");
         return;
     }
-    struct subscribe *t = task_new(s, c, &subscribe_kind);
+    struct subscribe_task *t = task_new(s, c, &subscribe_kind);
 
-    t->task.answer->mute = false; /* CLIENT REPLY does not suppress push messages. */
+    t->task.reply->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
     t->n = n_args - 1;
-    t->at = mem_alloc(s->mem, t->n * sizeof(struct listener *));
+    t->subscriptions = mem_alloc(s->mem, t->n * sizeof(struct subscription *));
     for (uint32_t i = 0; i < t->n; i++) {
-        t->at[i] = listener_find(s, c, kind, args[i + 1]);
-        if (t->at[i] == NULL) t->at[i] = listener_new(s, c, kind, args[i + 1]);
+        t->subscriptions[i] = subscription_find(s, c, kind, args[i + 1]);
+        if (t->subscriptions[i] == NULL)
+            t->subscriptions[i] = subscription_new(s, c, kind, args[i + 1]);
     }
-    t->task.deadline.ns = s->now.ns + server_timeout_ns(s, KNOWN_WITHIN_MS, 2);
+    t->task.deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
     task_start(s, &t->task);
 }
 
 /* ---- confirming a change of the requested notifications ---- */
 
-static void confirm(struct server *s, struct task *t)
+static void confirm_interests(struct server *s, struct task *t)
 {
-    const struct client_ctx *c = t->answer->client_ctx;
+    const struct client_ctx *c = t->reply->client_ctx;
 
-    (void)channel_is_known(s, s->channel->interests_change, true);
-    if (c != NULL && c->tracker != NULL) c->tracker->begun = true;
-    if (c != NULL) monitor_confirmed(s, c->conn);
-    reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+    (void)pubsub_is_change_acked(s, s->channel->interests_change, true);
+    if (c != NULL && c->tracker != NULL) c->tracker->is_confirmed = true;
+    if (c != NULL) monitor_activate(s, c->conn);
+    reply_ok(&(struct reply){&t->reply->bytes, t->resp});
 }
 
-static bool confirm_step(struct server *s, struct task *t)
+static bool confirm_interests_step(struct server *s, struct task *t)
 {
-    if (!channel_is_known(s, s->channel->interests_change, false)) {
-        task_pause(s, t->deadline);
+    if (!pubsub_is_change_acked(s, s->channel->interests_change, false)) {
+        task_schedule_wakeup(s, t->deadline);
         return false;
     }
-    confirm(s, t);
+    confirm_interests(s, t);
     return true;
 }
 
-void channel_confirm(struct server *s, struct client_ctx *c)
+void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct task), .step = confirm_step, .too_late = confirm};
+    static const struct task_kind kind = {.size = sizeof(struct task),
+                                          .step = confirm_interests_step,
+                                          .on_timeout = confirm_interests};
     struct task *t = task_new(s, c, &kind);
 
     pubsub_update_interests(s);
-    t->deadline.ns = s->now.ns + server_timeout_ns(s, KNOWN_WITHIN_MS, 2);
+    t->deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
     task_start(s, t);
 }
 
@@ -161,111 +167,112 @@ static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
                               enum subscription_kind kind, struct bytes name)
 {
     reply_push(r, 3);
-    reply_bulk_str(r, unsubscribed[kind]);
+    reply_bulk_str(r, unsubscribe_reply_names[kind]);
     if (name.at == NULL)
         reply_null(r);
     else
         reply_bulk(r, name);
-    reply_int(r, listens(c, kind));
+    reply_int(r, count_client_subscriptions(c, kind));
 }
 
-static void leave(struct server *s, struct reply *r, struct listener *l)
+static void unsubscribe_and_reply(struct server *s, struct reply *r, struct subscription *l)
 {
     const struct client_ctx *c = l->client_ctx;
-    /* The channel's name is still valid for the reply after listener_free(). A channel
+    /* The channel's name is still valid for the reply after subscription_free(). A channel
      * without subscribers is freed only after the other servers have been informed (CH3
      * in pubsub.h). */
-    const struct channel *channel = l->channel;
+    const struct pubsub_channel *channel = l->channel;
 
-    listener_free(s, l);
+    subscription_free(s, l);
     unsubscribe_reply(r, c, channel->kind, channel_name(channel));
 }
 
-static void leave_all(struct server *s, struct reply *r, struct client_ctx *c,
-                      enum subscription_kind kind)
+static void unsubscribe_all(struct server *s, struct reply *r, struct client_ctx *c,
+                            enum subscription_kind kind)
 {
     bool any = false;
 
-    for (struct listener *next, *l = c->listeners; l != NULL; l = next) {
+    for (struct subscription *next, *l = c->subscriptions; l != NULL; l = next) {
         next = l->next;
         if (l->channel->kind != kind) continue;
-        leave(s, r, l);
+        unsubscribe_and_reply(s, r, l);
         any = true;
     }
     if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
 }
 
-static void unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                        const struct bytes *args, uint32_t n_args)
+static void execute_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                                const struct bytes *args, uint32_t n_args)
 {
-    struct pending_reply *a = pending_reply_open(c);
+    struct pending_reply *a = pending_reply_reserve(c);
     struct reply r = {&a->bytes, c->resp};
 
-    a->mute = false; /* CLIENT REPLY does not suppress push messages. */
-    if (n_args == 1) leave_all(s, &r, c, kind);
+    a->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
+    if (n_args == 1) unsubscribe_all(s, &r, c, kind);
     for (uint32_t i = 1; i < n_args; i++) {
-        struct listener *l = listener_find(s, c, kind, args[i]);
+        struct subscription *l = subscription_find(s, c, kind, args[i]);
         if (l != NULL)
-            leave(s, &r, l);
+            unsubscribe_and_reply(s, &r, l);
         else
             unsubscribe_reply(&r, c, kind, args[i]);
     }
-    pending_reply_ready(s, a);
+    pending_reply_mark_ready(s, a);
 }
 
 /* ---- PUBSUB ---- */
 
-static uint64_t count_everywhere(const struct server *s, enum subscription_kind kind,
-                                 struct bytes name)
+static uint64_t count_cluster_subscribers(const struct server *s, enum subscription_kind kind,
+                                          struct bytes name)
 {
-    const struct channel *c = subscriptions_find(&s->channel->own, kind, name);
-    uint64_t at = 0, key, n = c != NULL ? c->n : 0;
+    const struct pubsub_channel *c = channel_table_find(&s->channel->local_channels, kind, name);
+    uint64_t at = 0, key, n = c != NULL ? c->n_subscribers : 0;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
-        c = subscriptions_find(&o->subscriptions, kind, name);
-        if (c != NULL && peer_way(s, o->id).v != 0) n += c->n;
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        const struct pubsub_peer *o = value;
+        c = channel_table_find(&o->subscriptions, kind, name);
+        if (c != NULL && peer_send_conn_id(s, o->id).v != 0) n += c->n_subscribers;
     }
     return n;
 }
 
-static void numsub(struct reply *r, const struct server *s, enum subscription_kind kind,
-                   const struct bytes *args, uint32_t n_args)
+static void reply_numsub(struct reply *r, const struct server *s, enum subscription_kind kind,
+                         const struct bytes *args, uint32_t n_args)
 {
     reply_array(r, 2 * (uint64_t)(n_args - 2));
     for (uint32_t i = 2; i < n_args; i++) {
         reply_bulk(r, args[i]);
-        reply_int(r, (int64_t)count_everywhere(s, kind, args[i]));
+        reply_int(r, (int64_t)count_cluster_subscribers(s, kind, args[i]));
     }
 }
 
-static void pubsub(struct server *s, struct client_ctx *c, const struct command *command,
-                   const struct bytes *args, uint32_t n_args)
+static void execute_pubsub_subcommand(struct server *s, struct client_ctx *c,
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args)
 {
     if (n_args > 3 &&
         (command->id == COMMAND_PUBSUB_CHANNELS || command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
-        struct reply error = pending_reply_now(c);
+        struct reply error = immediate_reply_begin(c);
         reply_errorf(&error,
                      "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
                      "PUBSUB HELP.",
                      (int)args[1].len, (const char *)args[1].at);
-        pending_reply_now_done(s, c);
+        immediate_reply_end(s, c);
         return;
     }
     if (command->id != COMMAND_PUBSUB_NUMSUB && command->id != COMMAND_PUBSUB_SHARDNUMSUB) {
-        channel_list(s, c, command->id, n_args == 3 ? args[2] : BYTES_OF("*"));
+        pubsub_list_channels(s, c, command->id, n_args == 3 ? args[2] : BYTES_OF("*"));
         return;
     }
-    struct reply r = pending_reply_now(c);
-    numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD, args,
-           n_args);
-    pending_reply_now_done(s, c);
+    struct reply r = immediate_reply_begin(c);
+    reply_numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD, args,
+                 n_args);
+    immediate_reply_end(s, c);
 }
 
 /* ---- dispatch ---- */
 
-bool channel_allows(const struct command *command)
+bool pubsub_allows_while_subscribed(const struct command *command)
 {
     switch ((int)command->id) {
     case COMMAND_SUBSCRIBE:
@@ -281,16 +288,16 @@ bool channel_allows(const struct command *command)
     return false;
 }
 
-void channel_command(struct server *s, struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void pubsub_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                            const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
-    case COMMAND_SUBSCRIBE: subscribe(s, c, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PSUBSCRIBE: subscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
-    case COMMAND_SSUBSCRIBE: subscribe(s, c, CHANNEL_SHARD, args, n_args); break;
-    case COMMAND_UNSUBSCRIBE: unsubscribe(s, c, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PUNSUBSCRIBE: unsubscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
-    case COMMAND_SUNSUBSCRIBE: unsubscribe(s, c, CHANNEL_SHARD, args, n_args); break;
-    default: pubsub(s, c, command, args, n_args);
+    case COMMAND_SUBSCRIBE: execute_subscribe(s, c, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PSUBSCRIBE: execute_subscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
+    case COMMAND_SSUBSCRIBE: execute_subscribe(s, c, CHANNEL_SHARD, args, n_args); break;
+    case COMMAND_UNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PUNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
+    case COMMAND_SUNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_SHARD, args, n_args); break;
+    default: execute_pubsub_subcommand(s, c, command, args, n_args);
     }
 }

@@ -27,35 +27,39 @@ enum {
 /* Returns whether the client must be disconnected to keep the buffers of all clients near
  * their limit. Messages cannot wait as commands do. The clients that have fallen behind
  * the most are chosen first. */
-static bool is_in_excess(const struct client_memory *m, const struct client_ctx *c)
+static bool should_evict_client(const struct client_memory *m, const struct client_ctx *c)
 {
-    if (m->bytes <= m->limit || c->owed_bytes <= m->share || c->no_evict) return false;
+    if (m->total_bytes <= m->limit_bytes || c->pending_reply_bytes <= m->share_bytes || c->no_evict)
+        return false;
     const uint64_t usage = client_memory_usage(m);
-    const bool is_among_worst = c->send_blocked && m->largest != NULL &&
-                                c->owed_bytes >= m->largest->owed_bytes / 2;
-    return usage > (is_among_worst ? m->limit : 2 * m->limit);
+    const bool is_among_worst = c->send_blocked && m->largest_client != NULL &&
+                                c->pending_reply_bytes >=
+                                    m->largest_client->pending_reply_bytes / 2;
+    return usage > (is_among_worst ? m->limit_bytes : 2 * m->limit_bytes);
 }
 
-struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len)
+struct pending_reply *pubsub_begin_push(struct server *s, struct client_ctx *c, size_t len)
 {
-    const uint64_t most = s->config.limits.client_output_limits.of[CLIENT_CLASS_PUBSUB].hard_bytes;
+    const uint64_t hard_limit =
+        s->config.limits.client_output_limits.by_class[CLIENT_CLASS_PUBSUB].hard_bytes;
 
-    if (c->overrun == OVERRUN_NONE && most != 0 && client_unsent_bytes(c) + len >= most)
+    if (c->overrun == OVERRUN_NONE && hard_limit != 0 && client_unsent_bytes(c) + len >= hard_limit)
         c->overrun = OVERRUN_OWN_LIMIT;
-    if (c->overrun == OVERRUN_NONE && is_in_excess(&s->route->memory, c))
+    if (c->overrun == OVERRUN_NONE && should_evict_client(&s->route->memory, c))
         c->overrun = OVERRUN_TOTAL;
     if (c->overrun != OVERRUN_NONE) {
-        client_ctx_touch(s, c);
+        client_schedule_flush(s, c);
         return NULL;
     }
     s->route->memory.pushed_bytes += len + DELIVERY_BYTES;
-    return c->held_pushes != NULL ? c->held_pushes : pending_reply_push(c);
+    return c->deferred_pushes != NULL ? c->deferred_pushes : push_message_begin(c);
 }
 
 /* ---- encoding ---- */
 
 /* Writes the part of a message that precedes the payload. */
-static void put_head(struct reply *r, const struct channel *channel, struct bytes name)
+static void encode_message_header(struct reply *r, const struct pubsub_channel *channel,
+                                  struct bytes name)
 {
     static const char *const kinds[] = {"message", "pmessage", "smessage"};
 
@@ -65,12 +69,12 @@ static void put_head(struct reply *r, const struct channel *channel, struct byte
     reply_bulk(r, name);
 }
 
-static void put_whole(struct buf *out, uint8_t resp, const struct channel *channel,
-                      const struct delivery *d)
+static void encode_message(struct buf *out, uint8_t resp, const struct pubsub_channel *channel,
+                           const struct pubsub_delivery *d)
 {
     struct reply r = {out, resp};
 
-    put_head(&r, channel, d->name);
+    encode_message_header(&r, channel, d->name);
     reply_bulk(&r, d->payload);
 }
 
@@ -86,11 +90,11 @@ static struct block *block_new(struct mem *mem, size_t cap)
 
 /* Encodes a small message into the frame block of this RESP version, and returns its
  * place. The block never grows, because the host may be sending from it. */
-static struct external_section frame_put(struct server *s, uint8_t resp,
-                                         const struct channel *channel, const struct delivery *d,
-                                         size_t len)
+static struct external_section encode_into_frame_block(struct server *s, uint8_t resp,
+                                                       const struct pubsub_channel *channel,
+                                                       const struct pubsub_delivery *d, size_t len)
 {
-    struct block **block = &s->channel->frames[resp == 3];
+    struct block **block = &s->channel->frame_blocks[resp == 3];
 
     if (*block == NULL || (*block)->bytes.len + len + FRAME_OVERHEAD_MAX > FRAME_BLOCK_BYTES) {
         block_unref(*block);
@@ -98,7 +102,7 @@ static struct external_section frame_put(struct server *s, uint8_t resp,
     }
     struct buf *out = &(*block)->bytes;
     const size_t from = out->len;
-    put_whole(out, resp, channel, d);
+    encode_message(out, resp, channel, d);
     check(out->cap == FRAME_BLOCK_BYTES);
     return (struct external_section){.block = *block, .block_offset = from, .len = out->len - from};
 }
@@ -106,59 +110,63 @@ static struct external_section frame_put(struct server *s, uint8_t resp,
 /* ---- appending to a subscriber's output ---- */
 
 /* Returns `a`, or a new pending reply after `a` if `a` already refers to a block. */
-static struct pending_reply *without_far(struct pending_reply *a)
+static struct pending_reply *reply_without_external(struct pending_reply *a)
 {
-    return a->far.block == NULL ? a : pending_reply_push_new(a->client_ctx);
+    return a->external.block == NULL ? a : push_message_begin_separate(a->client_ctx);
 }
 
-static void refer(struct pending_reply *a, struct external_section far)
+static void attach_external(struct pending_reply *a, struct external_section external)
 {
-    far.insert_offset = a->bytes.len;
-    a->far = far;
-    block_ref(far.block);
+    external.insert_offset = a->bytes.len;
+    a->external = external;
+    block_ref(external.block);
 }
 
 /* These two functions append a message to the output that ends with `a`, and return the
  * pending reply that holds the message. */
-static struct pending_reply *append_small(struct pending_reply *a, struct external_section frame)
+static struct pending_reply *append_small_message(struct pending_reply *a,
+                                                  struct external_section frame)
 {
-    const bool ends_in_far = a->far.block != NULL && a->far.insert_offset == a->bytes.len;
+    const bool ends_in_external = a->external.block != NULL &&
+                                  a->external.insert_offset == a->bytes.len;
 
-    if (ends_in_far && a->far.block == frame.block &&
-        a->far.block_offset + a->far.len == frame.block_offset) {
-        a->far.len += frame.len;
-    } else if (a->far.block == NULL || frame.len >= REFERENCE_BYTES_MIN ||
-               (ends_in_far && a->far.len >= REFERENCE_BYTES_MIN)) {
-        a = without_far(a);
-        refer(a, frame);
+    if (ends_in_external && a->external.block == frame.block &&
+        a->external.block_offset + a->external.len == frame.block_offset) {
+        a->external.len += frame.len;
+    } else if (a->external.block == NULL || frame.len >= REFERENCE_BYTES_MIN ||
+               (ends_in_external && a->external.len >= REFERENCE_BYTES_MIN)) {
+        a = reply_without_external(a);
+        attach_external(a, frame);
     } else {
         buf_put(&a->bytes, frame.block->bytes.at + frame.block_offset, frame.len);
     }
     return a;
 }
 
-static struct pending_reply *append_large(struct server *s, struct pending_reply *a,
-                                          const struct channel *channel, struct delivery *d)
+static struct pending_reply *append_large_message(struct server *s, struct pending_reply *a,
+                                                  const struct pubsub_channel *channel,
+                                                  struct pubsub_delivery *d)
 {
-    if (d->shared == NULL) {
-        d->shared = block_new(s->mem, d->payload.len);
-        buf_put(&d->shared->bytes, d->payload.at, d->payload.len);
+    if (d->payload_block == NULL) {
+        d->payload_block = block_new(s->mem, d->payload.len);
+        buf_put(&d->payload_block->bytes, d->payload.at, d->payload.len);
     }
-    a = without_far(a);
+    a = reply_without_external(a);
     struct reply r = {&a->bytes, a->client_ctx->resp};
-    put_head(&r, channel, d->name);
+    encode_message_header(&r, channel, d->name);
     reply_bulk_begin(&r, d->payload.len);
-    refer(a, (struct external_section){.block = d->shared, .len = d->payload.len});
+    attach_external(a, (struct external_section){.block = d->payload_block, .len = d->payload.len});
     reply_bulk_end(&r);
     return a;
 }
 
-void channel_deliver_to(struct server *s, const struct channel *channel, struct delivery *d)
+void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
+                               struct pubsub_delivery *d)
 {
     const size_t len = d->name.len + d->payload.len +
                        (channel->kind == CHANNEL_PATTERN ? channel_name(channel).len : 0);
     const bool is_small = len < LARGE_BYTES;
-    const bool is_shared = is_small ? channel->n > 1 : d->payload.len > 0;
+    const bool is_shared = is_small ? channel->n_subscribers > 1 : d->payload.len > 0;
     const enum command_id via = channel->kind == CHANNEL_PATTERN ? COMMAND_PSUBSCRIBE
                                 : channel->kind == CHANNEL_SHARD ? COMMAND_SSUBSCRIBE
                                                                  : COMMAND_SUBSCRIBE;
@@ -166,35 +174,37 @@ void channel_deliver_to(struct server *s, const struct channel *channel, struct 
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&channel->here, &at, &key, &value)) {
-        const struct listener *l = value;
+    while (hmap_next(&channel->local_subscriptions, &at, &key, &value)) {
+        const struct subscription *l = value;
         struct client_ctx *c = l->client_ctx;
-        if (UNLIKELY(c->restricted) && !notify_is_visible(c, via, d->name, &d->payload)) continue;
-        struct pending_reply *a = l->confirmed ? channel_push(s, c, len) : NULL;
+        if (UNLIKELY(c->is_restricted) && !notify_is_visible(c, via, d->name, &d->payload))
+            continue;
+        struct pending_reply *a = l->is_confirmed ? pubsub_begin_push(s, c, len) : NULL;
         if (a == NULL) continue;
         struct external_section *frame = &frames[c->resp == 3];
-        if (!is_shared || a == c->held_pushes) {
-            put_whole(&a->bytes, c->resp, channel, d);
+        if (!is_shared || a == c->deferred_pushes) {
+            encode_message(&a->bytes, c->resp, channel, d);
         } else if (is_small) {
-            if (frame->block == NULL) *frame = frame_put(s, c->resp, channel, d, len);
-            a = append_small(a, *frame);
+            if (frame->block == NULL) *frame = encode_into_frame_block(s, c->resp, channel, d, len);
+            a = append_small_message(a, *frame);
         } else {
-            a = append_large(s, a, channel, d);
+            a = append_large_message(s, a, channel, d);
         }
-        pending_reply_pushed(s, a);
+        push_message_end(s, a);
     }
 }
 
-void channel_deliver(struct server *s, enum subscription_kind kind, struct bytes name,
-                     struct bytes message)
+void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct bytes name,
+                            struct bytes message)
 {
-    const struct subscriptions *own = &s->channel->own;
-    const struct channel *c = subscriptions_find(own, kind, name);
-    struct delivery d = {name, message, NULL};
+    const struct channel_table *own = &s->channel->local_channels;
+    const struct pubsub_channel *c = channel_table_find(own, kind, name);
+    struct pubsub_delivery d = {name, message, NULL};
 
-    if (c != NULL) channel_deliver_to(s, c, &d);
+    if (c != NULL) pubsub_deliver_to_channel(s, c, &d);
     for (c = own->patterns; kind == CHANNEL_NAME && c != NULL; c = c->next_pattern)
-        if (c->n > 0 && channel_pattern_matches(c, name, &s->channel->queue.spent))
-            channel_deliver_to(s, c, &d);
-    block_unref(d.shared);
+        if (c->n_subscribers > 0 &&
+            channel_pattern_matches(c, name, &s->channel->match_queue.spent_steps))
+            pubsub_deliver_to_channel(s, c, &d);
+    block_unref(d.payload_block);
 }

@@ -7,7 +7,7 @@
 #include "pubsub/pubsub.h"
 #include "script/cache.h"
 
-struct listing {
+struct channel_listing {
     struct task task;
     enum subscription_kind kind;
     struct buf pattern;
@@ -23,11 +23,11 @@ struct listing {
 };
 
 /* Adds a channel that matches the pattern, if the client may see the channel. */
-static void add_channel(struct listing *l, struct bytes name)
+static void add_channel(struct channel_listing *l, struct bytes name)
 {
-    const struct client_ctx *c = l->task.answer->client_ctx;
+    const struct client_ctx *c = l->task.reply->client_ctx;
 
-    if (c->restricted) {
+    if (c->is_restricted) {
         const uint64_t before = acl_glob_match_steps(c->user);
         const bool is_visible = notify_is_visible(
             c, l->kind == CHANNEL_SHARD ? COMMAND_PUBSUB_SHARDCHANNELS : COMMAND_PUBSUB_CHANNELS,
@@ -39,28 +39,28 @@ static void add_channel(struct listing *l, struct bytes name)
     l->n_found++;
 }
 
-static bool has_subscribers(const struct subscriptions *const *sets, uint32_t n,
-                            const struct channel *c)
+static bool any_table_has_subscribers(const struct channel_table *const *sets, uint32_t n,
+                                      const struct pubsub_channel *c)
 {
     for (uint32_t i = 0; i < n; i++) {
-        const struct channel *same = subscriptions_find(sets[i], c->kind, channel_name(c));
-        if (same != NULL && same->n > 0) return true;
+        const struct pubsub_channel *same = channel_table_find(sets[i], c->kind, channel_name(c));
+        if (same != NULL && same->n_subscribers > 0) return true;
     }
     return false;
 }
 
 /* Visits the channels of sets[i] that no earlier set has. */
-static void visit_set(struct listing *l, const struct subscriptions *const *sets, uint32_t i,
-                      uint64_t budget)
+static void list_table_channels(struct channel_listing *l, const struct channel_table *const *sets,
+                                uint32_t i, uint64_t budget)
 {
-    struct channel *c = NULL;
+    struct pubsub_channel *c = NULL;
     uint64_t at = 0;
 
-    while (subscriptions_next(sets[i], &at, &c)) {
-        if (c->n == 0 || c->kind != l->kind) continue;
+    while (channel_table_next(sets[i], &at, &c)) {
+        if (c->n_subscribers == 0 || c->kind != l->kind) continue;
         glob_search_begin(&l->match, &l->glob, channel_name(c));
         const enum glob_result result = glob_search_continue(&l->match, &l->spent, budget);
-        if (result == GLOB_MISMATCH || has_subscribers(sets, i, c)) continue;
+        if (result == GLOB_MISMATCH || any_table_has_subscribers(sets, i, c)) continue;
         if (result == GLOB_MATCH)
             add_channel(l, channel_name(c));
         else
@@ -68,26 +68,26 @@ static void visit_set(struct listing *l, const struct subscriptions *const *sets
     }
 }
 
-static void visit_all(const struct server *s, struct listing *l)
+static void list_all_tables(const struct server *s, struct channel_listing *l)
 {
-    const uint64_t n_max = s->channel->others.count + 1;
-    const struct subscriptions **sets = mem_alloc(s->mem, n_max * sizeof *sets);
+    const uint64_t n_max = s->channel->peers.count + 1;
+    const struct channel_table **sets = mem_alloc(s->mem, n_max * sizeof *sets);
     uint64_t at = 0, key;
     uint32_t n = 0;
     void *value;
 
-    sets[n++] = &s->channel->own;
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
-        if (peer_way(s, o->id).v != 0) sets[n++] = &o->subscriptions;
+    sets[n++] = &s->channel->local_channels;
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        const struct pubsub_peer *o = value;
+        if (peer_send_conn_id(s, o->id).v != 0) sets[n++] = &o->subscriptions;
     }
     for (uint32_t i = 0; i < n; i++)
-        visit_set(l, sets, i, s->channel->queue.budget);
+        list_table_channels(l, sets, i, s->channel->match_queue.budget_steps);
     mem_free(s->mem, sets, n_max * sizeof *sets);
 }
 
 /* Continues with the postponed names. Returns false if the budget is used up before the end. */
-static bool match_postponed(struct listing *l, uint64_t budget)
+static bool match_postponed(struct channel_listing *l, uint64_t budget)
 {
     struct bytes name;
 
@@ -106,14 +106,14 @@ static bool match_postponed(struct listing *l, uint64_t budget)
 
 static bool listing_step(struct server *s, struct task *task)
 {
-    struct listing *l = (struct listing *)(void *)task;
-    struct reply r = {&task->answer->bytes, task->resp};
-    const bool is_done = match_postponed(l, s->channel->queue.budget);
+    struct channel_listing *l = (struct channel_listing *)(void *)task;
+    struct reply r = {&task->reply->bytes, task->resp};
+    const bool is_done = match_postponed(l, s->channel->match_queue.budget_steps);
 
     scripts_charge_glob_time(s->scripts, l->spent);
     l->spent = 0;
     if (!is_done) {
-        task_pause(s, s->now);
+        task_schedule_wakeup(s, s->now);
         return false;
     }
     if (l->kind == CHANNEL_PATTERN) {
@@ -127,7 +127,7 @@ static bool listing_step(struct server *s, struct task *task)
 
 static void listing_end(struct server *s, struct task *task)
 {
-    struct listing *l = (struct listing *)(void *)task;
+    struct channel_listing *l = (struct channel_listing *)(void *)task;
 
     (void)s;
     glob_free(&l->glob);
@@ -136,12 +136,12 @@ static void listing_end(struct server *s, struct task *task)
     buf_free(&l->postponed);
 }
 
-void channel_list(struct server *s, struct client_ctx *c, enum command_id command,
-                  struct bytes pattern)
+void pubsub_list_channels(struct server *s, struct client_ctx *c, enum command_id command,
+                          struct bytes pattern)
 {
     static const struct task_kind kind = {
-        .size = sizeof(struct listing), .step = listing_step, .end = listing_end};
-    struct listing *l = task_new(s, c, &kind);
+        .size = sizeof(struct channel_listing), .step = listing_step, .cleanup = listing_end};
+    struct channel_listing *l = task_new(s, c, &kind);
 
     l->kind = command == COMMAND_PUBSUB_CHANNELS        ? CHANNEL_NAME
               : command == COMMAND_PUBSUB_SHARDCHANNELS ? CHANNEL_SHARD
@@ -149,6 +149,6 @@ void channel_list(struct server *s, struct client_ctx *c, enum command_id comman
     l->pattern = l->found = l->postponed = buf_new(s->mem);
     buf_put(&l->pattern, pattern.at, pattern.len);
     l->glob = glob_compile(s->mem, buf_bytes(&l->pattern));
-    visit_all(s, l);
+    list_all_tables(s, l);
     task_start(s, &l->task);
 }

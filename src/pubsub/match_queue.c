@@ -17,7 +17,7 @@ struct queued_message {
     enum subscription_kind kind;
     bool is_origin, has_begun;
     struct publish_task *task; /* The command that waits for this message, or NULL. */
-    struct delivery delivery;
+    struct pubsub_delivery delivery;
     /* The other servers whose patterns are not matched yet, as an array of struct server_id. */
     struct buf servers;
     bool is_delivered_here;
@@ -28,7 +28,7 @@ struct queued_message {
 
 /* ---- the queue ---- */
 
-static size_t size_of(const struct queued_message *m)
+static size_t message_bytes(const struct queued_message *m)
 {
     return sizeof *m + m->delivery.name.len + m->delivery.payload.len;
 }
@@ -36,24 +36,24 @@ static size_t size_of(const struct queued_message *m)
 static bool must_queue(const struct server *s, enum subscription_kind kind, size_t name_len,
                        bool is_origin)
 {
-    const struct match_queue *q = &s->channel->queue;
+    const struct match_queue *q = &s->channel->match_queue;
     uint64_t at = 0, key;
     void *value;
 
     if (q->first != NULL) return s->config.mutant != MUTANT_publish_overtakes_queue;
     if (kind != CHANNEL_NAME) return false;
-    uint64_t steps = subscriptions_estimate_steps(&s->channel->own, name_len);
-    while (is_origin && hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
-        steps += subscriptions_estimate_steps(&o->subscriptions, name_len);
+    uint64_t steps = channel_table_estimate_steps(&s->channel->local_channels, name_len);
+    while (is_origin && hmap_next(&s->channel->peers, &at, &key, &value)) {
+        const struct pubsub_peer *o = value;
+        steps += channel_table_estimate_steps(&o->subscriptions, name_len);
     }
-    return steps > 0 && q->spent + steps > q->budget;
+    return steps > 0 && q->spent_steps + steps > q->budget_steps;
 }
 
 static struct queued_message *enqueue(struct server *s, enum subscription_kind kind,
                                       struct bytes name, struct bytes payload, bool is_origin)
 {
-    struct match_queue *q = &s->channel->queue;
+    struct match_queue *q = &s->channel->match_queue;
     struct queued_message *m = mem_alloc(s->mem, sizeof *m + name.len + payload.len);
 
     *m = (struct queued_message){
@@ -65,26 +65,26 @@ static struct queued_message *enqueue(struct server *s, enum subscription_kind k
     if (payload.len > 0) memcpy(m->bytes + name.len, payload.at, payload.len);
     *(q->first != NULL ? &q->last->next : &q->first) = m;
     q->last = m;
-    q->bytes += size_of(m);
+    q->bytes += message_bytes(m);
     return m;
 }
 
-static void free_first(struct server *s)
+static void free_first_message(struct server *s)
 {
-    struct match_queue *q = &s->channel->queue;
+    struct match_queue *q = &s->channel->match_queue;
     struct queued_message *m = q->first;
 
     q->first = m->next;
-    q->bytes -= size_of(m);
-    block_unref(m->delivery.shared);
+    q->bytes -= message_bytes(m);
+    block_unref(m->delivery.payload_block);
     buf_free(&m->servers);
-    mem_free(s->mem, m, size_of(m));
+    mem_free(s->mem, m, message_bytes(m));
 }
 
 void match_queue_free(struct server *s)
 {
-    while (s->channel->queue.first != NULL)
-        free_first(s);
+    while (s->channel->match_queue.first != NULL)
+        free_first_message(s);
 }
 
 /* ---- matching the first message ---- */
@@ -95,29 +95,30 @@ static void begin_message(struct server *s, struct queued_message *m)
     void *value;
 
     m->has_begun = true;
-    while (m->is_origin && hmap_next(&s->channel->others, &at, &key, &value))
-        buf_put(&m->servers, &((struct other *)value)->id, sizeof(struct server_id));
+    while (m->is_origin && hmap_next(&s->channel->peers, &at, &key, &value))
+        buf_put(&m->servers, &((struct pubsub_peer *)value)->id, sizeof(struct server_id));
 }
 
 /* Continues with the subscriptions `r` of one server. Returns false if the budget is used up. */
-static bool match_server(struct server *s, struct queued_message *m, struct subscriptions *r)
+static bool match_server_patterns(struct server *s, struct queued_message *m,
+                                  struct channel_table *r)
 {
-    struct match_queue *q = &s->channel->queue;
-    const bool is_here = r == &s->channel->own;
-    const struct channel *c;
+    struct match_queue *q = &s->channel->match_queue;
+    const bool is_here = r == &s->channel->local_channels;
+    const struct pubsub_channel *c;
 
     if (!r->search.has_begun) {
-        c = subscriptions_find(r, m->kind, m->delivery.name);
-        m->current_subscribers = c != NULL ? c->n : 0;
-        if (c != NULL && is_here) channel_deliver_to(s, c, &m->delivery);
+        c = channel_table_find(r, m->kind, m->delivery.name);
+        m->current_subscribers = c != NULL ? c->n_subscribers : 0;
+        if (c != NULL && is_here) pubsub_deliver_to_channel(s, c, &m->delivery);
         if (m->kind != CHANNEL_NAME) return true;
     }
     for (;;) {
-        const enum glob_result result = subscriptions_search(r, m->delivery.name, &q->search,
-                                                             &q->spent, q->budget, &c);
+        const enum glob_result result = channel_table_next_match(
+            r, m->delivery.name, &q->search, &q->spent_steps, q->budget_steps, &c);
         if (result != GLOB_MATCH) return result == GLOB_MISMATCH;
-        m->current_subscribers += c->n;
-        if (is_here) channel_deliver_to(s, c, &m->delivery);
+        m->current_subscribers += c->n_subscribers;
+        if (is_here) pubsub_deliver_to_channel(s, c, &m->delivery);
     }
 }
 
@@ -128,25 +129,25 @@ static bool match_message(struct server *s, struct queued_message *m)
 
     if (!m->has_begun) begin_message(s, m);
     if (!m->is_delivered_here) {
-        if (!match_server(s, m, &s->channel->own)) return false;
+        if (!match_server_patterns(s, m, &s->channel->local_channels)) return false;
         m->is_delivered_here = true;
         m->subscribers = m->current_subscribers;
     }
     for (; m->servers.len > 0; m->servers.len -= sizeof id) {
         memcpy(&id, m->servers.at + m->servers.len - sizeof id, sizeof id);
-        struct other *o = hmap_find(&s->channel->others, id.v);
+        struct pubsub_peer *o = hmap_find(&s->channel->peers, id.v);
         if (o == NULL) continue;
-        if (!match_server(s, m, &o->subscriptions)) return false;
+        if (!match_server_patterns(s, m, &o->subscriptions)) return false;
         if (m->current_subscribers == 0) continue;
-        if (peer_way(s, id).v != 0) m->subscribers += m->current_subscribers;
-        channel_send_to(s, o, m->kind, m->delivery.name, m->delivery.payload);
+        if (peer_send_conn_id(s, id).v != 0) m->subscribers += m->current_subscribers;
+        pubsub_publish_to_peer(s, o, m->kind, m->delivery.name, m->delivery.payload);
     }
     return true;
 }
 
 static void match_within_budget(struct server *s)
 {
-    struct match_queue *q = &s->channel->queue;
+    struct match_queue *q = &s->channel->match_queue;
 
     while (q->first != NULL && match_message(s, q->first)) {
         struct publish_task *t = q->first->task;
@@ -154,21 +155,21 @@ static void match_within_budget(struct server *s)
             t->subscribers = q->first->subscribers;
             t->is_done = true;
             task_wake(s, &t->task);
-            task_pause(s, s->now);
+            task_schedule_wakeup(s, s->now);
         }
-        free_first(s);
+        free_first_message(s);
     }
 }
 
 bool match_queue_end_iteration(struct server *s)
 {
-    struct match_queue *q = &s->channel->queue;
+    struct match_queue *q = &s->channel->match_queue;
     const bool had_messages = q->first != NULL;
 
     do {
-        q->spent = 0;
+        q->spent_steps = 0;
         match_within_budget(s);
-    } while (q->first != NULL && q->bytes - size_of(q->first) > QUEUE_BYTES_MAX);
+    } while (q->first != NULL && q->bytes - message_bytes(q->first) > QUEUE_BYTES_MAX);
     return had_messages;
 }
 
@@ -182,11 +183,11 @@ void match_queue_publish(struct server *s, enum subscription_kind kind, struct b
         match_within_budget(s);
         return;
     }
-    channel_deliver(s, kind, name, message);
-    if (is_origin) channel_send(s, kind, name, message);
+    pubsub_deliver_locally(s, kind, name, message);
+    if (is_origin) pubsub_publish_to_peers(s, kind, name, message);
 }
 
-static enum subscription_kind kind_of(const struct command *command)
+static enum subscription_kind publish_command_kind(const struct command *command)
 {
     return command->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD;
 }
@@ -195,7 +196,8 @@ bool match_queue_is_needed(const struct server *s, const struct command *command
                            const struct bytes *args, uint32_t n_args)
 {
     return (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) && n_args == 3 &&
-           args[2].len <= CHANNEL_MESSAGE_MAX && must_queue(s, kind_of(command), args[1].len, true);
+           args[2].len <= CHANNEL_MESSAGE_MAX &&
+           must_queue(s, publish_command_kind(command), args[1].len, true);
 }
 
 static bool publish_step(struct server *s, struct task *task)
@@ -206,19 +208,19 @@ static bool publish_step(struct server *s, struct task *task)
         task_sleep(s, task);
         return false;
     }
-    reply_int(&(struct reply){&task->answer->bytes, task->resp}, (int64_t)t->subscribers);
+    reply_int(&(struct reply){&task->reply->bytes, task->resp}, (int64_t)t->subscribers);
     return true;
 }
 
 /* A sleeping task does not end when its client disconnects, so the message may refer to it. */
-void match_queue_command(struct server *s, struct client_ctx *c, const struct command *command,
-                         const struct bytes *args)
+void match_queue_execute_publish(struct server *s, struct client_ctx *c,
+                                 const struct command *command, const struct bytes *args)
 {
     static const struct task_kind kind = {.size = sizeof(struct publish_task),
                                           .step = publish_step};
     struct publish_task *t = task_new(s, c, &kind);
 
-    enqueue(s, kind_of(command), args[1], args[2], true)->task = t;
+    enqueue(s, publish_command_kind(command), args[1], args[2], true)->task = t;
     match_within_budget(s);
     task_start(s, &t->task);
 }

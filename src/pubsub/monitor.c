@@ -24,18 +24,18 @@ enum {
 
 static void put_escaped(struct buf *line, uint8_t byte)
 {
-    static const char special[] = "\\\"\n\r\t\a\b", letters[] = "\\\"nrtab";
+    static const char special[] = "\\\"\n\r\t\a\b", escapes[] = "\\\"nrtab";
     const char *at = memchr(special, byte, sizeof special - 1);
 
     if (at != NULL)
-        buf_putf(line, "\\%c", letters[at - special]);
+        buf_putf(line, "\\%c", escapes[at - special]);
     else if (byte < ' ' || byte > '~')
         buf_putf(line, "\\x%02x", byte);
     else
         buf_put_u8(line, byte);
 }
 
-static void put_word(struct buf *line, struct bytes word)
+static void put_quoted_argument(struct buf *line, struct bytes word)
 {
     size_t i = 0;
 
@@ -46,7 +46,8 @@ static void put_word(struct buf *line, struct bytes word)
     buf_put_u8(line, '"');
 }
 
-static void put_head(struct buf *line, const struct server *s, uint8_t database, const char *source)
+static void put_line_prefix(struct buf *line, const struct server *s, uint8_t database,
+                            const char *source)
 {
     buf_putf(line, "+%lld.%03lld000 [%u %s]", (long long)(s->wall.ms / 1000),
              (long long)(s->wall.ms % 1000), (unsigned)database, source);
@@ -58,7 +59,7 @@ static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args
     uint32_t i = 0;
 
     for (; i < n_args && line->len < LINE_BYTES; i++)
-        put_word(line, redact_argument(args, n_args, i));
+        put_quoted_argument(line, redact_argument(args, n_args, i));
     if (i < n_args) buf_putf(line, " \"... (%u more arguments)\"", n_args - i);
     buf_put(line, "\r\n", 2);
 }
@@ -66,11 +67,11 @@ static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args
 static void send_lines(struct server *s, struct client_ctx *monitor, struct bytes lines)
 {
     /* MONITOR lines are not push messages, so CLIENT REPLY OFF suppresses them. */
-    struct pending_reply *a = monitor->reply_off ? NULL : channel_push(s, monitor, lines.len);
+    struct pending_reply *a = monitor->reply_off ? NULL : pubsub_begin_push(s, monitor, lines.len);
 
     if (a == NULL) return;
     buf_put(&a->bytes, lines.at, lines.len);
-    pending_reply_pushed(s, a);
+    push_message_end(s, a);
 }
 
 void monitor_deliver(struct server *s, struct bytes lines)
@@ -79,11 +80,12 @@ void monitor_deliver(struct server *s, struct bytes lines)
     void *monitor;
 
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (client_may_see_all(monitor, COMMAND_MONITOR)) send_lines(s, monitor, lines);
+        if (client_may_see_all_keys(monitor, COMMAND_MONITOR)) send_lines(s, monitor, lines);
 }
 
-void monitor_show(struct server *s, const struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+void monitor_client_command(struct server *s, const struct client_ctx *c,
+                            const struct command *command, const struct bytes *args,
+                            uint32_t n_args)
 {
     struct buf line = buf_new(s->mem);
     uint64_t at = 0, conn;
@@ -91,7 +93,7 @@ void monitor_show(struct server *s, const struct client_ctx *c, const struct com
 
     if ((command->flags & CF_ADMIN) != 0) return;
     monitor_flush(s);
-    put_head(&line, s, c->database, c->address);
+    put_line_prefix(&line, s, c->database, c->address);
     put_args(&line, args, n_args);
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
         if (monitor != c && client_may_see_command(monitor, COMMAND_MONITOR, args, n_args))
@@ -104,14 +106,14 @@ void monitor_show(struct server *s, const struct client_ctx *c, const struct com
 void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args)
 {
     struct server *s = ctx;
-    struct channels *all = s->channel;
+    struct pubsub *all = s->channel;
     struct buf line = buf_new(s->mem);
 
     if (all->script_lines.len >= SCRIPT_LINES_BYTES) {
         all->n_script_lines_omitted++;
         return;
     }
-    put_head(&line, s, database, "lua");
+    put_line_prefix(&line, s, database, "lua");
     put_args(&line, args, n_args);
     buf_put(&all->script_lines, line.at, line.len);
     buf_free(&line);
@@ -119,17 +121,17 @@ void monitor_script_command(void *ctx, uint8_t database, const struct bytes *arg
 
 void monitor_flush(struct server *s)
 {
-    struct channels *all = s->channel;
+    struct pubsub *all = s->channel;
 
     if (all->script_lines.len == 0) return;
     if (all->n_script_lines_omitted > 0) {
-        put_head(&all->script_lines, s, 0, "lua");
+        put_line_prefix(&all->script_lines, s, 0, "lua");
         buf_putf(&all->script_lines, " \"... (%llu more commands)\"\r\n",
                  (unsigned long long)all->n_script_lines_omitted);
         all->n_script_lines_omitted = 0;
     }
     monitor_deliver(s, buf_bytes(&all->script_lines));
-    channel_send_to_monitors(s, buf_bytes(&all->script_lines));
+    pubsub_send_to_monitors(s, buf_bytes(&all->script_lines));
     buf_free(&all->script_lines);
 }
 
@@ -138,17 +140,17 @@ void monitor_flush(struct server *s)
 void monitor_begin(struct server *s, struct client_ctx *c)
 {
     hmap_put(&s->channel->new_monitors, c->conn.v, c);
-    channel_confirm(s, c);
+    pubsub_reply_after_peer_acks(s, c);
 }
 
-void monitor_confirmed(struct server *s, struct conn_id conn)
+void monitor_activate(struct server *s, struct conn_id conn)
 {
     struct client_ctx *c = hmap_remove(&s->channel->new_monitors, conn.v);
 
     if (c != NULL) hmap_put(&s->channel->monitors, conn.v, c);
 }
 
-bool monitor_exists(const struct server *s)
+bool monitor_has_clients(const struct server *s)
 {
     return s->channel->monitors.count > 0 || s->channel->new_monitors.count > 0;
 }

@@ -6,39 +6,40 @@
 #include "route/authorize.h"
 #include "script/cache.h"
 
-void notify_follow(struct server *s)
+void notify_apply_interests(struct server *s)
 {
-    struct interests all = s->channel->interests;
+    struct pubsub_interests all = s->channel->interests;
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        const struct pubsub_peer *o = value;
         if (peer_find(s, o->id) == NULL) continue; /* The server has left the cluster. */
         all.events |= o->interests.events;
-        all.tracks |= o->interests.tracks;
-        all.monitors |= o->interests.monitors;
+        all.wants_changed_keys |= o->interests.wants_changed_keys;
+        all.wants_script_commands |= o->interests.wants_script_commands;
     }
     s->notifications.events.flags =
         (all.events & (EVENT_KEYSPACE_CHANNEL | EVENT_KEYEVENT_CHANNEL)) != 0 ? all.events : 0;
-    s->notifications.is_tracking = all.tracks;
+    s->notifications.is_tracking = all.wants_changed_keys;
     /* In a cluster with older servers (feature level below META_FEATURE_MONITOR), no
-     * server requests script commands, so all.monitors is false. This server's own
+     * server requests script commands, so all.wants_script_commands is false. This server's own
      * MONITOR clients must still see the scripts that run here. */
-    all.monitors |= monitor_exists(s);
-    s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
+    all.wants_script_commands |= monitor_has_clients(s);
+    s->scripts->monitor = all.wants_script_commands ? monitor_script_command : NULL;
 }
 
 /* Publishes `message` on the channel whose name is `name` concatenated with `rest`.
  * `name` is unchanged afterwards. */
-static void publish(struct server *s, struct buf *name, struct bytes rest, struct bytes message)
+static void publish_event(struct server *s, struct buf *name, struct bytes rest,
+                          struct bytes message)
 {
     buf_put(name, rest.at, rest.len);
     match_queue_publish(s, CHANNEL_NAME, buf_bytes(name), message, true);
     name->len -= rest.len;
 }
 
-void notify_shard(struct server *s, struct shard *shard)
+void notify_publish_shard_events(struct server *s, struct shard *shard)
 {
     struct bytes events;
 
@@ -53,8 +54,8 @@ void notify_shard(struct server *s, struct shard *shard)
         struct cursor in = cursor_of(events);
         struct keyspace_event e;
         while (event_decode_next(&in, &e)) {
-            if ((flags & EVENT_KEYSPACE_CHANNEL) != 0) publish(s, &by_key, e.key, e.name);
-            if ((flags & EVENT_KEYEVENT_CHANNEL) != 0) publish(s, &by_name, e.name, e.key);
+            if ((flags & EVENT_KEYSPACE_CHANNEL) != 0) publish_event(s, &by_key, e.key, e.name);
+            if ((flags & EVENT_KEYEVENT_CHANNEL) != 0) publish_event(s, &by_name, e.name, e.key);
         }
     } while (shard_next_events(shard, &events));
     buf_free(&by_key);
@@ -77,7 +78,7 @@ bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct b
     struct bytes rest;
 
     if (is_event_channel(channel, BYTES_OF("__keyspace@"), &rest))
-        return client_may_see(c, via, rest, EXPOSES_NAME);
+        return client_may_see_key(c, via, rest, EXPOSES_NAME);
     return message == NULL || !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
-           client_may_see(c, via, *message, EXPOSES_NAME);
+           client_may_see_key(c, via, *message, EXPOSES_NAME);
 }

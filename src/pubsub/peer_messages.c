@@ -13,140 +13,143 @@
  *             again, because a message was lost.
  *    SAY      Carries a published message or a part of one: u64 number, which starts at
  *             1 in each run of either process; u8 kind, combined with the flags
- *             SAY_FIRST and SAY_LAST for the first and last part; the channel name as a
+ *             PART_FIRST and PART_LAST for the first and last part; the channel name as a
  *             blob in the first part; the message bytes. A part can overtake earlier ones
  *             when the sender changes its connection. The receiver keeps such a part for
  *             a short time, and then treats the missing parts as lost.
  *    CHANGED  Lists changed keys for CLIENT TRACKING. See changed_keys.c.
  *    SYNC and SYNCED are described in sync.c.
  *
- * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a
- * MONITOR client. Such a server receives SAY messages of kind SAY_MONITOR, with an empty
+ * From feature level 4 on, `wants_changed_keys` has the bit WANTS_SCRIPT_LINES if the sender has a
+ * MONITOR client. Such a server receives SAY messages of kind PART_KIND_MONITOR, with an empty
  * name and complete MONITOR lines. */
 #include "pubsub/pubsub.h"
 
-enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
-enum { SAY_MONITOR = N_CHANNEL_KINDS };
+enum { PART_FIRST = 1 << 6, PART_LAST = 1 << 7, PART_KIND_MASK = PART_FIRST - 1 };
+enum { PART_KIND_MONITOR = N_CHANNEL_KINDS };
 enum { WANTS_KEYS = 1, WANTS_SCRIPT_LINES = 2 };
 enum {
-    CHANNEL_FEATURE = 3, /* The first feature level that has pub/sub messages. */
-    LISTEN_BYTES = 64 << 10,
-    LISTENS_PER_ITERATION = 16,
+    PUBSUB_FEATURE = 3, /* The first feature level that has pub/sub messages. */
+    SUBSCRIPTIONS_MESSAGE_BYTES = 64 << 10,
+    MESSAGES_PER_ITERATION = 16,
     /* A published message is split into parts of at most this size. A larger peer message
      * could be overtaken by later ones (P1 in peer.h). */
     PART_BYTES = 128 << 10,
     CLEARED_PER_SWEEP = 4096,
-    HEARD_WITHIN_MS = 300,
+    ACK_TIMEOUT_MS = 300,
     /* Limits for the parts that wait for an earlier one. */
-    EARLY_MS = 200,
-    EARLY_BYTES_MAX = 4 << 20,
+    REORDER_WAIT_MS = 200,
+    REORDER_BYTES_MAX = 4 << 20,
 };
 
-struct other *channel_other(struct server *s, struct server_id id)
+struct pubsub_peer *pubsub_get_peer(struct server *s, struct server_id id)
 {
-    struct other *o = hmap_find(&s->channel->others, id.v);
+    struct pubsub_peer *o = hmap_find(&s->channel->peers, id.v);
     const struct peer *p = peer_find(s, id);
 
     if (o != NULL) return o;
     o = mem_alloc_zeroed(s->mem, sizeof *o);
     o->id = id;
     if (p != NULL) o->incarnation = p->incarnation;
-    o->subscriptions = subscriptions_new(s->mem);
-    o->part = buf_new(s->mem);
-    o->early = buf_new(s->mem);
-    hmap_put(&s->channel->others, id.v, o);
+    o->subscriptions = channel_table_new(s->mem);
+    o->partial_message = buf_new(s->mem);
+    o->out_of_order = buf_new(s->mem);
+    hmap_put(&s->channel->peers, id.v, o);
     return o;
 }
 
-struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
-                        size_t *start)
+struct buf *pubsub_message_begin(struct server *s, struct server_id to,
+                                 enum pubsub_message_kind kind, size_t *start)
 {
     const struct group_id none = {0};
-    struct buf *body = s->meta.cluster.feature_level < CHANNEL_FEATURE
+    struct buf *body = s->meta.cluster.feature_level < PUBSUB_FEATURE
                            ? NULL
-                           : peer_say(s, to, none, MESSAGE_CHANNEL, start);
+                           : peer_message_begin(s, to, none, MESSAGE_CHANNEL, start);
 
-    if (body != NULL) buf_put_u8(body, (uint8_t)what);
+    if (body != NULL) buf_put_u8(body, (uint8_t)kind);
     return body;
 }
 
 /* ---- sending this server's subscriptions ---- */
 
-static void changes_remove(struct channels *all, struct channel *c)
+static void unlink_from_change_list(struct pubsub *pubsub, struct pubsub_channel *c)
 {
-    if (c->change == 0) return;
-    *(c->older != NULL ? &c->older->newer : &all->oldest) = c->newer;
-    *(c->newer != NULL ? &c->newer->older : &all->newest) = c->older;
+    if (c->last_change == 0) return;
+    *(c->older != NULL ? &c->older->newer : &pubsub->oldest) = c->newer;
+    *(c->newer != NULL ? &c->newer->older : &pubsub->newest) = c->older;
 }
 
-void channel_changed(struct server *s, struct channel *c)
+void pubsub_on_channel_changed(struct server *s, struct pubsub_channel *c)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
 
-    changes_remove(all, c);
-    c->change = ++all->changes;
-    c->older = all->newest;
+    unlink_from_change_list(pubsub, c);
+    c->last_change = ++pubsub->last_change;
+    c->older = pubsub->newest;
     c->newer = NULL;
-    *(all->newest != NULL ? &all->newest->newer : &all->oldest) = c;
-    all->newest = c;
-    all->has_unsent = true;
+    *(pubsub->newest != NULL ? &pubsub->newest->newer : &pubsub->oldest) = c;
+    pubsub->newest = c;
+    pubsub->has_unsent = true;
 }
 
 void pubsub_update_interests(struct server *s)
 {
-    struct channels *all = s->channel;
-    const struct interests now = {s->config.limits.events, all->tracking.trackers.count > 0,
-                                  monitor_exists(s) &&
-                                      s->meta.cluster.feature_level >= META_FEATURE_MONITOR};
+    struct pubsub *pubsub = s->channel;
+    const struct pubsub_interests now = {
+        s->config.limits.keyspace_events, pubsub->tracking.trackers.count > 0,
+        monitor_has_clients(s) && s->meta.cluster.feature_level >= META_FEATURE_MONITOR};
 
-    if (now.events != all->interests.events || now.tracks != all->interests.tracks ||
-        now.monitors != all->interests.monitors) {
-        all->interests = now;
-        all->interests_change = ++all->changes;
-        all->has_unsent = true;
+    if (now.events != pubsub->interests.events ||
+        now.wants_changed_keys != pubsub->interests.wants_changed_keys ||
+        now.wants_script_commands != pubsub->interests.wants_script_commands) {
+        pubsub->interests = now;
+        pubsub->interests_change = ++pubsub->last_change;
+        pubsub->has_unsent = true;
     }
-    notify_follow(s);
+    notify_apply_interests(s);
 }
 
 /* Returns the channel with the oldest subscription change that has not been sent to the
  * server `o`. */
-static const struct channel *first_unsent(const struct channels *all, const struct other *o)
+static const struct pubsub_channel *first_unsent_channel(const struct pubsub *pubsub,
+                                                         const struct pubsub_peer *o)
 {
-    const struct channel *c = all->newest;
+    const struct pubsub_channel *c = pubsub->newest;
 
-    if (o->said == 0) return all->oldest;
-    while (c != NULL && c->change > o->said)
+    if (o->sent_change == 0) return pubsub->oldest;
+    while (c != NULL && c->last_change > o->sent_change)
         c = c->older;
-    return c != NULL ? c->newer : all->oldest;
+    return c != NULL ? c->newer : pubsub->oldest;
 }
 
 /* Sends this server's unsent subscription changes to one server. Returns false if some
  * changes must wait for a later event loop iteration. */
-static bool send_changes(struct server *s, struct other *o)
+static bool send_subscription_changes(struct server *s, struct pubsub_peer *o)
 {
-    const struct channels *all = s->channel;
-    const struct channel *c = first_unsent(all, o);
+    const struct pubsub *pubsub = s->channel;
+    const struct pubsub_channel *c = first_unsent_channel(pubsub, o);
 
-    o->said_at = s->now;
-    for (uint32_t i = 0; i < LISTENS_PER_ITERATION; i++) {
+    o->change_sent_at = s->now;
+    for (uint32_t i = 0; i < MESSAGES_PER_ITERATION; i++) {
         size_t start;
-        struct buf *body = channel_say(s, o->id, CHANNEL_LISTEN, &start);
+        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SUBSCRIPTIONS, &start);
         if (body == NULL) return false;
         const size_t upto_at = body->len + sizeof(uint64_t);
-        buf_put_u64(body, o->said);
-        buf_put_u64(body, all->changes);
-        buf_put_u32(body, all->interests.events);
-        buf_put_u8(body, (uint8_t)((all->interests.tracks ? WANTS_KEYS : 0) |
-                                   (all->interests.monitors ? WANTS_SCRIPT_LINES : 0)));
-        for (; c != NULL && body->len - start < LISTEN_BYTES; c = c->newer) {
+        buf_put_u64(body, o->sent_change);
+        buf_put_u64(body, pubsub->last_change);
+        buf_put_u32(body, pubsub->interests.events);
+        buf_put_u8(body,
+                   (uint8_t)((pubsub->interests.wants_changed_keys ? WANTS_KEYS : 0) |
+                             (pubsub->interests.wants_script_commands ? WANTS_SCRIPT_LINES : 0)));
+        for (; c != NULL && body->len - start < SUBSCRIPTIONS_MESSAGE_BYTES; c = c->newer) {
             buf_put_u8(body, (uint8_t)c->kind);
-            buf_put_varint(body, c->n);
+            buf_put_varint(body, c->n_subscribers);
             buf_put_blob(body, channel_name(c));
-            o->said = c->change;
+            o->sent_change = c->last_change;
         }
-        if (c == NULL) o->said = all->changes;
-        store_u64le(body->at + upto_at, o->said);
-        peer_said(s, o->id, start);
+        if (c == NULL) o->sent_change = pubsub->last_change;
+        store_u64le(body->at + upto_at, o->sent_change);
+        peer_message_end(s, o->id, start);
         if (c == NULL) return true;
     }
     return false;
@@ -155,102 +158,106 @@ static bool send_changes(struct server *s, struct other *o)
 /* Frees the channels that have no subscribers. The caller must first have sent all
  * subscription changes to all connected servers, so that they know that these channels
  * are unused. */
-static void free_empty_channels(struct channels *all)
+static void free_empty_channels(struct pubsub *pubsub)
 {
-    for (struct channel *older, *c = all->newest; c != NULL && c->change > all->cleaned;
-         c = older) {
+    for (struct pubsub_channel *older, *c = pubsub->newest;
+         c != NULL && c->last_change > pubsub->cleaned_change; c = older) {
         older = c->older;
-        if (c->n > 0) continue;
-        changes_remove(all, c);
-        subscriptions_remove(&all->own, c);
+        if (c->n_subscribers > 0) continue;
+        unlink_from_change_list(pubsub, c);
+        channel_table_remove(&pubsub->local_channels, c);
     }
-    all->cleaned = all->changes;
+    pubsub->cleaned_change = pubsub->last_change;
 }
 
 void pubsub_end_iteration(struct server *s)
 {
-    struct channels *all = s->channel;
-    bool whole = true;
+    struct pubsub *pubsub = s->channel;
+    bool has_sent_all = true;
 
     monitor_flush(s);
-    if (!all->has_unsent) return;
+    if (!pubsub->has_unsent) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        const struct conn_id way = peer_way(s, id);
-        if (way.v == 0 || id.v == s->identity.server.v) continue;
-        struct other *o = channel_other(s, id);
-        if (o->way.v != way.v) {
-            o->way = way;
-            o->said = o->heard = 0;
+        const struct conn_id conn = peer_send_conn_id(s, id);
+        if (conn.v == 0 || id.v == s->identity.server.v) continue;
+        struct pubsub_peer *o = pubsub_get_peer(s, id);
+        if (o->conn.v != conn.v) {
+            o->conn = conn;
+            o->sent_change = o->acked_change = 0;
         }
-        if (o->said < all->changes) whole = send_changes(s, o) && whole;
+        if (o->sent_change < pubsub->last_change)
+            has_sent_all = send_subscription_changes(s, o) && has_sent_all;
     }
-    if (whole) free_empty_channels(all);
-    all->has_unsent = !whole;
+    if (has_sent_all) free_empty_channels(pubsub);
+    pubsub->has_unsent = !has_sent_all;
 }
 
 /* This function waits for the acknowledgements of disconnected servers too, because their
  * connection may return in a moment. */
-bool channel_is_known(struct server *s, uint64_t change, bool give_up)
+bool pubsub_is_change_acked(struct server *s, uint64_t change, bool stop_waiting)
 {
-    if (s->meta.cluster.feature_level < CHANNEL_FEATURE ||
+    if (s->meta.cluster.feature_level < PUBSUB_FEATURE ||
         s->config.mutant == MUTANT_channel_unheard)
         return true;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (id.v == s->identity.server.v) continue;
-        struct other *o = channel_other(s, id);
-        if (o->late || (o->heard >= change && o->way.v == peer_way(s, id).v)) continue;
-        if (!give_up) return false;
-        o->late = true;
+        struct pubsub_peer *o = pubsub_get_peer(s, id);
+        if (o->is_ack_late ||
+            (o->acked_change >= change && o->conn.v == peer_send_conn_id(s, id).v))
+            continue;
+        if (!stop_waiting) return false;
+        o->is_ack_late = true;
     }
     return true;
 }
 
 /* ---- receiving the subscriptions of other servers ---- */
 
-static void forget_subscriptions(struct server *s, struct other *o)
+static void discard_peer_subscriptions(struct server *s, struct pubsub_peer *o)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
 
-    /* Finish freeing the previously discarded subscriptions, so that `going` can take
-     * those of `o`. pubsub_sweep() frees them gradually, so `going` is usually empty by
-     * now. */
-    (void)subscriptions_clear(&all->going, UINT32_MAX);
-    subscriptions_move(&all->going, &o->subscriptions);
-    o->theirs = 0;
+    /* Finish freeing the previously discarded subscriptions, so that `discarded_channels` can take
+     * those of `o`. pubsub_sweep() frees them gradually, so `discarded_channels` is usually empty
+     * by now. */
+    (void)channel_table_clear(&pubsub->discarded_channels, UINT32_MAX);
+    channel_table_move(&pubsub->discarded_channels, &o->subscriptions);
+    o->received_change = 0;
 }
 
 /* A restarted server has no subscribers, so its old subscriptions are discarded. */
-void pubsub_up(struct server *s)
+void pubsub_on_peer_up(struct server *s)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
     uint64_t at = 0, key;
     void *value;
 
-    if (all->changes > 0) all->has_unsent = true;
-    while (hmap_next(&all->others, &at, &key, &value)) {
-        struct other *o = value;
+    if (pubsub->last_change > 0) pubsub->has_unsent = true;
+    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
         const struct peer *p = peer_find(s, o->id);
         if (p == NULL || p->incarnation.v == o->incarnation.v) continue;
         o->incarnation = p->incarnation;
-        o->got = o->sent = 0;
-        buf_free(&o->early);
-        o->interests = (struct interests){0};
-        forget_subscriptions(s, o);
+        o->received_part = o->sent_part = 0;
+        buf_free(&o->out_of_order);
+        o->interests = (struct pubsub_interests){0};
+        discard_peer_subscriptions(s, o);
     }
 }
 
 /* Returns whether a server is reachable but has not acknowledged this server's
  * subscription changes in time. That can happen because a server drops pub/sub messages
  * while it starts. */
-static bool has_missed(const struct server *s, const struct other *o)
+static bool is_ack_overdue(const struct server *s, const struct pubsub_peer *o)
 {
-    return o->heard < o->said &&
-           peer_heard(s, o->id).ns > o->said_at.ns + server_timeout_ns(s, HEARD_WITHIN_MS, 2);
+    return o->acked_change < o->sent_change &&
+           peer_last_contact(s, o->id).ns >
+               o->change_sent_at.ns + server_timeout_ns(s, ACK_TIMEOUT_MS, 2);
 }
 
-static bool deliver_early(struct server *s, struct other *o, bool skips_gaps);
+static bool deliver_out_of_order_parts(struct server *s, struct pubsub_peer *o, bool skips_gaps);
 
 /* Frees the state of one server that has left the cluster, if there is such a server. */
 static void free_removed_server(struct server *s)
@@ -258,14 +265,15 @@ static void free_removed_server(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        struct other *o = value;
-        if (!meta_server_was_removed(&s->meta, o->id) || peer_way(s, o->id).v != 0) continue;
-        if (o->early.len > 0) (void)deliver_early(s, o, true);
-        forget_subscriptions(s, o);
-        hmap_remove(&s->channel->others, key);
-        buf_free(&o->part);
-        buf_free(&o->early);
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
+        if (!meta_server_was_removed(&s->meta, o->id) || peer_send_conn_id(s, o->id).v != 0)
+            continue;
+        if (o->out_of_order.len > 0) (void)deliver_out_of_order_parts(s, o, true);
+        discard_peer_subscriptions(s, o);
+        hmap_remove(&s->channel->peers, key);
+        buf_free(&o->partial_message);
+        buf_free(&o->out_of_order);
         mem_free(s->mem, o, sizeof *o);
         return;
     }
@@ -273,35 +281,36 @@ static void free_removed_server(struct server *s)
 
 void pubsub_sweep(struct server *s)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
     uint64_t at = 0, key;
     void *value;
 
-    (void)subscriptions_clear(&all->going, CLEARED_PER_SWEEP);
+    (void)channel_table_clear(&pubsub->discarded_channels, CLEARED_PER_SWEEP);
     free_removed_server(s);
     pubsub_update_interests(s);
-    feeds_sweep(s);
-    while (hmap_next(&all->others, &at, &key, &value)) {
-        struct other *o = value;
-        if (o->early.len > 0 && s->now.ns >= o->early_at.ns + EARLY_MS * NS_PER_MS)
-            (void)deliver_early(s, o, true);
-        if (!has_missed(s, o)) continue;
-        o->said = o->heard;
-        all->has_unsent = true;
+    changed_keys_sweep(s);
+    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
+        if (o->out_of_order.len > 0 &&
+            s->now.ns >= o->out_of_order_since.ns + REORDER_WAIT_MS * NS_PER_MS)
+            (void)deliver_out_of_order_parts(s, o, true);
+        if (!is_ack_overdue(s, o)) continue;
+        o->sent_change = o->acked_change;
+        pubsub->has_unsent = true;
     }
 }
 
-static void answer_heard(struct server *s, const struct other *o)
+static void send_subscriptions_ack(struct server *s, const struct pubsub_peer *o)
 {
     size_t start;
-    struct buf *body = channel_say(s, o->id, CHANNEL_HEARD, &start);
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_ACK, &start);
 
     if (body == NULL) return;
-    buf_put_u64(body, o->theirs);
-    peer_said(s, o->id, start);
+    buf_put_u64(body, o->received_change);
+    peer_message_end(s, o->id, start);
 }
 
-static bool take_count(struct subscriptions *r, struct cursor *in)
+static bool apply_subscriber_count(struct channel_table *r, struct cursor *in)
 {
     uint8_t kind;
     uint64_t n;
@@ -310,15 +319,15 @@ static bool take_count(struct subscriptions *r, struct cursor *in)
     if (!get_u8(in, &kind) || kind >= N_CHANNEL_KINDS || !get_varint(in, &n) || n > UINT32_MAX ||
         !get_blob(in, &name))
         return false;
-    struct channel *c = subscriptions_find(r, kind, name);
-    if (c == NULL && n > 0) c = subscriptions_add(r, kind, name);
+    struct pubsub_channel *c = channel_table_find(r, kind, name);
+    if (c == NULL && n > 0) c = channel_table_add(r, kind, name);
     if (c == NULL) return true;
-    c->n = (uint32_t)n;
-    if (n == 0) subscriptions_remove(r, c);
+    c->n_subscribers = (uint32_t)n;
+    if (n == 0) channel_table_remove(r, c);
     return true;
 }
 
-static bool take_listen(struct server *s, struct other *o, struct cursor *in)
+static bool on_subscriptions_message(struct server *s, struct pubsub_peer *o, struct cursor *in)
 {
     uint64_t from, upto;
     uint32_t events;
@@ -327,35 +336,36 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
     if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
     /* A LISTEN that was repeated or overtaken must not discard newer subscriptions. */
-    if (from == 0 && upto > o->theirs && s->config.mutant != MUTANT_channel_again)
-        forget_subscriptions(s, o);
-    if (from == o->theirs) {
+    if (from == 0 && upto > o->received_change && s->config.mutant != MUTANT_channel_again)
+        discard_peer_subscriptions(s, o);
+    if (from == o->received_change) {
         while (cursor_remaining(in) > 0)
-            if (!take_count(&o->subscriptions, in)) return false;
-        o->theirs = upto;
-        if ((tracks & WANTS_KEYS) != 0 && !o->interests.tracks) feed_begin(s, o);
-        o->interests = (struct interests){events, (tracks & WANTS_KEYS) != 0,
-                                          (tracks & WANTS_SCRIPT_LINES) != 0};
-        notify_follow(s);
-    } else if (upto > o->theirs) {
+            if (!apply_subscriber_count(&o->subscriptions, in)) return false;
+        o->received_change = upto;
+        if ((tracks & WANTS_KEYS) != 0 && !o->interests.wants_changed_keys)
+            changed_keys_start_stream(s, o);
+        o->interests = (struct pubsub_interests){events, (tracks & WANTS_KEYS) != 0,
+                                                 (tracks & WANTS_SCRIPT_LINES) != 0};
+        notify_apply_interests(s);
+    } else if (upto > o->received_change) {
         /* Some subscription changes (LISTEN) of the other server were lost during a
          * reconnection. Acknowledging number 0 makes that server send all its
          * subscriptions again. */
-        o->theirs = 0;
+        o->received_change = 0;
     }
-    answer_heard(s, o);
+    send_subscriptions_ack(s, o);
     return true;
 }
 
-static bool take_heard(struct server *s, struct other *o, struct cursor *in)
+static bool on_subscriptions_ack(struct server *s, struct pubsub_peer *o, struct cursor *in)
 {
     uint64_t upto;
 
     if (!get_u64(in, &upto)) return false;
-    o->late = false;
-    if (upto > o->heard) o->heard = upto;
+    o->is_ack_late = false;
+    if (upto > o->acked_change) o->acked_change = upto;
     if (upto == 0) {
-        o->said = o->heard = 0;
+        o->sent_change = o->acked_change = 0;
         s->channel->has_unsent = true;
     }
     return true;
@@ -363,157 +373,162 @@ static bool take_heard(struct server *s, struct other *o, struct cursor *in)
 
 /* ---- messages ---- */
 
-void channel_send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
-                     struct bytes message)
+void pubsub_publish_to_peer(struct server *s, struct pubsub_peer *o, unsigned kind,
+                            struct bytes name, struct bytes message)
 {
     size_t at = 0;
 
     do {
         const size_t left = message.len - at;
         const size_t len = left < PART_BYTES ? left : PART_BYTES;
-        const uint8_t first = at == 0 ? SAY_FIRST : 0;
-        const uint8_t last = len == left ? SAY_LAST : 0;
+        const uint8_t first = at == 0 ? PART_FIRST : 0;
+        const uint8_t last = len == left ? PART_LAST : 0;
         size_t start;
-        struct buf *body = channel_say(s, o->id, CHANNEL_SAY, &start);
+        struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_PUBLISH, &start);
         /* This part of the published message cannot be sent, so give up. The receiver
          * will discard the earlier parts. */
         if (body == NULL) return;
-        buf_put_u64(body, ++o->sent);
+        buf_put_u64(body, ++o->sent_part);
         buf_put_u8(body, (uint8_t)(kind | first | last));
         if (first != 0) buf_put_blob(body, name);
         buf_put(body, message.at + at, len);
-        peer_said(s, o->id, start);
+        peer_message_end(s, o->id, start);
         at += len;
     } while (at < message.len);
 }
 
-void channel_send(struct server *s, enum subscription_kind kind, struct bytes name,
-                  struct bytes message)
+void pubsub_publish_to_peers(struct server *s, enum subscription_kind kind, struct bytes name,
+                             struct bytes message)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        struct other *o = value;
-        if (subscriptions_listeners(&o->subscriptions, kind, name, &s->channel->queue.spent) > 0)
-            channel_send_to(s, o, kind, name, message);
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
+        if (channel_table_count_subscribers(&o->subscriptions, kind, name,
+                                            &s->channel->match_queue.spent_steps) > 0)
+            pubsub_publish_to_peer(s, o, kind, name, message);
     }
 }
 
-void channel_send_to_monitors(struct server *s, struct bytes lines)
+void pubsub_send_to_monitors(struct server *s, struct bytes lines)
 {
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        struct other *o = value;
-        if (o->interests.monitors) channel_send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
+        if (o->interests.wants_script_commands)
+            pubsub_publish_to_peer(s, o, PART_KIND_MONITOR, BYTES_OF(""), lines);
     }
 }
 
-uint64_t channel_others(const struct server *s, enum subscription_kind kind, struct bytes name)
+uint64_t pubsub_count_remote_subscribers(const struct server *s, enum subscription_kind kind,
+                                         struct bytes name)
 {
     uint64_t at = 0, key, sum = 0;
     void *value;
 
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
-        if (peer_way(s, o->id).v == 0) continue;
-        sum += subscriptions_listeners(&o->subscriptions, kind, name, &s->channel->queue.spent);
+    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
+        const struct pubsub_peer *o = value;
+        if (peer_send_conn_id(s, o->id).v == 0) continue;
+        sum += channel_table_count_subscribers(&o->subscriptions, kind, name,
+                                               &s->channel->match_queue.spent_steps);
     }
     return sum;
 }
 
-static bool deliver(struct server *s, struct bytes whole)
+static bool deliver_complete_message(struct server *s, struct bytes complete)
 {
-    struct cursor in = cursor_of(whole);
+    struct cursor in = cursor_of(complete);
     struct bytes name;
     uint8_t kind;
 
-    if (!get_u8(&in, &kind) || (kind & SAY_KIND) == CHANNEL_PATTERN ||
-        (kind & SAY_KIND) > SAY_MONITOR || !get_blob(&in, &name))
+    if (!get_u8(&in, &kind) || (kind & PART_KIND_MASK) == CHANNEL_PATTERN ||
+        (kind & PART_KIND_MASK) > PART_KIND_MONITOR || !get_blob(&in, &name))
         return false;
     const struct bytes message = {in.at, cursor_remaining(&in)};
-    if ((kind & SAY_KIND) == SAY_MONITOR)
+    if ((kind & PART_KIND_MASK) == PART_KIND_MONITOR)
         monitor_deliver(s, message);
     else
-        match_queue_publish(s, kind & SAY_KIND, name, message, false);
+        match_queue_publish(s, kind & PART_KIND_MASK, name, message, false);
     return true;
 }
 
-static bool take_part(struct server *s, struct other *o, struct cursor *in)
+static bool handle_message_part(struct server *s, struct pubsub_peer *o, struct cursor *in)
 {
     uint64_t number;
 
     if (!get_u64(in, &number) || cursor_remaining(in) == 0) return false;
-    if (number <= o->got) return true;
-    if (number != o->got + 1) o->part.len = 0;
-    o->got = number;
+    if (number <= o->received_part) return true;
+    if (number != o->received_part + 1) o->partial_message.len = 0;
+    o->received_part = number;
 
     const struct bytes body = {in->at, cursor_remaining(in)};
     const uint8_t flags = body.at[0];
 
-    if ((flags & SAY_FIRST) != 0) {
-        o->part.len = 0;
-        if ((flags & SAY_LAST) != 0) return deliver(s, body);
-        buf_put(&o->part, body.at, body.len);
+    if ((flags & PART_FIRST) != 0) {
+        o->partial_message.len = 0;
+        if ((flags & PART_LAST) != 0) return deliver_complete_message(s, body);
+        buf_put(&o->partial_message, body.at, body.len);
         return true;
     }
     /* Drop this part of a published message, because the message's first part was
      * lost. */
-    if (o->part.len == 0) return true;
-    if (o->part.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
-    buf_put(&o->part, body.at + 1, body.len - 1);
-    if ((flags & SAY_LAST) == 0) return true;
-    const bool sound = deliver(s, buf_bytes(&o->part));
-    buf_free(&o->part);
-    return sound;
+    if (o->partial_message.len == 0) return true;
+    if (o->partial_message.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
+    buf_put(&o->partial_message, body.at + 1, body.len - 1);
+    if ((flags & PART_LAST) == 0) return true;
+    const bool is_valid = deliver_complete_message(s, buf_bytes(&o->partial_message));
+    buf_free(&o->partial_message);
+    return is_valid;
 }
 
-/* Handles the parts in o->early, up to the first gap unless `skips_gaps` is set. */
-static bool deliver_early(struct server *s, struct other *o, bool skips_gaps)
+/* Handles the parts in o->out_of_order, up to the first gap unless `skips_gaps` is set. */
+static bool deliver_out_of_order_parts(struct server *s, struct pubsub_peer *o, bool skips_gaps)
 {
-    struct cursor all = cursor_of(buf_bytes(&o->early));
+    struct cursor parts = cursor_of(buf_bytes(&o->out_of_order));
     struct bytes part;
     size_t done = 0;
-    bool sound = true;
+    bool is_valid = true;
 
-    while (get_blob(&all, &part) && (skips_gaps || load_u64le(part.at) <= o->got + 1)) {
+    while (get_blob(&parts, &part) && (skips_gaps || load_u64le(part.at) <= o->received_part + 1)) {
         struct cursor in = cursor_of(part);
-        sound = take_part(s, o, &in) && sound;
-        done = o->early.len - cursor_remaining(&all);
+        is_valid = handle_message_part(s, o, &in) && is_valid;
+        done = o->out_of_order.len - cursor_remaining(&parts);
     }
-    buf_remove_prefix(&o->early, done);
-    if (o->early.len == 0) buf_free(&o->early);
-    return sound;
+    buf_remove_prefix(&o->out_of_order, done);
+    if (o->out_of_order.len == 0) buf_free(&o->out_of_order);
+    return is_valid;
 }
 
-static bool take_say(struct server *s, struct other *o, struct cursor *in)
+static bool on_publish_message(struct server *s, struct pubsub_peer *o, struct cursor *in)
 {
     const struct bytes part = {in->at, cursor_remaining(in)};
 
     if (part.len <= sizeof(uint64_t)) return false;
-    if (load_u64le(part.at) <= o->got + 1)
-        return take_part(s, o, in) && (o->early.len == 0 || deliver_early(s, o, false));
-    if (o->early.len == 0) o->early_at = s->now;
-    buf_put_blob(&o->early, part);
-    return o->early.len <= EARLY_BYTES_MAX || deliver_early(s, o, true);
+    if (load_u64le(part.at) <= o->received_part + 1)
+        return handle_message_part(s, o, in) &&
+               (o->out_of_order.len == 0 || deliver_out_of_order_parts(s, o, false));
+    if (o->out_of_order.len == 0) o->out_of_order_since = s->now;
+    buf_put_blob(&o->out_of_order, part);
+    return o->out_of_order.len <= REORDER_BYTES_MAX || deliver_out_of_order_parts(s, o, true);
 }
 
-bool channel_message(struct server *s, const struct heard *heard)
+bool pubsub_on_message(struct server *s, const struct peer_message *message)
 {
-    struct cursor in = cursor_of(heard->body);
-    struct other *o = channel_other(s, heard->from);
-    uint8_t what;
+    struct cursor in = cursor_of(message->body);
+    struct pubsub_peer *o = pubsub_get_peer(s, message->from);
+    uint8_t kind;
 
-    if (!get_u8(&in, &what)) return false;
-    switch (what) {
-    case CHANNEL_LISTEN: return take_listen(s, o, &in);
-    case CHANNEL_HEARD: return take_heard(s, o, &in);
-    case CHANNEL_SAY: return take_say(s, o, &in);
-    case CHANNEL_CHANGED: return feed_take(s, o, &in);
-    case CHANNEL_SYNC: return sync_take_request(s, o, &in);
-    case CHANNEL_SYNCED: return sync_take_reply(o, &in);
+    if (!get_u8(&in, &kind)) return false;
+    switch (kind) {
+    case PUBSUB_MSG_SUBSCRIPTIONS: return on_subscriptions_message(s, o, &in);
+    case PUBSUB_MSG_ACK: return on_subscriptions_ack(s, o, &in);
+    case PUBSUB_MSG_PUBLISH: return on_publish_message(s, o, &in);
+    case PUBSUB_MSG_CHANGED: return changed_keys_on_message(s, o, &in);
+    case PUBSUB_MSG_SYNC: return pubsub_sync_on_request(s, o, &in);
+    case PUBSUB_MSG_SYNCED: return pubsub_sync_on_reply(o, &in);
     default: return false;
     }
 }

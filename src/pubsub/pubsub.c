@@ -6,62 +6,63 @@
 
 /* ---- listeners ---- */
 
-struct listener *listener_find(const struct server *s, const struct client_ctx *c,
-                               enum subscription_kind kind, struct bytes name)
+struct subscription *subscription_find(const struct server *s, const struct client_ctx *c,
+                                       enum subscription_kind kind, struct bytes name)
 {
-    const struct channel *channel = subscriptions_find(&s->channel->own, kind, name);
+    const struct pubsub_channel *channel = channel_table_find(&s->channel->local_channels, kind,
+                                                              name);
 
-    return channel != NULL ? hmap_find(&channel->here, c->conn.v) : NULL;
+    return channel != NULL ? hmap_find(&channel->local_subscriptions, c->conn.v) : NULL;
 }
 
-struct listener *listener_new(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                              struct bytes name)
+struct subscription *subscription_new(struct server *s, struct client_ctx *c,
+                                      enum subscription_kind kind, struct bytes name)
 {
-    struct subscriptions *own = &s->channel->own;
-    struct channel *channel = subscriptions_find(own, kind, name);
-    struct listener *l = mem_alloc_zeroed(s->mem, sizeof *l);
+    struct channel_table *own = &s->channel->local_channels;
+    struct pubsub_channel *channel = channel_table_find(own, kind, name);
+    struct subscription *l = mem_alloc_zeroed(s->mem, sizeof *l);
 
-    if (channel == NULL) channel = subscriptions_add(own, kind, name);
+    if (channel == NULL) channel = channel_table_add(own, kind, name);
     l->client_ctx = c;
     l->channel = channel;
-    l->next = c->listeners;
-    l->prev = &c->listeners;
+    l->next = c->subscriptions;
+    l->prev = &c->subscriptions;
     if (l->next != NULL) l->next->prev = &l->next;
-    c->listeners = l;
-    check(hmap_put(&channel->here, c->conn.v, l) == NULL);
-    channel->n++;
-    channel_changed(s, channel);
-    if (channel->n == 1) channel->since = channel->change;
+    c->subscriptions = l;
+    check(hmap_put(&channel->local_subscriptions, c->conn.v, l) == NULL);
+    channel->n_subscribers++;
+    pubsub_on_channel_changed(s, channel);
+    if (channel->n_subscribers == 1) channel->first_change = channel->last_change;
     return l;
 }
 
-void listener_free(struct server *s, struct listener *l)
+void subscription_free(struct server *s, struct subscription *l)
 {
-    struct channel *channel = l->channel;
+    struct pubsub_channel *channel = l->channel;
 
     *l->prev = l->next;
     if (l->next != NULL) l->next->prev = l->prev;
-    if (l->confirmed) l->client_ctx->n_listens[channel->kind]--;
-    hmap_remove(&channel->here, l->client_ctx->conn.v);
+    if (l->is_confirmed) l->client_ctx->n_subscriptions[channel->kind]--;
+    hmap_remove(&channel->local_subscriptions, l->client_ctx->conn.v);
     mem_free(s->mem, l, sizeof *l);
-    channel->n--;
-    channel_changed(s, channel);
+    channel->n_subscribers--;
+    pubsub_on_channel_changed(s, channel);
 }
 
-void pubsub_leave(struct server *s, struct client_ctx *c)
+void pubsub_remove_client(struct server *s, struct client_ctx *c)
 {
-    while (c->listeners != NULL)
-        listener_free(s, c->listeners);
-    tracking_leave(s, c);
+    while (c->subscriptions != NULL)
+        subscription_free(s, c->subscriptions);
+    tracking_remove_client(s, c);
     hmap_remove(&s->channel->monitors, c->conn.v);
     hmap_remove(&s->channel->new_monitors, c->conn.v);
 }
 
 /* ---- messages ---- */
 
-static void publish(struct server *s, struct bytes said)
+static void publish_outbox(struct server *s, struct bytes messages)
 {
-    struct cursor in = cursor_of(said);
+    struct cursor in = cursor_of(messages);
     struct bytes name, message;
     uint8_t kind;
 
@@ -69,27 +70,27 @@ static void publish(struct server *s, struct bytes said)
         match_queue_publish(s, kind, name, message, true);
 }
 
-static uint64_t listeners(void *ctx, enum subscription_kind kind, struct bytes name)
+static uint64_t count_subscribers(void *ctx, enum subscription_kind kind, struct bytes name)
 {
     struct server *s = ctx;
-    const uint64_t before = s->channel->queue.spent;
-    const uint64_t n = subscriptions_listeners(&s->channel->own, kind, name,
-                                               &s->channel->queue.spent) +
-                       channel_others(s, kind, name);
+    const uint64_t before = s->channel->match_queue.spent_steps;
+    const uint64_t n = channel_table_count_subscribers(&s->channel->local_channels, kind, name,
+                                                       &s->channel->match_queue.spent_steps) +
+                       pubsub_count_remote_subscribers(s, kind, name);
 
-    scripts_charge_glob_time(s->scripts, s->channel->queue.spent - before);
+    scripts_charge_glob_time(s->scripts, s->channel->match_queue.spent_steps - before);
     return n;
 }
 
 /* ---- startup and shutdown ---- */
 
-void pubsub_begin(struct server *s)
+void pubsub_init(struct server *s)
 {
     s->channel = mem_alloc_zeroed(s->mem, sizeof *s->channel);
-    s->channel->own = subscriptions_new(s->mem);
-    s->channel->going = subscriptions_new(s->mem);
-    s->channel->queue.budget = GLOB_BATCH_STEPS;
-    s->channel->others = hmap_new(s->mem);
+    s->channel->local_channels = channel_table_new(s->mem);
+    s->channel->discarded_channels = channel_table_new(s->mem);
+    s->channel->match_queue.budget_steps = GLOB_BATCH_STEPS;
+    s->channel->peers = hmap_new(s->mem);
     s->channel->monitors = hmap_new(s->mem);
     s->channel->new_monitors = hmap_new(s->mem);
     s->channel->script_lines = buf_new(s->mem);
@@ -97,36 +98,36 @@ void pubsub_begin(struct server *s)
     s->notifications = notifications_new(s->mem);
     s->notifications.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
     pubsub_update_interests(s);
-    peers_listen(s, MESSAGE_CHANNEL, channel_message);
+    peers_register_handler(s, MESSAGE_CHANNEL, pubsub_on_message);
     s->route->awaits_subscriptions = true;
-    s->route->publish = publish;
-    s->route->counts = (struct pubsub_outbox){NULL, listeners, s};
-    s->route->outbox = (struct pubsub_outbox){&s->route->said, listeners, s};
+    s->route->publish = publish_outbox;
+    s->route->counting_outbox = (struct pubsub_outbox){NULL, count_subscribers, s};
+    s->route->outbox = (struct pubsub_outbox){&s->route->pubsub_messages, count_subscribers, s};
 }
 
 void pubsub_free(struct server *s)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
     uint64_t at = 0, key;
     void *value;
 
     match_queue_free(s);
-    (void)subscriptions_clear(&all->own, UINT32_MAX);
-    (void)subscriptions_clear(&all->going, UINT32_MAX);
-    while (hmap_next(&all->others, &at, &key, &value)) {
-        struct other *o = value;
-        (void)subscriptions_clear(&o->subscriptions, UINT32_MAX);
-        buf_free(&o->part);
-        buf_free(&o->early);
+    (void)channel_table_clear(&pubsub->local_channels, UINT32_MAX);
+    (void)channel_table_clear(&pubsub->discarded_channels, UINT32_MAX);
+    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
+        struct pubsub_peer *o = value;
+        (void)channel_table_clear(&o->subscriptions, UINT32_MAX);
+        buf_free(&o->partial_message);
+        buf_free(&o->out_of_order);
         mem_free(s->mem, o, sizeof *o);
     }
-    hmap_free(&all->others);
-    hmap_free(&all->monitors);
-    hmap_free(&all->new_monitors);
-    buf_free(&all->script_lines);
-    block_unref(all->frames[0]);
-    block_unref(all->frames[1]);
+    hmap_free(&pubsub->peers);
+    hmap_free(&pubsub->monitors);
+    hmap_free(&pubsub->new_monitors);
+    buf_free(&pubsub->script_lines);
+    block_unref(pubsub->frame_blocks[0]);
+    block_unref(pubsub->frame_blocks[1]);
     tracking_free(s);
     notifications_free(&s->notifications);
-    mem_free(s->mem, all, sizeof *all);
+    mem_free(s->mem, pubsub, sizeof *pubsub);
 }

@@ -27,58 +27,60 @@
 #include "pubsub/tracking.h"
 
 /* One subscription of one client. */
-struct listener {
+struct subscription {
     struct client_ctx *client_ctx;
-    struct channel *channel;
+    struct pubsub_channel *channel;
     /* The subscription has been confirmed to the client. */
-    bool confirmed;
-    struct listener *next, **prev; /* The list of the client's subscriptions. */
+    bool is_confirmed;
+    struct subscription *next, **prev; /* The list of the client's subscriptions. */
 };
 
 /* The notifications that a server requests from all shard leaders. A change of this
  * struct gets a sequence number and is sent to the other servers in a LISTEN message,
  * like a change of the server's subscriptions. */
-struct interests {
+struct pubsub_interests {
     uint32_t events; /* The server's notify-keyspace-events setting. */
     /* The server has clients with CLIENT TRACKING and needs the changed keys. */
-    bool tracks;
-    bool monitors; /* The server has MONITOR clients and needs the commands of scripts. */
+    bool wants_changed_keys;
+    /* The server has MONITOR clients and needs the commands of scripts. */
+    bool wants_script_commands;
 };
 
 /* The pub/sub state that this server keeps for one other server. */
-struct other {
+struct pubsub_peer {
     struct server_id id;
     /* The peer connection on which this server last sent its subscription changes to the
      * other server. */
-    struct conn_id way;
-    /* This server numbers the changes of its subscriptions. `said` is the last change
-     * that was sent to the other server, and `heard` is the last change that the other
+    struct conn_id conn;
+    /* This server numbers the changes of its subscriptions. `sent_change` is the last change
+     * that was sent to the other server, and `acked_change` is the last change that the other
      * server acknowledged. */
-    uint64_t said, heard;
+    uint64_t sent_change, acked_change;
     /* When a subscription change was last sent to the other server. */
-    struct instant said_at;
+    struct instant change_sent_at;
     /* The run of the other server's process (incarnation) whose subscriptions are stored
      * in `subscriptions`. They are discarded when that server restarts. */
     struct incarnation incarnation;
     /* Sequence number of the last subscription change received from the other server. */
-    uint64_t theirs;
-    struct subscriptions subscriptions;
-    /* `sent` is the sequence number of the last published message (SAY) that was sent to
-     * the other server. `got` is that of the last one received from it. */
-    uint64_t sent, got;
-    struct buf part; /* The parts received so far of a message that was split. */
+    uint64_t received_change;
+    struct channel_table subscriptions;
+    /* `sent_part` is the sequence number of the last published message (SAY) that was sent to
+     * the other server. `received_part` is that of the last one received from it. */
+    uint64_t sent_part, received_part;
+    struct buf partial_message; /* The parts received so far of a message that was split. */
     /* The other server did not acknowledge a subscription change in time. SUBSCRIBE does
      * not wait for that server again until its next acknowledgement arrives. */
-    bool late;
-    struct interests interests;
+    bool is_ack_late;
+    struct pubsub_interests interests;
     /* Sequence numbers of the last list of changed keys (CHANGED message, for CLIENT
      * TRACKING) sent and received. */
-    uint64_t feed_sent, feed_got;
+    uint64_t changed_keys_sent, changed_keys_received;
     /* When the last list of changed keys (CHANGED message) arrived from the other server,
      * or when the clients' caches were last invalidated because no such list arrived. */
-    struct instant fed;
-    struct other_sync {          /* See sync.c. */
-        uint64_t asked, replied; /* The rounds of the last SYNC and the last SYNCED. */
+    struct instant changed_keys_at;
+    struct pubsub_peer_sync { /* See sync.c. */
+        /* The rounds of the last SYNC and the last SYNCED. */
+        uint64_t requested_round, replied_round;
         struct instant repeat_at;
         /* The other fields of the last SYNCED. */
         uint64_t changes;
@@ -86,34 +88,34 @@ struct other {
     } sync;
     /* The SAY messages that have overtaken an earlier one, as blobs, and when the first of
      * them arrived. */
-    struct buf early;
-    struct instant early_at;
+    struct buf out_of_order;
+    struct instant out_of_order_since;
 };
 
 /* The pub/sub state of this server. */
-struct channels {
-    struct subscriptions own;
-    uint64_t changes;
+struct pubsub {
+    struct channel_table local_channels;
+    uint64_t last_change;
     /* The value of the subscription change counter `changes` when channels without
      * subscribers were last freed. */
-    uint64_t cleaned;
+    uint64_t cleaned_change;
     /* List of the channels that this server's clients subscribe to, ordered by when their
      * subscriber count last changed. */
-    struct channel *oldest, *newest;
-    /* Maps the id of another server to its pub/sub state (struct other). */
-    struct hmap others;
+    struct pubsub_channel *oldest, *newest;
+    /* Maps the id of another server to its pub/sub state (struct pubsub_peer). */
+    struct hmap peers;
     /* The discarded copy of another server's subscriptions, for example after that server
      * restarted. pubsub_sweep() frees the entries a few thousand at a time. */
-    struct subscriptions going;
+    struct channel_table discarded_channels;
     bool has_unsent;
-    struct interests interests;
+    struct pubsub_interests interests;
     /* The sequence number of the last change to the notifications that this server
      * requests (`interests`). Such changes are numbered in one sequence with the
      * subscription changes. */
     uint64_t interests_change;
     /* The current frame blocks for RESP2 and RESP3 (deliver.c), or NULL. */
-    struct block *frames[2];
-    struct match_queue queue;
+    struct block *frame_blocks[2];
+    struct match_queue match_queue;
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
@@ -126,33 +128,33 @@ struct channels {
     uint64_t n_script_lines_omitted;
     uint64_t sync_round; /* The current round of SYNC messages (sync.c). */
     /* When this starting server began to wait for the other servers' subscriptions, or 0. */
-    struct instant sync_began;
+    struct instant sync_started_at;
 };
 
 /* ---- commands.c ---- */
 /* Executes a subscribe command, an unsubscribe command or PUBSUB. */
-void channel_command(struct server *s, struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+void pubsub_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                            const struct bytes *args, uint32_t n_args);
 /* Returns whether a RESP2 client may run the command while subscribed. A client library
  * would mistake the reply to any other command for a message. */
-bool channel_allows(const struct command *command);
+bool pubsub_allows_while_subscribed(const struct command *command);
 /* Replies OK to the client once the other servers know which notifications (keyspace
  * events, changed keys, script commands) this server now requests. */
-void channel_confirm(struct server *s, struct client_ctx *c);
+void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);
 
 /* ---- list.c ---- */
 /* Executes PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT. */
-void channel_list(struct server *s, struct client_ctx *c, enum command_id command,
-                  struct bytes pattern);
+void pubsub_list_channels(struct server *s, struct client_ctx *c, enum command_id command,
+                          struct bytes pattern);
 
 /* ---- notify.c ---- */
 /* Configures this server's shards to produce the notifications that any server has
  * requested: keyspace events, changed keys for CLIENT TRACKING, and script commands for
  * MONITOR. */
-void notify_follow(struct server *s);
+void notify_apply_interests(struct server *s);
 /* Publishes the keyspace events that a shard has made ready for publication since the
  * last call. */
-void notify_shard(struct server *s, struct shard *shard);
+void notify_publish_shard_events(struct server *s, struct shard *shard);
 /* Returns whether the client may see this message. The result is false only for a keyspace
  * event of a key that the client's user may not access with the command `via`. `message` is NULL to check only the
  * channel's name. */
@@ -163,12 +165,13 @@ bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct b
 /* Executes MONITOR. */
 void monitor_begin(struct server *s, struct client_ctx *c);
 /* Starts sending MONITOR output to this connection, if it has sent MONITOR. */
-void monitor_confirmed(struct server *s, struct conn_id conn);
+void monitor_activate(struct server *s, struct conn_id conn);
 /* Returns whether this server has a MONITOR client. */
-bool monitor_exists(const struct server *s);
+bool monitor_has_clients(const struct server *s);
 /* Sends a command of the client `c` to this server's MONITOR clients, other than `c`. */
-void monitor_show(struct server *s, const struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args);
+void monitor_client_command(struct server *s, const struct client_ctx *c,
+                            const struct command *command, const struct bytes *args,
+                            uint32_t n_args);
 /* Records, for MONITOR clients, a command that a script executes. This function is the
  * `monitor` callback of struct scripts, and `ctx` is the server. */
 void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args);
@@ -180,19 +183,19 @@ void monitor_deliver(struct server *s, struct bytes lines);
 
 /* ---- pubsub.c ---- */
 /* These two functions allocate and free the pub/sub state of a server. */
-void pubsub_begin(struct server *s);
+void pubsub_init(struct server *s);
 void pubsub_free(struct server *s);
 /* Ends all subscriptions, key tracking and monitoring of a client. */
-void pubsub_leave(struct server *s, struct client_ctx *c);
+void pubsub_remove_client(struct server *s, struct client_ctx *c);
 /* Creates an unconfirmed subscription. The client must not be subscribed to `name`
  * yet. */
-struct listener *listener_new(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                              struct bytes name);
+struct subscription *subscription_new(struct server *s, struct client_ctx *c,
+                                      enum subscription_kind kind, struct bytes name);
 /* Returns the client's subscription to `name`, or NULL. */
-struct listener *listener_find(const struct server *s, const struct client_ctx *c,
-                               enum subscription_kind kind, struct bytes name);
+struct subscription *subscription_find(const struct server *s, const struct client_ctx *c,
+                                       enum subscription_kind kind, struct bytes name);
 /* Ends a subscription. */
-void listener_free(struct server *s, struct listener *l);
+void subscription_free(struct server *s, struct subscription *l);
 
 /* ---- sync.c ---- */
 /* Begins to check that the other servers have received all earlier pub/sub messages. */
@@ -201,74 +204,76 @@ void pubsub_sync_begin(struct server *s);
 bool pubsub_sync_is_done(struct server *s);
 /* Asks the other servers for their subscriptions, and clears route.awaits_subscriptions once
  * they are known. */
-void sync_on_starting(struct server *s);
+void pubsub_sync_on_startup(struct server *s);
 /* These two functions handle SYNC and SYNCED. They return false if the message is
  * malformed. */
-MUST_USE bool sync_take_request(struct server *s, struct other *o, struct cursor *in);
-MUST_USE bool sync_take_reply(struct other *o, struct cursor *in);
+MUST_USE bool pubsub_sync_on_request(struct server *s, struct pubsub_peer *o, struct cursor *in);
+MUST_USE bool pubsub_sync_on_reply(struct pubsub_peer *o, struct cursor *in);
 
 /* ---- deliver.c ---- */
 /* One message on its way to the subscribers. */
-struct delivery {
+struct pubsub_delivery {
     struct bytes name, payload;
-    struct block *shared; /* The copy of a large payload, or NULL if none was made yet. */
+    struct block *payload_block; /* The copy of a large payload, or NULL if none was made yet. */
 };
 /* Delivers a message to this server's subscribers of one channel or pattern. */
-void channel_deliver_to(struct server *s, const struct channel *channel, struct delivery *d);
+void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
+                               struct pubsub_delivery *d);
 /* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
  * client for disconnection if the message would exceed the pubsub hard limit of
  * client-output-buffer-limit, or maxmemory-clients. */
-struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len);
+struct pending_reply *pubsub_begin_push(struct server *s, struct client_ctx *c, size_t len);
 /* Delivers a message to the subscribers on this server. */
-void channel_deliver(struct server *s, enum subscription_kind kind, struct bytes name,
-                     struct bytes message);
+void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct bytes name,
+                            struct bytes message);
 
 /* ---- peer_messages.c ---- */
-enum channel_what {
-    CHANNEL_LISTEN = 1,
-    CHANNEL_HEARD,
-    CHANNEL_SAY,
-    CHANNEL_CHANGED,
-    CHANNEL_SYNC,
-    CHANNEL_SYNCED
+enum pubsub_message_kind {
+    PUBSUB_MSG_SUBSCRIPTIONS = 1,
+    PUBSUB_MSG_ACK,
+    PUBSUB_MSG_PUBLISH,
+    PUBSUB_MSG_CHANGED,
+    PUBSUB_MSG_SYNC,
+    PUBSUB_MSG_SYNCED
 };
 /* Returns the state for another server, and creates the state if necessary. */
-struct other *channel_other(struct server *s, struct server_id id);
+struct pubsub_peer *pubsub_get_peer(struct server *s, struct server_id id);
 /* Starts a pub/sub message to another server. Returns the buffer for the message body, or
  * NULL if the message cannot be sent. The caller finishes the message with
- * peer_said(). */
-struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
-                        size_t *start);
+ * peer_message_end(). */
+struct buf *pubsub_message_begin(struct server *s, struct server_id to,
+                                 enum pubsub_message_kind kind, size_t *start);
 /* Recomputes which notifications this server requests, from the settings and the
  * clients. */
 void pubsub_update_interests(struct server *s);
 /* Sends a published message to each other server that has subscribers for the channel
  * `name`. */
-void channel_send(struct server *s, enum subscription_kind kind, struct bytes name,
-                  struct bytes message);
+void pubsub_publish_to_peers(struct server *s, enum subscription_kind kind, struct bytes name,
+                             struct bytes message);
 /* Sends a message to one other server. */
-void channel_send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
-                     struct bytes message);
+void pubsub_publish_to_peer(struct server *s, struct pubsub_peer *o, unsigned kind,
+                            struct bytes name, struct bytes message);
 /* Sends lines of MONITOR to the other servers that have a monitor. */
-void channel_send_to_monitors(struct server *s, struct bytes lines);
+void pubsub_send_to_monitors(struct server *s, struct bytes lines);
 /* Returns the number of subscribers on connected other servers that would get a
  * message. */
-uint64_t channel_others(const struct server *s, enum subscription_kind kind, struct bytes name);
+uint64_t pubsub_count_remote_subscribers(const struct server *s, enum subscription_kind kind,
+                                         struct bytes name);
 /* Records that the number of local subscribers of a channel has changed. */
-void channel_changed(struct server *s, struct channel *c);
+void pubsub_on_channel_changed(struct server *s, struct pubsub_channel *c);
 /* Returns whether all other servers have acknowledged this server's subscription change
- * number `change`. With `give_up`, the result is always true, and later calls do not wait
+ * number `change`. With `stop_waiting`, the result is always true, and later calls do not wait
  * for the servers that have not acknowledged. */
-bool channel_is_known(struct server *s, uint64_t change, bool give_up);
+bool pubsub_is_change_acked(struct server *s, uint64_t change, bool stop_waiting);
 /* Called when a connection to another server comes up. If that server has restarted,
  * discards this server's copy of its subscriptions. */
-void pubsub_up(struct server *s);
+void pubsub_on_peer_up(struct server *s);
 /* Sends the unsent changes of this server's subscriptions to the other servers. */
 void pubsub_end_iteration(struct server *s);
 /* Does the periodic pub/sub work. Resends the changes of this server's subscriptions to
  * each server that has not acknowledged them in time. Frees part of the discarded copies
  * of other servers' subscriptions. Also calls pubsub_update_interests() and
- * feeds_sweep(). */
+ * changed_keys_sweep(). */
 void pubsub_sweep(struct server *s);
 /* Handles a pub/sub message from another server. */
-heard_fn channel_message;
+peer_message_fn pubsub_on_message;

@@ -4,41 +4,43 @@
 
 #include "base/hash.h"
 
-struct subscriptions subscriptions_new(struct mem *mem)
+struct channel_table channel_table_new(struct mem *mem)
 {
-    return (struct subscriptions){.mem = mem, .by_hash = hmap_new(mem)};
+    return (struct channel_table){.mem = mem, .by_hash = hmap_new(mem)};
 }
 
-static uint64_t hash_of(enum subscription_kind kind, struct bytes name)
+static uint64_t hash_channel(enum subscription_kind kind, struct bytes name)
 {
     return hash64_seed(name, kind);
 }
 
-struct channel *subscriptions_find(const struct subscriptions *r, enum subscription_kind kind,
-                                   struct bytes name)
+struct pubsub_channel *channel_table_find(const struct channel_table *r,
+                                          enum subscription_kind kind, struct bytes name)
 {
-    struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name)) : NULL;
+    struct pubsub_channel *c = r->by_hash.count > 0
+                                   ? hmap_find(&r->by_hash, hash_channel(kind, name))
+                                   : NULL;
 
     while (c != NULL && (c->kind != kind || !bytes_equal(channel_name(c), name)))
         c = c->next;
     return c;
 }
 
-uint64_t subscriptions_listeners(const struct subscriptions *r, enum subscription_kind kind,
-                                 struct bytes name, uint64_t *spent)
+uint64_t channel_table_count_subscribers(const struct channel_table *r, enum subscription_kind kind,
+                                         struct bytes name, uint64_t *spent)
 {
-    const struct channel *c = subscriptions_find(r, kind, name);
-    uint64_t n = c != NULL ? c->n : 0;
+    const struct pubsub_channel *c = channel_table_find(r, kind, name);
+    uint64_t n = c != NULL ? c->n_subscribers : 0;
 
     if (kind != CHANNEL_NAME) return n;
     for (c = r->patterns; c != NULL; c = c->next_pattern)
-        if (channel_pattern_matches(c, name, spent)) n += c->n;
+        if (channel_pattern_matches(c, name, spent)) n += c->n_subscribers;
     return n;
 }
 
-uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name_len)
+uint64_t channel_table_estimate_steps(const struct channel_table *r, size_t name_len)
 {
-    return glob_estimate_steps(r->n[CHANNEL_PATTERN], r->pattern_bytes, name_len);
+    return glob_estimate_steps(r->n_channels[CHANNEL_PATTERN], r->pattern_bytes, name_len);
 }
 
 static void search_next_pattern(struct pattern_search *search)
@@ -47,9 +49,9 @@ static void search_next_pattern(struct pattern_search *search)
     search->is_matching = false;
 }
 
-enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
-                                      struct glob_search *match, uint64_t *spent, uint64_t budget,
-                                      const struct channel **found)
+enum glob_result channel_table_next_match(struct channel_table *r, struct bytes name,
+                                          struct glob_search *match, uint64_t *spent,
+                                          uint64_t budget, const struct pubsub_channel **found)
 {
     struct pattern_search *search = &r->search;
 
@@ -67,17 +69,17 @@ enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name
     return GLOB_MISMATCH;
 }
 
-struct channel *subscriptions_add(struct subscriptions *r, enum subscription_kind kind,
-                                  struct bytes name)
+struct pubsub_channel *channel_table_add(struct channel_table *r, enum subscription_kind kind,
+                                         struct bytes name)
 {
-    struct channel *c = mem_alloc_zeroed(r->mem, sizeof *c + name.len);
+    struct pubsub_channel *c = mem_alloc_zeroed(r->mem, sizeof *c + name.len);
 
     c->kind = kind;
-    c->here = hmap_new(r->mem);
+    c->local_subscriptions = hmap_new(r->mem);
     c->len = (uint32_t)name.len;
     if (name.len > 0) memcpy(c->name, name.at, name.len);
-    c->next = hmap_put(&r->by_hash, hash_of(kind, name), c);
-    r->n[kind]++;
+    c->next = hmap_put(&r->by_hash, hash_channel(kind, name), c);
+    r->n_channels[kind]++;
     if (kind != CHANNEL_PATTERN) return c;
     r->pattern_bytes += c->len;
     c->glob = mem_alloc(r->mem, sizeof *c->glob);
@@ -89,17 +91,17 @@ struct channel *subscriptions_add(struct subscriptions *r, enum subscription_kin
     return c;
 }
 
-void subscriptions_remove(struct subscriptions *r, struct channel *c)
+void channel_table_remove(struct channel_table *r, struct pubsub_channel *c)
 {
-    const uint64_t hash = hash_of(c->kind, channel_name(c));
-    struct channel *first = hmap_remove(&r->by_hash, hash);
-    struct channel **at = &first;
+    const uint64_t hash = hash_channel(c->kind, channel_name(c));
+    struct pubsub_channel *first = hmap_remove(&r->by_hash, hash);
+    struct pubsub_channel **at = &first;
 
     while (*at != c)
         at = &(*at)->next;
     *at = c->next;
     if (first != NULL) hmap_put(&r->by_hash, hash, first);
-    r->n[c->kind]--;
+    r->n_channels[c->kind]--;
     if (c->kind == CHANNEL_PATTERN) {
         if (r->search.next == c) search_next_pattern(&r->search);
         r->pattern_bytes -= c->len;
@@ -108,34 +110,34 @@ void subscriptions_remove(struct subscriptions *r, struct channel *c)
         *c->prev_pattern = c->next_pattern;
         if (c->next_pattern != NULL) c->next_pattern->prev_pattern = c->prev_pattern;
     }
-    hmap_free(&c->here);
+    hmap_free(&c->local_subscriptions);
     mem_free(r->mem, c, sizeof *c + c->len);
 }
 
-void subscriptions_move(struct subscriptions *to, struct subscriptions *from)
+void channel_table_move(struct channel_table *to, struct channel_table *from)
 {
     *to = *from;
     if (to->patterns != NULL) to->patterns->prev_pattern = &to->patterns;
-    *from = subscriptions_new(to->mem);
+    *from = channel_table_new(to->mem);
 }
 
-bool subscriptions_clear(struct subscriptions *r, uint32_t most)
+bool channel_table_clear(struct channel_table *r, uint32_t channels_max)
 {
-    for (; r->by_hash.count > 0 && most > 0; most--) {
-        struct channel *c = NULL;
-        if (subscriptions_next(r, &r->cleared, &c))
-            subscriptions_remove(r, c);
+    for (; r->by_hash.count > 0 && channels_max > 0; channels_max--) {
+        struct pubsub_channel *c = NULL;
+        if (channel_table_next(r, &r->clear_position, &c))
+            channel_table_remove(r, c);
         else
             /* The iteration has ended but channels remain, because a removal can move
              * entries of the hash table before the current position. Start again. */
-            r->cleared = 0;
+            r->clear_position = 0;
     }
     if (r->by_hash.count > 0) return false;
     hmap_free(&r->by_hash);
     return true;
 }
 
-bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c)
+bool channel_table_next(const struct channel_table *r, uint64_t *at, struct pubsub_channel **c)
 {
     uint64_t key;
     void *value;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A struct subscriptions holds the channels and patterns that the clients of one server
+/* A struct channel_table holds the channels and patterns that the clients of one server
  * subscribe to, with the number of subscribers of each. The struct owns its channels.
  *
  * Finding a channel by name takes constant time. Counting the receivers of a message
@@ -11,81 +11,81 @@
 #include "data/command.h"
 
 /* A channel or a pattern. */
-struct channel {
-    struct channel *next; /* The next channel with the same hash. */
-    struct channel *next_pattern, **prev_pattern;
+struct pubsub_channel {
+    struct pubsub_channel *next; /* The next channel with the same hash. */
+    struct pubsub_channel *next_pattern, **prev_pattern;
     enum subscription_kind kind;
-    uint32_t n; /* The number of subscribers. */
+    uint32_t n_subscribers; /* The number of subscribers. */
     /* This server's subscribers of the channel: maps a connection id to its struct
      * listener. Empty in the copies of other servers' subscriptions. */
-    struct hmap here;
+    struct hmap local_subscriptions;
     /* Sequence number of the subscription change that gave the channel its first
      * subscriber. A server numbers all changes to its subscriptions. */
-    uint64_t since;
+    uint64_t first_change;
     /* A server numbers all changes to its subscriptions. This is the number of the last
      * change to this channel's subscriber count. */
-    uint64_t change;
+    uint64_t last_change;
     /* Links of the list of channels, which is ordered by when their subscriber count last
      * changed. */
-    struct channel *older, *newer;
+    struct pubsub_channel *older, *newer;
     struct glob *glob; /* For CHANNEL_PATTERN, the prepared pattern. Otherwise NULL. */
     uint32_t len;
     uint8_t name[];
 };
 
-struct subscriptions {
+struct channel_table {
     struct mem *mem;
     struct hmap by_hash;
-    struct channel *patterns;
+    struct pubsub_channel *patterns;
     uint64_t pattern_bytes; /* The length of all patterns. */
-    struct pattern_search { /* The progress of subscriptions_search(). */
+    struct pattern_search { /* The progress of channel_table_next_match(). */
         bool has_begun;
-        bool is_matching;     /* The match of the pattern `next` has begun. */
-        struct channel *next; /* NULL after the last pattern. */
+        bool is_matching;            /* The match of the pattern `next` has begun. */
+        struct pubsub_channel *next; /* NULL after the last pattern. */
     } search;
-    uint64_t n[N_CHANNEL_KINDS]; /* The number of channels of each kind. */
-    /* subscriptions_clear() removes the channels over several calls. This is the position
+    uint64_t n_channels[N_CHANNEL_KINDS]; /* The number of channels of each kind. */
+    /* channel_table_clear() removes the channels over several calls. This is the position
      * in the hash table `by_hash` at which it continues. */
-    uint64_t cleared;
+    uint64_t clear_position;
 };
 
-static inline struct bytes channel_name(const struct channel *c)
+static inline struct bytes channel_name(const struct pubsub_channel *c)
 {
     return (struct bytes){c->name, c->len};
 }
 
 /* Returns an empty set of subscriptions. */
-struct subscriptions subscriptions_new(struct mem *mem);
+struct channel_table channel_table_new(struct mem *mem);
 /* Returns the channel or pattern with this name, or NULL. */
-struct channel *subscriptions_find(const struct subscriptions *r, enum subscription_kind kind,
-                                   struct bytes name);
+struct pubsub_channel *channel_table_find(const struct channel_table *r,
+                                          enum subscription_kind kind, struct bytes name);
 /* Returns the number of subscribers that would receive a message, by name or by pattern. Adds the
  * work (base/glob.h) to *spent. */
-uint64_t subscriptions_listeners(const struct subscriptions *r, enum subscription_kind kind,
-                                 struct bytes name, uint64_t *spent);
+uint64_t channel_table_count_subscribers(const struct channel_table *r, enum subscription_kind kind,
+                                         struct bytes name, uint64_t *spent);
 /* Returns roughly the most work that it takes to match all patterns against a name. */
-uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name_len);
+uint64_t channel_table_estimate_steps(const struct channel_table *r, size_t name_len);
 /* Finds the next pattern that matches `name`, and returns GLOB_MATCH with the pattern in *found.
  * Returns GLOB_UNDECIDED when *spent reaches `budget`. Call again with the same `name` and `match`
  * until the result is GLOB_MISMATCH. Patterns may be added and removed between the calls. */
-enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
-                                      struct glob_search *match, uint64_t *spent, uint64_t budget,
-                                      const struct channel **found);
+enum glob_result channel_table_next_match(struct channel_table *r, struct bytes name,
+                                          struct glob_search *match, uint64_t *spent,
+                                          uint64_t budget, const struct pubsub_channel **found);
 /* Adds a channel, which must not exist yet. */
-struct channel *subscriptions_add(struct subscriptions *r, enum subscription_kind kind,
-                                  struct bytes name);
+struct pubsub_channel *channel_table_add(struct channel_table *r, enum subscription_kind kind,
+                                         struct bytes name);
 /* Removes and frees a channel. */
-void subscriptions_remove(struct subscriptions *r, struct channel *c);
+void channel_table_remove(struct channel_table *r, struct pubsub_channel *c);
 /* Moves all channels from `from` to `to`, which must be empty. */
-void subscriptions_move(struct subscriptions *to, struct subscriptions *from);
-/* Removes at most `most` channels. Returns true if no channel is left. */
-bool subscriptions_clear(struct subscriptions *r, uint32_t most);
+void channel_table_move(struct channel_table *to, struct channel_table *from);
+/* Removes at most `channels_max` channels. Returns true if no channel is left. */
+bool channel_table_clear(struct channel_table *r, uint32_t channels_max);
 /* Iterates over the channels. Start with *at = 0 and *c = NULL. Returns false at the end.
  * The set must not change during the iteration. */
-bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c);
+bool channel_table_next(const struct channel_table *r, uint64_t *at, struct pubsub_channel **c);
 
 /* Returns whether the pattern `c` matches `name`, and adds the work to *spent. */
-static inline bool channel_pattern_matches(const struct channel *c, struct bytes name,
+static inline bool channel_pattern_matches(const struct pubsub_channel *c, struct bytes name,
                                            uint64_t *spent)
 {
     const uint64_t before = c->glob->steps;

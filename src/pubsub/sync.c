@@ -23,7 +23,7 @@ enum {
     START_WAIT_ROUND_TRIPS = 8,
 };
 
-static bool has_sync(const struct server *s)
+static bool cluster_supports_sync(const struct server *s)
 {
     return s->meta.cluster.feature_level >= META_FEATURE_DEPARTURE;
 }
@@ -35,19 +35,19 @@ void pubsub_sync_begin(struct server *s)
 
 /* Returns whether server `o` has replied in the current round, and otherwise sends SYNC if
  * that is due. */
-static bool has_replied(struct server *s, struct other *o)
+static bool poll_sync_reply(struct server *s, struct pubsub_peer *o)
 {
     const uint64_t round = s->channel->sync_round;
     size_t start;
 
-    if (o->sync.replied == round) return true;
-    if (o->sync.asked == round && s->now.ns < o->sync.repeat_at.ns) return false;
-    struct buf *body = channel_say(s, o->id, CHANNEL_SYNC, &start);
+    if (o->sync.replied_round == round) return true;
+    if (o->sync.requested_round == round && s->now.ns < o->sync.repeat_at.ns) return false;
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNC, &start);
     if (body == NULL) return false;
     buf_put_u64(body, round);
-    buf_put_u8(body, o->theirs == 0);
-    peer_said(s, o->id, start);
-    o->sync.asked = round;
+    buf_put_u8(body, o->received_change == 0);
+    peer_message_end(s, o->id, start);
+    o->sync.requested_round = round;
     o->sync.repeat_at.ns = s->now.ns + server_timeout_ns(s, REPEAT_MS, 2);
     return false;
 }
@@ -56,14 +56,15 @@ bool pubsub_sync_is_done(struct server *s)
 {
     bool done = true;
 
-    for (uint32_t i = 0; has_sync(s) && i < s->meta.n_servers; i++) {
+    for (uint32_t i = 0; cluster_supports_sync(s) && i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        if (outage_may_ask(s, id)) done = has_replied(s, channel_other(s, id)) && done;
+        if (outage_may_send_request(s, id))
+            done = poll_sync_reply(s, pubsub_get_peer(s, id)) && done;
     }
     return done;
 }
 
-bool sync_take_request(struct server *s, struct other *o, struct cursor *in)
+bool pubsub_sync_on_request(struct server *s, struct pubsub_peer *o, struct cursor *in)
 {
     uint64_t round;
     uint8_t has_none;
@@ -73,28 +74,28 @@ bool sync_take_request(struct server *s, struct other *o, struct cursor *in)
     /* SUBSCRIBE does not wait for a server that is not a member here yet. */
     if (meta_server(&s->meta, o->id) == NULL) return true;
     /* A server drops the messages that arrive before its log is open. */
-    if (has_none != 0 && o->heard == 0) o->said = 0;
-    o->late = false;
-    s->channel->has_unsent |= s->channel->changes > 0;
-    struct buf *body = channel_say(s, o->id, CHANNEL_SYNCED, &start);
+    if (has_none != 0 && o->acked_change == 0) o->sent_change = 0;
+    o->is_ack_late = false;
+    s->channel->has_unsent |= s->channel->last_change > 0;
+    struct buf *body = pubsub_message_begin(s, o->id, PUBSUB_MSG_SYNCED, &start);
     if (body == NULL) return true;
     buf_put_u64(body, round);
-    buf_put_u64(body, s->channel->changes);
+    buf_put_u64(body, s->channel->last_change);
     buf_put_u32(body, s->meta.cluster.next_server_id);
-    peer_said(s, o->id, start);
+    peer_message_end(s, o->id, start);
     return true;
 }
 
-bool sync_take_reply(struct other *o, struct cursor *in)
+bool pubsub_sync_on_reply(struct pubsub_peer *o, struct cursor *in)
 {
-    return get_u64(in, &o->sync.replied) && get_u64(in, &o->sync.changes) &&
+    return get_u64(in, &o->sync.replied_round) && get_u64(in, &o->sync.changes) &&
            get_u32(in, &o->sync.next_server);
 }
 
 /* ---- starting ---- */
 
 /* Returns whether this server has the subscriptions of a member, or the member is down. */
-static bool knows_subscriptions(struct server *s, const struct meta_server *member)
+static bool has_member_subscriptions(struct server *s, const struct meta_server *member)
 {
     const struct peer *p = peer_find(s, member->id);
 
@@ -102,30 +103,32 @@ static bool knows_subscriptions(struct server *s, const struct meta_server *memb
     if (p == NULL) return false;
     /* A member that has replied may refuse this server until it notices that the previous
      * process has ended. */
-    if (!peer_reachable(s, member->id)) return p->dial_tries > (p->heard.ns != 0 ? 2 : 0);
-    struct other *o = channel_other(s, member->id);
+    if (!peer_is_reachable(s, member->id))
+        return p->n_dial_attempts > (p->last_contact.ns != 0 ? 2 : 0);
+    struct pubsub_peer *o = pubsub_get_peer(s, member->id);
     /* Requests on a connection that a newer one replaces would end as UNCERTAIN. */
-    return has_replied(s, o) && !links_is_connecting(s, member->id) &&
-           o->theirs >= o->sync.changes && o->sync.next_server <= s->meta.cluster.next_server_id;
+    return poll_sync_reply(s, o) && !links_is_connecting(s, member->id) &&
+           o->received_change >= o->sync.changes &&
+           o->sync.next_server <= s->meta.cluster.next_server_id;
 }
 
-void sync_on_starting(struct server *s)
+void pubsub_sync_on_startup(struct server *s)
 {
-    struct channels *all = s->channel;
+    struct pubsub *pubsub = s->channel;
     bool known = true;
 
     if (!s->wal_open || meta_server(&s->meta, s->identity.server) == NULL) return;
-    if (all->sync_began.ns == 0) {
-        all->sync_began = s->now;
+    if (pubsub->sync_started_at.ns == 0) {
+        pubsub->sync_started_at = s->now;
         pubsub_sync_begin(s);
     }
-    for (uint32_t i = 0; has_sync(s) && i < s->meta.n_servers; i++)
-        known = knows_subscriptions(s, s->meta.servers[i]) && known;
+    for (uint32_t i = 0; cluster_supports_sync(s) && i < s->meta.n_servers; i++)
+        known = has_member_subscriptions(s, s->meta.servers[i]) && known;
     if (!known && s->config.mutant != MUTANT_start_ignores_subscribers &&
-        s->now.ns <
-            all->sync_began.ns + server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
+        s->now.ns < pubsub->sync_started_at.ns +
+                        server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
         return;
     s->route->awaits_subscriptions = false;
-    for (uint32_t i = 0; i < s->n_slots; i++)
-        requests_way(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        requests_on_peer_connected(s, s->all_groups[i]);
 }

@@ -52,10 +52,10 @@ struct tracker {
     struct client_ctx *target;
     struct buf prefixes; /* The BCAST prefixes, encoded with buf_put_blob(). */
     /* The client has sent CLIENT CACHING, which applies to its next command. */
-    bool caching;
+    bool has_caching_flag;
     /* The reply to CLIENT TRACKING ON has been produced. No invalidations are sent before
      * that. */
-    bool begun;
+    bool is_confirmed;
     /* Sequence number, on the client's connection, of the last command that read a
      * tracked key. */
     uint64_t last_read;
@@ -63,32 +63,32 @@ struct tracker {
      * client may cache that outdated reply, so they are sent again after it (TR2 at the
      * top of this file). Each entry is the read's command number (u64) and the key as a
      * blob. */
-    struct buf again;
+    struct buf resend_queue;
     /* If not 0, the client's whole cache must be invalidated once more after the reply to
      * the command with this sequence number, because that reply may carry an outdated
      * value. */
-    uint64_t all_again;
+    uint64_t resend_all_after;
     /* Sequence number of the client's oldest command without a reply, as of the last
-     * check for invalidations to resend (`again`). The check is skipped until that
+     * check for invalidations to resend (`resend_queue`). The check is skipped until that
      * command has replied. */
-    uint64_t repeated;
+    uint64_t resend_checked_at;
 };
 
 struct tracking {
     /* Three maps from a tracker id to its struct tracker, the state of one CLIENT
      * TRACKING client. `trackers` has all such clients, `broadcast` those with BCAST, and
-     * `repeating` those with invalidations to send again. */
-    struct hmap trackers, broadcast, repeating;
+     * `resending` those with invalidations to send again. */
+    struct hmap trackers, broadcast, resending;
     uint64_t last_id;
-    /* Maps the hash of a key to its struct tracked, which lists the clients that may have
+    /* Maps the hash of a key to its struct tracked_key, which lists the clients that may have
      * cached the key. */
     struct hmap table;
-    struct tracked *oldest, *newest;
+    struct tracked_key *oldest, *newest;
     uint64_t bytes;
     /* The version of the cluster metadata that this module last saw. A new version
      * invalidates all client caches, because key changes may have been missed (TR3 at the
      * top of this file). */
-    uint64_t map_version;
+    uint64_t meta_version;
 };
 
 /* Returns the reply to CLIENT GETREDIR. */
@@ -102,42 +102,43 @@ static inline int64_t tracking_redirect(const struct tracker *t)
 struct tracking tracking_new(struct mem *mem);
 void tracking_free(struct server *s);
 /* Enables tracking or changes its options. `target` is NULL without REDIRECT. */
-void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags, struct client_ctx *target);
+void tracking_enable(struct server *s, struct client_ctx *c, uint32_t flags,
+                     struct client_ctx *target);
 /* Disables tracking for a client. */
-void tracking_off(struct server *s, struct client_ctx *c);
+void tracking_disable(struct server *s, struct client_ctx *c);
 /* Disables tracking for a client. If the client has disconnected, also marks the tracking
  * of all clients that REDIRECT their invalidations to that client as broken. */
-void tracking_leave(struct server *s, struct client_ctx *c);
+void tracking_remove_client(struct server *s, struct client_ctx *c);
 /* Records that the client reads `key` in its current command (number t->last_read). Call
  * this before the read is executed, so that every change that the reply lacks causes an
  * invalidation (TR1 at the top of this file). */
-void tracking_read(struct server *s, const struct tracker *t, struct bytes key);
+void tracking_record_read(struct server *s, const struct tracker *t, struct bytes key);
 /* Invalidates a changed key. `writer` is the CLIENT ID of the writer if the writer is a
  * client of this server, and otherwise 0. */
-void tracking_changed(struct server *s, struct bytes key, uint64_t writer);
+void tracking_invalidate_key(struct server *s, struct bytes key, uint64_t writer);
 /* Invalidates all keys for all tracking clients. */
-void tracking_all_changed(struct server *s);
+void tracking_invalidate_all_clients(struct server *s);
 /* Invalidates all keys for one tracking client. */
-void tracking_invalidate_all(struct server *s, struct tracker *t);
+void tracking_invalidate_client(struct server *s, struct tracker *t);
 /* Sends the invalidations that are due, and evicts keys from the table of tracked keys if
  * it is too large. Call this before sending output to clients. */
 void tracking_end_iteration(struct server *s);
 
 /* ---- changed_keys.c ---- */
-struct other;
+struct pubsub_peer;
 /* Takes the keys that the local shards have changed, invalidates them for this server's
  * tracking clients, and sends them to the other servers that have tracking clients. Do
  * not call this while a reply is being written. */
-void feeds_flush(struct server *s);
+void changed_keys_flush(struct server *s);
 /* Starts the stream of changed keys (the feed) to server `o`, which has just got its
  * first tracking client. */
-void feed_begin(struct server *s, struct other *o);
+void changed_keys_start_stream(struct server *s, struct pubsub_peer *o);
 /* Starts the timeouts for the streams of changed keys (feeds) from the other servers.
  * Called when this server gets its first tracking client. */
-void feeds_expect(struct server *s);
+void changed_keys_start_timeouts(struct server *s);
 /* Sends a heartbeat on each outgoing stream of changed keys (feed). Invalidates all keys
  * if an incoming stream has stopped, because changes may have been missed. */
-void feeds_sweep(struct server *s);
+void changed_keys_sweep(struct server *s);
 /* Processes a list of changed keys (CHANGED message) from server `o`. Returns false if
  * the message is malformed. */
-MUST_USE bool feed_take(struct server *s, struct other *o, struct cursor *in);
+MUST_USE bool changed_keys_on_message(struct server *s, struct pubsub_peer *o, struct cursor *in);

@@ -11,23 +11,23 @@
 #include "route/pending_reply.h"
 
 /* Values for `element` besides the positions in the reply to EXEC. */
-enum { AUDIT_WHOLE_REPLY = -1, AUDIT_UNKNOWN_ELEMENT = -2 };
+enum { AUDIT_ENTIRE_REPLY = -1, AUDIT_UNKNOWN_ELEMENT = -2 };
 
 /* Appends an unfinished line to `lines`. The lines of one command must be in the order of
  * their elements. */
-void audit_results_add(struct buf *lines, int64_t element, struct bytes fields);
+void audit_results_add_line(struct buf *lines, int64_t element, struct bytes fields);
 /* Writes the lines of the command that the client has just started, or attaches them to
  * the command's pending reply. `discarded` is the content of c->discarded_reply. */
-void audit_results_await(struct server *s, struct client_ctx *c, struct bytes lines,
-                         struct bytes discarded);
+void audit_results_write_or_defer(struct server *s, struct client_ctx *c, struct bytes lines,
+                                  struct bytes discarded);
 /* Copies the client's latest reply to client_ctx.discarded_reply, before CLIENT REPLY
  * discards that reply. */
-void audit_results_keep_reply(const struct pending_reply *a);
+void audit_results_save_reply(const struct pending_reply *a);
 
 enum audit_ending {
     AUDIT_REPLIED,  /* Each command has its own reply. */
     AUDIT_REPLACED, /* One error has replaced the replies of all commands. */
     AUDIT_ABANDONED /* There will be no reply. */
 };
-/* Writes and frees the lines in a->audited, which must not be NULL. */
-void audit_results_end(struct server *s, struct pending_reply *a, enum audit_ending how);
+/* Writes and frees the lines in a->audit_lines, which must not be NULL. */
+void audit_results_finish(struct server *s, struct pending_reply *a, enum audit_ending how);

@@ -33,7 +33,7 @@ struct cached_user {
 
 struct caller_cache {
     struct principal current; /* Of the request that is being evaluated. */
-    struct buf outgoing;      /* The result of caller_encode(). */
+    struct buf outgoing;      /* The result of caller_encode_permissions(). */
     /* Decoding rules costs more than most commands do. The index is a hash of the encoding. */
     struct cached_user users[CACHED_USERS];
 };
@@ -56,13 +56,13 @@ static void report_denial(const struct principal *p, enum acl_log_context contex
     acl_format_denial(p->user, command, denial, false, why);
 }
 
-static bool is_permitted(const struct principal *p, enum acl_log_context context,
-                         const struct command *command, const struct bytes *args, uint32_t n_args,
-                         struct buf *why)
+static bool is_command_permitted(const struct principal *p, enum acl_log_context context,
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args, struct buf *why)
 {
     struct acl_denial denial;
 
-    if (users_check(p->server, p->user, command, args, n_args, &denial)) return true;
+    if (users_check_permission(p->server, p->user, command, args, n_args, &denial)) return true;
     if (why != NULL) report_denial(p, context, command, &denial, why);
     return false;
 }
@@ -73,32 +73,33 @@ bool authorize_command(struct server *s, const struct client_ctx *c, enum acl_lo
 {
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
 
-    return !c->restricted || is_permitted(&p, context, command, args, n_args, why);
+    return !c->is_restricted || is_command_permitted(&p, context, command, args, n_args, why);
 }
 
-bool authorize_feed(struct server *s, const struct client_ctx *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args, struct buf *why)
+bool authorize_feed_read(struct server *s, const struct client_ctx *c,
+                         const struct command *command, const struct bytes *args, uint32_t n_args,
+                         struct buf *why)
 {
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
     struct acl_denial denial;
 
-    if (!c->restricted || acl_check_feed(c->user, command, args, n_args, &denial)) return true;
+    if (!c->is_restricted || acl_check_feed(c->user, command, args, n_args, &denial)) return true;
     if (why != NULL) report_denial(&p, ACL_LOG_TOPLEVEL, command, &denial, why);
     return false;
 }
 
-bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
-                       struct reply *reply)
+bool authorize_encoded_commands(struct server *s, const struct client_ctx *c, struct forward f,
+                                struct reply *reply)
 {
     const enum acl_log_context context = f.kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL;
     struct buf why = buf_new(s->mem);
-    struct decoded d;
-    bool permitted = decode(s, f, &d);
+    struct decoded_request d;
+    bool permitted = request_decode(s, f, &d);
 
-    for (uint32_t i = 0; permitted && i < d.n; i++)
+    for (uint32_t i = 0; permitted && i < d.n_commands; i++)
         permitted = authorize_command(s, c, context, d.commands[i], d.args[i], d.n_args[i], &why);
     if (!permitted) reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
-    decoded_free(s, &d);
+    decoded_request_free(s, &d);
     buf_free(&why);
     return permitted;
 }
@@ -106,86 +107,86 @@ bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forw
 /* ---- requests that wait while the user changes ---- */
 
 /* Replaces the rules that the request carries with the client's current rules. */
-static void renew_caller(struct server *s, const struct client_ctx *c, struct request *r,
-                         struct forward f)
+static void refresh_request_permissions(struct server *s, const struct client_ctx *c,
+                                        struct request *r, struct forward f)
 {
     struct buf body = buf_new(s->mem);
-    struct decoded d;
-    bool asks = false;
+    struct decoded_request d;
+    bool needs_permissions = false;
 
-    const bool is_valid = decode(s, f, &d);
-    for (uint32_t i = 0; is_valid && i < d.n; i++)
-        asks |= command_needs_caller_permissions(d.commands[i]);
-    decoded_free(s, &d);
-    if (!asks) return;
-    f.caller = caller_encode(s, c);
+    const bool is_valid = request_decode(s, f, &d);
+    for (uint32_t i = 0; is_valid && i < d.n_commands; i++)
+        needs_permissions |= command_needs_caller_permissions(d.commands[i]);
+    decoded_request_free(s, &d);
+    if (!needs_permissions) return;
+    f.caller = caller_encode_permissions(s, c);
     forward_encode(&body, &f);
     forward_put_watches_and_commands(&body, &f);
-    if (r->shared != NULL)
-        block_unref(r->shared);
+    if (r->body_block != NULL)
+        block_unref(r->body_block);
     else
         buf_free(&r->body);
-    r->shared = NULL;
+    r->body_block = NULL;
     r->body = body;
 }
 
-/* Checks one request for authorize_pending(), and returns the same result. */
+/* Checks one request for authorize_pending_requests(), and returns the same result. */
 static bool authorize_request(struct server *s, const struct client_ctx *c, struct request *r)
 {
     const bool is_waiting = r->state == REQUEST_WAITING;
     struct buf error = buf_new(s->mem);
     struct forward f;
 
-    if (!is_waiting && !(r->state == REQUEST_SENT && r->waits)) return true;
+    if (!is_waiting && !(r->state == REQUEST_SENT && r->has_lock_wait)) return true;
     check(forward_decode(buf_bytes(&r->body), &f));
-    const bool permitted = authorize_encoded(s, c, f, &(struct reply){&error, r->resp});
+    const bool permitted = authorize_encoded_commands(s, c, f, &(struct reply){&error, r->resp});
     const struct forward_reply denied = {.status = FORWARD_DONE, .bytes = buf_bytes(&error)};
     if (is_waiting && permitted)
-        renew_caller(s, c, r, f);
+        refresh_request_permissions(s, c, r, f);
     else if (is_waiting)
         request_finish(s, r, &denied, ERROR_NONE);
     buf_free(&error);
     return permitted || is_waiting;
 }
 
-bool authorize_pending(struct server *s, struct client_ctx *c)
+bool authorize_pending_requests(struct server *s, struct client_ctx *c)
 {
-    bool may_stay = true;
+    bool may_stay_connected = true;
 
-    for (struct pending_reply *a = c->answers; a != NULL; a = a->next)
-        if (a->pending != NULL && a->pending->kind != FORWARD_META)
-            may_stay &= authorize_request(s, c, a->pending);
-    return may_stay;
+    for (struct pending_reply *a = c->first_reply; a != NULL; a = a->next)
+        if (a->source_request != NULL && a->source_request->kind != FORWARD_META)
+            may_stay_connected &= authorize_request(s, c, a->source_request);
+    return may_stay_connected;
 }
 
 /* ---- what a client may see ---- */
 
-static bool user_may_see(const struct acl_user *user, const struct command *via, struct bytes key,
-                         enum key_exposure exposure)
+static bool user_may_see_key(const struct acl_user *user, const struct command *via,
+                             struct bytes key, enum key_exposure exposure)
 {
     return acl_key_allowed(user, via, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
 }
 
-static const struct command *row_or_null(enum command_id id)
+static const struct command *command_row_or_null(enum command_id id)
 {
     return id != COMMAND_NONE ? command_by_id(id) : NULL;
 }
 
-bool client_may_see(const struct client_ctx *c, enum command_id via, struct bytes key,
-                    enum key_exposure exposure)
+bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct bytes key,
+                        enum key_exposure exposure)
 {
-    return !c->restricted || user_may_see(c->user, row_or_null(via), key, exposure);
+    return !c->is_restricted || user_may_see_key(c->user, command_row_or_null(via), key, exposure);
 }
 
-bool client_may_see_all(const struct client_ctx *c, enum command_id via)
+bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
 {
-    return !c->restricted || acl_all_keys_allowed(c->user, row_or_null(via), ACL_READ);
+    return !c->is_restricted || acl_all_keys_allowed(c->user, command_row_or_null(via), ACL_READ);
 }
 
 bool client_may_see_command(const struct client_ctx *c, enum command_id via,
                             const struct bytes *args, uint32_t n_args)
 {
-    if (client_may_see_all(c, via)) return true;
+    if (client_may_see_all_keys(c, via)) return true;
     const struct command *container, *command = command_find(args, n_args, &container);
 
     /* TXRESULT has a whole command among its arguments. */
@@ -194,7 +195,7 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
         return false;
     uint32_t at = command_next_key(command, 0, args, n_args);
     if (at == 0) return false;
-    while (at != 0 && client_may_see(c, via, args[at], EXPOSES_VALUE))
+    while (at != 0 && client_may_see_key(c, via, args[at], EXPOSES_VALUE))
         at = command_next_key(command, at, args, n_args);
     return at == 0;
 }
@@ -206,31 +207,33 @@ static const struct principal *principal_of(const struct caller_permissions *cal
     return (const struct principal *)(const void *)caller;
 }
 
-static bool may_run(const struct caller_permissions *caller, const struct command *command,
-                    const struct bytes *args, uint32_t n_args, struct buf *why)
+static bool principal_may_run(const struct caller_permissions *caller,
+                              const struct command *command, const struct bytes *args,
+                              uint32_t n_args, struct buf *why)
 {
-    return is_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
+    return is_command_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
 }
 
-static bool may_see(const struct caller_permissions *caller, const struct command *command,
-                    struct bytes key, enum key_exposure exposure)
+static bool principal_may_see_key(const struct caller_permissions *caller,
+                                  const struct command *command, struct bytes key,
+                                  enum key_exposure exposure)
 {
-    return user_may_see(principal_of(caller)->user, command, key, exposure);
+    return user_may_see_key(principal_of(caller)->user, command, key, exposure);
 }
 
-static bool may_also_read(const struct caller_permissions *caller, const struct command_call *call,
-                          struct bytes key)
+static bool principal_may_read_extra_key(const struct caller_permissions *caller,
+                                         const struct command_call *call, struct bytes key)
 {
     return acl_check_with_key(principal_of(caller)->user, call->command, call->args, call->n_args,
                               &key, ACL_READ);
 }
 
-static uint64_t match_steps(const struct caller_permissions *caller)
+static uint64_t principal_match_steps(const struct caller_permissions *caller)
 {
     return acl_glob_match_steps(principal_of(caller)->user);
 }
 
-static struct caller_cache *cache_of(struct server *s)
+static struct caller_cache *get_caller_cache(struct server *s)
 {
     if (s->route->callers == NULL) {
         s->route->callers = mem_alloc_zeroed(s->mem, sizeof *s->route->callers);
@@ -239,24 +242,29 @@ static struct caller_cache *cache_of(struct server *s)
     return s->route->callers;
 }
 
-static const struct caller_permissions *caller_of(struct server *s, const struct client_ctx *c,
-                                                  const struct acl_user *user)
+static const struct caller_permissions *caller_for_user(struct server *s,
+                                                        const struct client_ctx *c,
+                                                        const struct acl_user *user)
 {
-    struct principal *p = &cache_of(s)->current;
+    struct principal *p = &get_caller_cache(s)->current;
 
-    *p = (struct principal){{may_run, may_see, may_also_read, match_steps}, s, user, c};
+    *p = (struct principal){{principal_may_run, principal_may_see_key, principal_may_read_extra_key,
+                             principal_match_steps},
+                            s,
+                            user,
+                            c};
     return &p->caller;
 }
 
 const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c)
 {
-    return caller_of(s, c, c->user);
+    return caller_for_user(s, c, c->user);
 }
 
-struct bytes caller_encode(struct server *s, const struct client_ctx *c)
+struct bytes caller_encode_permissions(struct server *s, const struct client_ctx *c)
 {
-    if (!c->restricted) return (struct bytes){NULL, 0};
-    struct buf *out = &cache_of(s)->outgoing;
+    if (!c->is_restricted) return (struct bytes){NULL, 0};
+    struct buf *out = &get_caller_cache(s)->outgoing;
     struct acl_user without_passwords = *c->user;
 
     without_passwords.n_passwords = 0;
@@ -266,11 +274,12 @@ struct bytes caller_encode(struct server *s, const struct client_ctx *c)
     return buf_bytes(out);
 }
 
-struct bytes caller_encode_keys(struct server *s, const struct client_ctx *c,
-                                const struct command *command, const struct command *also)
+struct bytes caller_encode_key_permissions(struct server *s, const struct client_ctx *c,
+                                           const struct command *command,
+                                           const struct command *also)
 {
-    if (!c->restricted) return (struct bytes){NULL, 0};
-    struct buf *out = &cache_of(s)->outgoing;
+    if (!c->is_restricted) return (struct bytes){NULL, 0};
+    struct buf *out = &get_caller_cache(s)->outgoing;
 
     out->len = 0;
     buf_put_blob(out, c->user->name);
@@ -285,13 +294,14 @@ static void cached_user_free(struct cached_user *cached)
     buf_free(&cached->encoded);
 }
 
-const struct caller_permissions *caller_decode(struct server *s, const struct client_ctx *c,
-                                               struct bytes encoded)
+const struct caller_permissions *caller_decode_permissions(struct server *s,
+                                                           const struct client_ctx *c,
+                                                           struct bytes encoded)
 {
     struct cursor in = cursor_of(encoded);
     struct bytes name = BYTES_OF("");
     const bool has_name = get_blob(&in, &name);
-    struct cached_user *cached = &cache_of(s)->users[hash64(encoded) % CACHED_USERS];
+    struct cached_user *cached = &get_caller_cache(s)->users[hash64(encoded) % CACHED_USERS];
 
     if (cached->user == NULL || !bytes_equal(buf_bytes(&cached->encoded), encoded)) {
         const struct bytes rules = {in.at, cursor_remaining(&in)};
@@ -301,7 +311,7 @@ const struct caller_permissions *caller_decode(struct server *s, const struct cl
         cached->encoded = buf_new(s->mem);
         buf_put(&cached->encoded, encoded.at, encoded.len);
     }
-    return caller_of(s, c, cached->user);
+    return caller_for_user(s, c, cached->user);
 }
 
 void caller_cache_free(struct server *s)

@@ -13,8 +13,8 @@
  * same rules. A copy that cannot be decoded permits nothing.
  *
  * A command that has started finishes with the rules that it started with. Commands that
- * are still waiting when the user changes are checked again: see authorize_pending() and
- * blocked_authorize(). */
+ * are still waiting when the user changes are checked again: see authorize_pending_requests() and
+ * blocked_recheck_permissions(). */
 #pragma once
 
 #include "data/caller.h"
@@ -26,17 +26,17 @@ MUST_USE bool authorize_command(struct server *s, const struct client_ctx *c,
                                 enum acl_log_context context, const struct command *command,
                                 const struct bytes *args, uint32_t n_args, struct buf *why);
 /* Works like authorize_command() for a read of the change feed. See acl_check_feed(). */
-MUST_USE bool authorize_feed(struct server *s, const struct client_ctx *c,
-                             const struct command *command, const struct bytes *args,
-                             uint32_t n_args, struct buf *why);
+MUST_USE bool authorize_feed_read(struct server *s, const struct client_ctx *c,
+                                  const struct command *command, const struct bytes *args,
+                                  uint32_t n_args, struct buf *why);
 /* Checks encoded commands with authorize_command(). If one is denied, writes a NOPERM error
  * to `reply` and returns false. */
-MUST_USE bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
-                                struct reply *reply);
+MUST_USE bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
+                                         struct forward f, struct reply *reply);
 /* Checks the client's unfinished requests after its user has changed. A waiting request
  * fails or gets the new rules. Returns false if a LOCK ACQUIRE that is no longer permitted
  * waits on another server; only closing the connection ends that wait. */
-MUST_USE bool authorize_pending(struct server *s, struct client_ctx *c);
+MUST_USE bool authorize_pending_requests(struct server *s, struct client_ctx *c);
 
 /* ---- what a client may see of other clients' keys ---- */
 
@@ -44,10 +44,10 @@ MUST_USE bool authorize_pending(struct server *s, struct client_ctx *c);
  * selectors that permit `via` count. With COMMAND_NONE, every selector counts. */
 
 /* Returns whether a reply or message to the client may reveal the name or value of `key`. */
-bool client_may_see(const struct client_ctx *c, enum command_id via, struct bytes key,
-                    enum key_exposure exposure);
+bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct bytes key,
+                        enum key_exposure exposure);
 /* Returns whether the client may read every key. */
-bool client_may_see_all(const struct client_ctx *c, enum command_id via);
+bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via);
 /* Returns whether MONITOR and SLOWLOG may show this command to the client. Any argument
  * may be a key name or a value. So a client with limited keys sees a command only if the
  * command has keys, uses no others, and the client may read all of them. */
@@ -58,17 +58,19 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
 
 /* Returns the value of forward.caller for a request of the client, which is empty if the
  * user is unrestricted. The bytes are valid until the next call. */
-struct bytes caller_encode(struct server *s, const struct client_ctx *c);
-/* Works like caller_encode() for a request that only lists keys for the client's `command`,
- * as SCAN does for KEYS. The request gets the keys of acl_user_encode_keys(). */
-struct bytes caller_encode_keys(struct server *s, const struct client_ctx *c,
-                                const struct command *command, const struct command *also);
+struct bytes caller_encode_permissions(struct server *s, const struct client_ctx *c);
+/* Works like caller_encode_permissions() for a request that only lists keys for the client's
+ * `command`, as SCAN does for KEYS. The request gets the keys of acl_user_encode_keys(). */
+struct bytes caller_encode_key_permissions(struct server *s, const struct client_ctx *c,
+                                           const struct command *command,
+                                           const struct command *also);
 /* These two functions return the permissions for shard_request.caller: those of a
  * restricted client, or those that a request carries. `c` only names the client in the
- * ACL log, and may be NULL for caller_decode(). The result is valid until the next call
+ * ACL log, and may be NULL for caller_decode_permissions(). The result is valid until the next call
  * of either function. */
 const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c);
-const struct caller_permissions *caller_decode(struct server *s, const struct client_ctx *c,
-                                               struct bytes encoded);
-/* Frees the users that caller_decode() has cached. */
+const struct caller_permissions *caller_decode_permissions(struct server *s,
+                                                           const struct client_ctx *c,
+                                                           struct bytes encoded);
+/* Frees the users that caller_decode_permissions() has cached. */
 void caller_cache_free(struct server *s);

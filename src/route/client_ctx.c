@@ -3,25 +3,27 @@
  * defines struct client_ctx. */
 #include "route/route.h"
 
-void client_ctx_touch(struct server *s, struct client_ctx *c)
+void client_schedule_flush(struct server *s, struct client_ctx *c)
 {
-    if (c->dirty || c->gone) return;
-    c->dirty = true;
-    c->dirty_next = NULL;
-    if (s->route->dirty == NULL) s->route->dirty_end = &s->route->dirty;
-    *s->route->dirty_end = c;
-    s->route->dirty_end = &c->dirty_next;
+    if (c->needs_flush || c->is_disconnected) return;
+    c->needs_flush = true;
+    c->flush_next = NULL;
+    if (s->route->clients_to_flush == NULL)
+        s->route->clients_to_flush_end = &s->route->clients_to_flush;
+    *s->route->clients_to_flush_end = c;
+    s->route->clients_to_flush_end = &c->flush_next;
 }
 
-void client_ctx_resume(struct server *s, struct client_ctx *c)
+void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
-    if (c->going_on || c->gone) return;
-    c->going_on = true;
-    c->going_next = NULL;
-    if (s->route->going_on == NULL) s->route->going_on_end = &s->route->going_on;
-    *s->route->going_on_end = c;
-    s->route->going_on_end = &c->going_next;
+    if (c->needs_parse || c->is_disconnected) return;
+    c->needs_parse = true;
+    c->parse_next = NULL;
+    if (s->route->clients_to_parse == NULL)
+        s->route->clients_to_parse_end = &s->route->clients_to_parse;
+    *s->route->clients_to_parse_end = c;
+    s->route->clients_to_parse_end = &c->parse_next;
     /* Also schedule the client's processing at the end of this event loop iteration,
      * which resumes reading from the socket if reading was paused. */
-    client_ctx_touch(s, c);
+    client_schedule_flush(s, c);
 }

@@ -3,29 +3,29 @@
  * sent. */
 #include "route/route.h"
 
-void client_ctx_plain_error(struct server *s, struct client_ctx *c, const char *text)
+void client_reply_error_keep_multi(struct server *s, struct client_ctx *c, const char *text)
 {
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
 
     reply_error(&r, text);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
 }
 
-void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
+void client_reply_error(struct server *s, struct client_ctx *c, const char *text)
 {
-    c->failed = true;
-    client_ctx_plain_error(s, c, text);
+    c->command_failed = true;
+    client_reply_error_keep_multi(s, c, text);
 }
 
-void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o)
+void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error)
 {
-    client_ctx_error(s, c, error_by_code(o)->text);
+    client_reply_error(s, c, error_by_code(error)->text);
 }
 
-void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
+void client_reply_simple(struct server *s, struct client_ctx *c, const char *text)
 {
-    struct reply r = pending_reply_now(c);
+    struct reply r = immediate_reply_begin(c);
 
     reply_simple(&r, text);
-    pending_reply_now_done(s, c);
+    immediate_reply_end(s, c);
 }

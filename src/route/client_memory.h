@@ -30,19 +30,19 @@
 enum { CLIENT_SHARE_MIN = 4 << 10, CLIENT_SHARE_MAX = 256 << 10 };
 
 struct client_memory {
-    uint64_t bytes;           /* The total. */
-    uint64_t reserved, input; /* Two of the total's three parts. */
+    uint64_t total_bytes;                 /* The total. */
+    uint64_t reserved_bytes, input_bytes; /* Two of the total's three parts. */
     /* The limit in bytes, and each client's share. */
-    uint64_t limit, share;
+    uint64_t limit_bytes, share_bytes;
     /* The client with the most output, or NULL. After that client's output has shrunk,
      * the field may be out of date until the next periodic check. */
-    struct client_ctx *largest;
+    struct client_ctx *largest_client;
     /* Maps the address of a block that pending replies refer to to a struct block_use. */
     struct hmap blocks;
     /* A reply has not fit since the last periodic check of the clients. */
-    bool refused;
-    /* Retry the waiting requests once `bytes` is below this value. 0 if none waits. */
-    uint64_t retry_below;
+    bool has_refused_reply;
+    /* Retry the waiting requests once `total_bytes` is below this value. 0 if none waits. */
+    uint64_t retry_below_bytes;
     /* The size of the push messages that the current command has produced, summed over
      * their receivers. */
     uint64_t pushed_bytes;
@@ -50,7 +50,7 @@ struct client_memory {
 
 static inline uint64_t client_output_bytes(const struct client_ctx *c)
 {
-    return c->owed_bytes + c->reserved_bytes;
+    return c->pending_reply_bytes + c->reserved_bytes;
 }
 
 /* Computes the limit from the settings, and the share for `n_clients` clients. */
@@ -60,21 +60,22 @@ uint64_t client_memory_usage(const struct client_memory *m);
 /* Returns whether the client may get `bytes` more output now, for the reply `a` to a
  * command that arrived at the time `since`. `a` is NULL if the command has not
  * started. */
-bool client_memory_admits(struct server *s, const struct client_ctx *c,
-                          const struct pending_reply *a, struct instant since, uint64_t bytes);
+bool client_memory_reply_fits(struct server *s, const struct client_ctx *c,
+                              const struct pending_reply *a, struct instant since, uint64_t bytes);
 /* Asks for a retry of the waiting requests once `bytes` have been released. */
-void client_memory_await(struct client_memory *m, uint64_t bytes);
-/* Returns how much memory the part `far` of a new reply would add to the total. */
-uint64_t client_memory_far_bytes(const struct client_memory *m, const struct external_section *far);
+void client_memory_retry_when_freed(struct client_memory *m, uint64_t bytes);
+/* Returns how much memory the part `external` of a new reply would add to the total. */
+uint64_t client_memory_external_bytes(const struct client_memory *m,
+                                      const struct external_section *external);
 /* Makes `c` the largest client if it has more output than the current one. */
-void client_memory_rank(struct client_memory *m, struct client_ctx *c);
+void client_memory_update_largest(struct client_memory *m, struct client_ctx *c);
 
 /* Counts the current buffers of a client's pending reply in the total. */
-void client_memory_charge(struct server *s, struct pending_reply *a);
+void client_memory_charge_reply(struct server *s, struct pending_reply *a);
 /* Removes a pending reply from the total. Does nothing if the reply was not counted. */
-void client_memory_release(struct server *s, struct pending_reply *a);
+void client_memory_release_reply(struct server *s, struct pending_reply *a);
 /* Returns whether the buffers of `a` differ from those that were last counted. */
-static inline bool client_memory_is_stale(const struct pending_reply *a)
+static inline bool client_memory_needs_recount(const struct pending_reply *a)
 {
-    return a->charged_bytes != sizeof *a + a->bytes.cap || a->charged_block != a->far.block;
+    return a->charged_bytes != sizeof *a + a->bytes.cap || a->charged_block != a->external.block;
 }

@@ -22,13 +22,13 @@
  * server that does not know the new keyspace, or the command would miss the moved keys. */
 uint64_t cutover_adoption_round(const struct meta *m);
 /* Returns whether this server's metadata no longer routes the request `f` to r->group. */
-bool cutover_has_moved(struct server *s, const struct request *r, struct forward f);
+bool cutover_keys_have_moved(struct server *s, const struct request *r, struct forward f);
 /* Handles a request that its shard has refused with SHARD_PREFIX_CLOSED or SHARD_SEALED. Returns
  * SHARD_SEALED if the request is held (K1), and otherwise SHARD_PREFIX_CLOSED. */
-enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct forward f);
+enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f);
 /* Returns whether another server's request has exceeded the time limit for holding.
  * The request then fails, so the sender learns before its own timeout that nothing was
  * applied. */
-bool cutover_is_overdue(const struct server *s, const struct request *r);
+bool cutover_hold_timed_out(const struct server *s, const struct request *r);
 /* Returns another server's request to its sender (K2), and frees the request. */
-void cutover_return(struct server *s, struct group_state *gs, struct request *r);
+void cutover_return_to_sender(struct server *s, struct group_state *gs, struct request *r);

@@ -7,32 +7,33 @@
 enum departure_kind { DEPARTURE_NOTICE = 1, DEPARTURE_DRAINED, DEPARTURE_FINISHED };
 
 enum {
-    REPEAT_MS = 10,
-    RENEW_MS = 250,
-    NOTICE_LASTS_MS = 1500,
+    NOTICE_RETRY_MS = 10,
+    NOTICE_RENEW_MS = 250,
+    NOTICE_TTL_MS = 1500,
     /* The longest time for which a departure delays a removal or the server's clients. */
     DELAY_MS_MAX = 6000,
     DELAY_ROUND_TRIPS = 32,
 };
 
-static void send_notice(struct server *s, struct server_id to, enum departure_kind kind,
-                        uint64_t number)
+static void send_departure_message(struct server *s, struct server_id to, enum departure_kind kind,
+                                   uint64_t number)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE, &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE,
+                                          &start);
 
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)kind);
     buf_put_u64(body, number);
-    peer_said_urgent(s, to, start);
+    peer_message_end_urgent(s, to, start);
 }
 
-static bool has_notices(const struct server *s)
+static bool cluster_supports_departure(const struct server *s)
 {
     return s->meta.cluster.feature_level >= META_FEATURE_DEPARTURE;
 }
 
-static uint64_t delay_ns_max(const struct server *s)
+static uint64_t departure_delay_ns_max(const struct server *s)
 {
     return server_timeout_ns(s, DELAY_MS_MAX, DELAY_ROUND_TRIPS);
 }
@@ -42,12 +43,13 @@ static uint64_t delay_ns_max(const struct server *s)
 void departure_begin(struct server *s)
 {
     if (s->route->departure.number != 0) return;
-    s->route->departure = (struct departure){.number = ++s->route->next_serial,
-                                             .holds_until = {s->now.ns + delay_ns_max(s)}};
-    if (s->keys_at.ns == 0) s->keys_at.ns = 1;
+    s->route->departure = (struct departure){
+        .number = ++s->route->next_serial,
+        .holds_commands_until = {s->now.ns + departure_delay_ns_max(s)}};
+    if (s->serve_keys_at.ns == 0) s->serve_keys_at.ns = 1;
     /* A shard that has no other replica keeps this leader, so its waiters are still here. */
-    for (uint32_t i = 0; i < s->n_slots; i++)
-        request_queues_unpark_all(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        wait_lists_retry_all(s, s->all_groups[i]);
 }
 
 void departure_cancel(struct server *s)
@@ -59,45 +61,46 @@ void departure_finish(struct server *s)
 {
     struct departure *d = &s->route->departure;
 
-    if (!d->is_finished) d->repeat_at = d->renew_at = s->now;
+    if (!d->is_finished) d->retry_notice_at = d->renew_notice_at = s->now;
     d->is_finished = true;
 }
 
-static bool is_drained(const struct server *s, struct server_id id)
+static bool is_peer_drained(const struct server *s, struct server_id id)
 {
-    return !outage_may_ask(s, id) ||
-           peer_find(s, id)->departure.drained == s->route->departure.number;
+    return !outage_may_send_request(s, id) ||
+           peer_find(s, id)->departure.drained_departure == s->route->departure.number;
 }
 
 void departure_on_iteration(struct server *s)
 {
     struct departure *d = &s->route->departure;
 
-    if (!has_notices(s) || s->now.ns < d->repeat_at.ns) return;
-    const bool renews = s->now.ns >= d->renew_at.ns;
-    d->repeat_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
-    if (renews) d->renew_at.ns = s->now.ns + RENEW_MS * NS_PER_MS;
+    if (!cluster_supports_departure(s) || s->now.ns < d->retry_notice_at.ns) return;
+    const bool renews = s->now.ns >= d->renew_notice_at.ns;
+    d->retry_notice_at.ns = s->now.ns + NOTICE_RETRY_MS * NS_PER_MS;
+    if (renews) d->renew_notice_at.ns = s->now.ns + NOTICE_RENEW_MS * NS_PER_MS;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        if (renews || !is_drained(s, id))
-            send_notice(s, id, d->is_finished ? DEPARTURE_FINISHED : DEPARTURE_NOTICE, d->number);
+        if (renews || !is_peer_drained(s, id))
+            send_departure_message(s, id, d->is_finished ? DEPARTURE_FINISHED : DEPARTURE_NOTICE,
+                                   d->number);
     }
 }
 
 bool departure_is_drained(const struct server *s)
 {
-    for (uint32_t i = 0; has_notices(s) && i < s->meta.n_servers; i++)
-        if (!is_drained(s, s->meta.servers[i]->id)) return false;
+    for (uint32_t i = 0; cluster_supports_departure(s) && i < s->meta.n_servers; i++)
+        if (!is_peer_drained(s, s->meta.servers[i]->id)) return false;
     return true;
 }
 
 /* Returns whether exiting now would leave the request's outcome open. A prepared transaction
  * without its decision would also keep keys locked for the clients of other servers. */
-static bool must_finish(const struct server *s, const struct request *r)
+static bool must_finish_before_exit(const struct server *s, const struct request *r)
 {
-    if (r->group.v == META_GROUP || r->waits || r->parked != 0) return false;
+    if (r->group.v == META_GROUP || r->has_lock_wait || r->awaited_resource != 0) return false;
     if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_RESOLVE)) return false;
-    return r->state != REQUEST_WAITING || !outage_is_cut_off(s, r->group);
+    return r->state != REQUEST_WAITING || !outage_is_partitioned(s, r->group);
 }
 
 bool departure_has_unfinished_requests(const struct server *s)
@@ -105,12 +108,13 @@ bool departure_has_unfinished_requests(const struct server *s)
     const struct heap *timers = &s->route->timers;
 
     for (uint32_t i = 0; i < timers->count; i++)
-        if (must_finish(s, CONTAINER_OF(timers->nodes[i], struct request, timer))) return true;
-    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (must_finish_before_exit(s, CONTAINER_OF(timers->nodes[i], struct request, timer)))
+            return true;
+    for (uint32_t i = 0; i < s->n_groups; i++)
         for (const struct pending_reply *reply = s->all_groups[i]->route->awaiting; reply != NULL;
              reply = reply->condition_next)
             if (reply->condition.wrote ||
-                (reply->request != NULL && reply->request->origin == FROM_PEER))
+                (reply->owner_request != NULL && reply->owner_request->origin == FROM_PEER))
                 return true;
     return false;
 }
@@ -123,17 +127,17 @@ static bool has_request_in_flight(const struct server *s, struct server_id to)
     uint64_t at = 0, id;
     void *value;
 
-    while (hmap_next(&s->route->sent, &at, &id, &value)) {
+    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         const struct request *r = value;
         if (r->target.v == to.v && r->kind != FORWARD_WAIT) return true;
     }
     return false;
 }
 
-bool departure_message(struct server *s, const struct heard *heard)
+bool departure_on_message(struct server *s, const struct peer_message *message)
 {
-    struct cursor in = cursor_of(heard->body);
-    struct peer *p = peer_find(s, heard->from);
+    struct cursor in = cursor_of(message->body);
+    struct peer *p = peer_find(s, message->from);
     uint64_t number;
     uint8_t kind;
 
@@ -142,14 +146,15 @@ bool departure_message(struct server *s, const struct heard *heard)
         return false;
     if (p == NULL) return true;
     if (kind == DEPARTURE_DRAINED) {
-        p->departure.drained = number;
+        p->departure.drained_departure = number;
         return true;
     }
     p->departure.incarnation = p->incarnation;
     if (s->config.mutant != MUTANT_departure_ignored)
-        p->departure.until.ns = s->now.ns + NOTICE_LASTS_MS * NS_PER_MS;
+        p->departure.until.ns = s->now.ns + NOTICE_TTL_MS * NS_PER_MS;
     p->departure.is_finished = kind == DEPARTURE_FINISHED;
-    if (!has_request_in_flight(s, p->id)) send_notice(s, p->id, DEPARTURE_DRAINED, number);
+    if (!has_request_in_flight(s, p->id))
+        send_departure_message(s, p->id, DEPARTURE_DRAINED, number);
     return true;
 }
 
@@ -157,11 +162,13 @@ bool departure_delays_removal(struct server *s, struct server_id id)
 {
     struct peer *p = peer_find(s, id);
 
-    if (!has_notices(s) || !peer_reachable(s, id) || !outage_hears(s, id)) return false;
+    if (!cluster_supports_departure(s) || !peer_is_reachable(s, id) ||
+        !outage_has_recent_contact(s, id))
+        return false;
     if (departure_is_announced(s, id) && p->departure.is_finished) return false;
     /* A time that is long past belongs to a removal that was cancelled. */
-    struct instant *ends = &p->departure.removal_at;
-    if (ends->ns == 0 || s->now.ns > ends->ns + delay_ns_max(s))
-        ends->ns = s->now.ns + delay_ns_max(s);
-    return s->now.ns < ends->ns;
+    struct instant *removal_at = &p->departure.removal_at;
+    if (removal_at->ns == 0 || s->now.ns > removal_at->ns + departure_delay_ns_max(s))
+        removal_at->ns = s->now.ns + departure_delay_ns_max(s);
+    return s->now.ns < removal_at->ns;
 }

@@ -24,9 +24,9 @@ struct departure {
     uint64_t number; /* 0 while this server is not departing. */
     bool is_finished;
     /* Until this time, the server starts no commands of its own clients. */
-    struct instant holds_until;
+    struct instant holds_commands_until;
     /* When the notice is next sent to the peers that have not replied, and to all peers. */
-    struct instant repeat_at, renew_at;
+    struct instant retry_notice_at, renew_notice_at;
 };
 
 /* ---- at the departing server ---- */
@@ -49,7 +49,7 @@ bool departure_has_unfinished_requests(const struct server *s);
 /* ---- at the other servers ---- */
 
 /* Handles MESSAGE_DEPARTURE. */
-heard_fn departure_message;
+peer_message_fn departure_on_message;
 /* Returns whether server `id` has announced its departure. */
 static inline bool departure_is_announced(const struct server *s, struct server_id id)
 {

@@ -42,13 +42,13 @@ struct shard_disks {
     bool is_withheld;
     /* The shard needs a full disk for its quorum. That disk's last space is kept for
      * deletes, so growing writes are refused as if the local disk were full. */
-    bool quorum_is_full;
+    bool quorum_needs_full_disk;
 };
 
 /* Classifies this server's disk. Logs when the disk hangs, and when it responds again. */
 void disk_state_update(struct server *s);
 /* Records that the host has finished an operation on the log. */
-void disk_state_wal_done(struct server *s);
+void disk_state_on_wal_done(struct server *s);
 /* Returns the state of the disk of server `id`, which may be this server. Below
  * META_FEATURE_DISK_STATE, all disks count as DISK_OK. */
 enum disk_state disk_state_of(const struct server *s, struct server_id id);

@@ -41,31 +41,31 @@
 #include "shard/keyspace_error.h"
 
 enum {
-    SCAN_PARTS_MAX = 32, /* Maximum number of shards that one SCAN command visits. */
+    SCAN_SHARDS_MAX = 32, /* Maximum number of shards that one SCAN command visits. */
     /* When DBSIZE covers only a range of hash slots, a shard with at most this many keys
      * is scanned for an exact count. The count of a larger shard is estimated. */
-    DBSIZE_WALKED_MAX = 4096,
-    CURSOR_PLACE_BITS = KEY_POSITION_BITS - SCAN_CURSOR_DROPPED_BITS,
-    CURSOR_KEYSPACES = 1 << 12,
-    PLACE_SLOT_SHIFT = 48,
+    DBSIZE_SCANNED_KEYS_MAX = 4096,
+    CURSOR_POSITION_BITS = KEY_POSITION_BITS - SCAN_CURSOR_DROPPED_BITS,
+    CURSOR_KEYSPACES_MAX = 1 << 12,
+    POSITION_SLOT_SHIFT = 48,
 };
 #define KEYS_BYTES_MAX (UINT64_C(64) << 20)
 
 enum fanout_kind {
-    FAN_SCAN = 1,
-    FAN_KEYS,
-    FAN_LOCKS,
-    FAN_DBSIZE,
-    FAN_RANDOMKEY,
-    FAN_FLUSH,
-    FAN_MIRROR, /* MIRROR WRITTEN, MIRROR RESET and MIRROR STATUS. */
+    FANOUT_SCAN = 1,
+    FANOUT_KEYS,
+    FANOUT_LOCK_LIST,
+    FANOUT_DBSIZE,
+    FANOUT_RANDOMKEY,
+    FANOUT_FLUSH,
+    FANOUT_MIRROR, /* MIRROR WRITTEN, MIRROR RESET and MIRROR STATUS. */
 };
 
 struct fanout_shard {
     struct group_id group;
     uint32_t keyspace;
     /* Number of the shard's keyspace, as stored in the upper bits of a SCAN cursor. */
-    uint32_t ordinal;
+    uint32_t keyspace_ordinal;
     enum policy_read read;
     uint64_t maxlag_ms;
     /* Only keys in these hash slots are reported. The range starts at 0 if it includes the
@@ -78,22 +78,22 @@ struct fanout {
     enum command_id command;
     enum fanout_kind kind;
     uint8_t database; /* The client's database. */
-    bool imports;     /* The client has sent CLIENT IMPORT ON. */
+    bool is_import;   /* The client has sent CLIENT IMPORT ON. */
     /* Holds a copy of the command's arguments. `args` points into this buffer. */
-    struct buf text;
+    struct buf args_buf;
     struct bytes *args;
     uint32_t n_args;
     struct fanout_shard *shards;
     /* meta.version and cutover_adoption_round() at the time when `shards` was filled. */
-    uint64_t listed, adoption_round;
-    /* `at` is the index in `shards` of the shard being visited. `first` is the index of
-     * the shard at which RANDOMKEY starts to look for a key. */
-    uint32_t n_shards, at, first;
+    uint64_t meta_version, adoption_round;
+    /* `shard_index` is the index in `shards` of the shard being visited. `first_shard_index` is the
+     * index of the shard at which RANDOMKEY starts to look for a key. */
+    uint32_t n_shards, shard_index, first_shard_index;
     struct slot_set slots; /* Only keys in these hash slots are reported. */
-    uint64_t place, count;
+    uint64_t scan_position, scan_count;
     /* DBSIZE is scanning the current shard to count its keys, or RANDOMKEY is scanning for
      * a key that the client's user may access. */
-    bool walks;
+    bool is_scanning;
     /* The keys collected so far, as RESP bulk strings. */
     struct buf keys;
     uint64_t n_keys;
@@ -101,64 +101,64 @@ struct fanout {
 
 /* ---- task state ---- */
 
-static struct fanout *fanout_of(struct task *t)
+static struct fanout *fanout_of_task(struct task *t)
 {
     return (struct fanout *)(void *)t;
 }
 
-static void fanout_end(struct server *s, struct task *t)
+static void fanout_free(struct server *s, struct task *t)
 {
-    struct fanout *f = fanout_of(t);
+    struct fanout *f = fanout_of_task(t);
 
-    buf_free(&f->text);
+    buf_free(&f->args_buf);
     buf_free(&f->keys);
     mem_free(s->mem, f->args, f->n_args * sizeof *f->args);
     mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
 }
 
-static void args_keep(struct server *s, struct fanout *f, const struct bytes *args, uint32_t n_args)
+static void copy_args(struct server *s, struct fanout *f, const struct bytes *args, uint32_t n_args)
 {
     size_t total = 0;
 
     for (uint32_t i = 0; i < n_args; i++)
         total += args[i].len;
-    buf_reserve(&f->text, total);
+    buf_reserve(&f->args_buf, total);
     f->args = mem_alloc(s->mem, n_args * sizeof *f->args);
     f->n_args = n_args;
     for (uint32_t i = 0; i < n_args; i++) {
-        f->args[i] = (struct bytes){f->text.at + f->text.len, args[i].len};
-        buf_put(&f->text, args[i].at, args[i].len);
+        f->args[i] = (struct bytes){f->args_buf.at + f->args_buf.len, args[i].len};
+        buf_put(&f->args_buf, args[i].at, args[i].len);
     }
 }
 
-static struct reply reply_of(struct fanout *f)
+static struct reply fanout_reply_writer(struct fanout *f)
 {
-    return (struct reply){&f->task.answer->bytes, f->task.resp};
+    return (struct reply){&f->task.reply->bytes, f->task.resp};
 }
 
 /* ---- choosing the shards ---- */
 
-static uint32_t ordinal_of(const struct meta *m, uint32_t i)
+static uint32_t keyspace_ordinal(const struct meta *m, uint32_t i)
 {
-    return m->cluster.next_keyspace_id <= CURSOR_KEYSPACES ? m->keyspaces[i]->id : i;
+    return m->cluster.next_keyspace_id <= CURSOR_KEYSPACES_MAX ? m->keyspaces[i]->id : i;
 }
 
-static uint64_t place_of_slot(uint32_t slot)
+static uint64_t scan_position_of_slot(uint32_t slot)
 {
-    return (uint64_t)slot << PLACE_SLOT_SHIFT;
+    return (uint64_t)slot << POSITION_SLOT_SHIFT;
 }
 
 /* Appends one struct fanout_shard to `list` for each range of f->slots in the shard. */
-static void shard_add(const struct fanout *f, const struct meta_shard *shard,
-                      const struct policy *policy, uint32_t ordinal, struct buf *list)
+static void append_shard_ranges(const struct fanout *f, const struct meta_shard *shard,
+                                const struct policy *policy, uint32_t ordinal, struct buf *list)
 {
     struct slot_range rest = {shard->slot_first, shard->slot_last + 1u}, run;
 
-    while ((run = slot_set_first_run(&f->slots, rest)).first < rest.end) {
+    while ((run = slot_set_first_range(&f->slots, rest)).first < rest.end) {
         const struct fanout_shard visit = {
             .group = shard->group,
             .keyspace = shard->keyspace,
-            .ordinal = ordinal,
+            .keyspace_ordinal = ordinal,
             .read = policy->read,
             .maxlag_ms = policy->maxlag_ms,
             .slots = {run.first > shard->slot_first ? run.first : 0,
@@ -170,29 +170,30 @@ static void shard_add(const struct fanout *f, const struct meta_shard *shard,
 }
 
 /* Fills f->shards with the shards that the command must visit: those with hash slots in
- * f->slots. Skips keyspaces whose number, as stored in a SCAN cursor (ordinal_of()), is
- * below `from`. If `only` is not NULL, only that keyspace is used. Commands that report
+ * f->slots. Skips keyspaces whose number, as stored in a SCAN cursor (keyspace_ordinal()), is
+ * below `ordinal_min`. If `only` is not NULL, only that keyspace is used. Commands that report
  * keys use only the client's database. */
-static void shards_list(struct server *s, struct fanout *f, uint32_t from,
-                        const struct meta_keyspace *only)
+static void list_shards_to_visit(struct server *s, struct fanout *f, uint32_t ordinal_min,
+                                 const struct meta_keyspace *only)
 {
     const struct meta *m = &s->meta;
-    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS && f->kind != FAN_MIRROR;
+    const bool reports_keys = f->kind != FANOUT_FLUSH && f->kind != FANOUT_LOCK_LIST &&
+                              f->kind != FANOUT_MIRROR;
     struct buf list = buf_new(s->mem);
     const struct meta_shard *shard;
 
-    f->listed = m->version;
+    f->meta_version = m->version;
     f->adoption_round = cutover_adoption_round(m);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = m->keyspaces[k];
-        if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
-        const bool spills = s->config.mutant == MUTANT_flush_spills &&
-                            meta_keyspace_database(m, keyspace) != 0;
-        if (only != NULL && keyspace != only && !spills) continue;
-        if (tells_keys && meta_keyspace_database(m, keyspace) != f->database) continue;
-        if (f->kind == FAN_LOCKS && keyspace->policy.mode != MODE_RAFT) continue;
+        if (keyspace->state != KEYSPACE_ACTIVE || keyspace_ordinal(m, k) < ordinal_min) continue;
+        const bool flushes_other_databases = s->config.mutant == MUTANT_flush_spills &&
+                                             meta_keyspace_database(m, keyspace) != 0;
+        if (only != NULL && keyspace != only && !flushes_other_databases) continue;
+        if (reports_keys && meta_keyspace_database(m, keyspace) != f->database) continue;
+        if (f->kind == FANOUT_LOCK_LIST && keyspace->policy.mode != MODE_RAFT) continue;
         for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, keyspace->id, i)) != NULL; i++)
-            shard_add(f, shard, &keyspace->policy, ordinal_of(m, k), &list);
+            append_shard_ranges(f, shard, &keyspace->policy, keyspace_ordinal(m, k), &list);
     }
     f->shards = mem_alloc(s->mem, list.len);
     f->n_shards = (uint32_t)(list.len / sizeof *f->shards);
@@ -201,7 +202,7 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
 }
 
 /* Removes the shards and hash slots that cannot contain a match of `glob`. */
-static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
+static void filter_shards_by_pattern(struct server *s, struct fanout *f, struct bytes glob)
 {
     struct key_pattern pattern;
     uint32_t n = 0;
@@ -225,147 +226,152 @@ static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
 
 /* ---- sending a request to one shard ---- */
 
-static void part_submit(struct server *s, struct fanout *f, const struct bytes *args,
-                        uint32_t n_args)
+static void submit_to_current_shard(struct server *s, struct fanout *f, const struct bytes *args,
+                                    uint32_t n_args)
 {
-    const struct fanout_shard *shard = &f->shards[f->at];
+    const struct fanout_shard *shard = &f->shards[f->shard_index];
     /* The entries of LOCK LIST and MIRROR STATUS go to the client unchanged, so they need
      * the client's RESP version. Other replies are parsed here as RESP2. */
-    const uint8_t resp = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR ? f->task.resp : 2;
+    const uint8_t resp = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
     struct forward head = {.kind = FORWARD_COMMANDS,
                            .resp_version = resp,
-                           .is_import = f->imports,
+                           .is_import = f->is_import,
                            .adoption_round = f->adoption_round,
                            .n_commands = 1};
 
-    if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
-        head.caller = caller_encode_keys(s, f->task.answer->client_ctx, command_by_id(f->command),
-                                         NULL);
+    if (f->kind != FANOUT_FLUSH && f->kind != FANOUT_DBSIZE)
+        head.caller = caller_encode_key_permissions(s, f->task.reply->client_ctx,
+                                                    command_by_id(f->command), NULL);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
     r->writes = (command_by_id(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->at_leader = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR || f->imports;
-    r->routed = f->listed;
-    if (f->kind != FAN_FLUSH && f->kind != FAN_LOCKS && f->kind != FAN_MIRROR)
+    r->must_read_at_leader = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ||
+                             f->is_import;
+    r->routed_meta_version = f->meta_version;
+    if (f->kind != FANOUT_FLUSH && f->kind != FANOUT_LOCK_LIST && f->kind != FANOUT_MIRROR)
         r->database = f->database;
     r->read = shard->read;
     r->maxlag_ms = shard->maxlag_ms;
-    task_call(s, &f->task, r);
+    task_submit_request(s, &f->task, r);
 }
 
-/* Sends a SCAN to the shard being visited, starting at position f->place in the key
+/* Sends a SCAN to the shard being visited, starting at position f->scan_position in the key
  * order. COUNT is the largest that a shard processes in one call. */
-static void walk_submit(struct server *s, struct fanout *f, struct bytes pattern)
+static void submit_internal_scan(struct server *s, struct fanout *f, struct bytes pattern)
 {
-    char place[I64_TEXT_MAX];
+    char position[I64_TEXT_MAX];
     const struct bytes args[6] = {
-        BYTES_OF("SCAN"),  {(const uint8_t *)place, format_i64(place, (int64_t)f->place)},
-        BYTES_OF("MATCH"), pattern,
-        BYTES_OF("COUNT"), BYTES_OF("4096"),
+        BYTES_OF("SCAN"),
+        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
+        BYTES_OF("MATCH"),
+        pattern,
+        BYTES_OF("COUNT"),
+        BYTES_OF("4096"),
     };
-    part_submit(s, f, args, 6);
+    submit_to_current_shard(s, f, args, 6);
 }
 
-static void scan_submit(struct server *s, struct fanout *f)
+static void submit_client_scan(struct server *s, struct fanout *f)
 {
-    char place[I64_TEXT_MAX];
+    char position[I64_TEXT_MAX];
     const struct bytes cursor = f->args[1];
 
-    f->args[1] = (struct bytes){(const uint8_t *)place, format_i64(place, (int64_t)f->place)};
-    part_submit(s, f, f->args, f->n_args);
+    f->args[1] = (struct bytes){(const uint8_t *)position,
+                                format_i64(position, (int64_t)f->scan_position)};
+    submit_to_current_shard(s, f, f->args, f->n_args);
     f->args[1] = cursor;
 }
 
-static void flush_submit(struct server *s, struct fanout *f)
+static void submit_flush(struct server *s, struct fanout *f)
 {
-    char place[I64_TEXT_MAX];
+    char position[I64_TEXT_MAX];
     const struct bytes args[2] = {
         BYTES_OF("FLUSHALL"),
-        {(const uint8_t *)place, format_i64(place, (int64_t)f->place)},
+        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
     };
-    part_submit(s, f, args, f->place == 0 ? 1 : 2);
+    submit_to_current_shard(s, f, args, f->scan_position == 0 ? 1 : 2);
 }
 
-static void locks_submit(struct server *s, struct fanout *f)
+static void submit_lock_list(struct server *s, struct fanout *f)
 {
-    char place[I64_TEXT_MAX];
+    char position[I64_TEXT_MAX];
     const struct bytes args[3] = {
         BYTES_OF("LOCK"),
         BYTES_OF("LIST"),
-        {(const uint8_t *)place, format_i64(place, (int64_t)f->place)},
+        {(const uint8_t *)position, format_i64(position, (int64_t)f->scan_position)},
     };
-    part_submit(s, f, args, 3);
+    submit_to_current_shard(s, f, args, 3);
 }
 
-static void part_begin(struct server *s, struct fanout *f)
+static void submit_next_shard_request(struct server *s, struct fanout *f)
 {
     static const struct bytes dbsize = {(const uint8_t *)"DBSIZE", 6};
     static const struct bytes randomkey = {(const uint8_t *)"RANDOMKEY", 9};
 
     switch (f->kind) {
-    case FAN_SCAN: scan_submit(s, f); return;
-    case FAN_KEYS: walk_submit(s, f, f->args[1]); return;
-    case FAN_LOCKS: locks_submit(s, f); return;
-    case FAN_DBSIZE:
-    case FAN_RANDOMKEY:
-        if (f->walks)
-            walk_submit(s, f, BYTES_OF("*"));
+    case FANOUT_SCAN: submit_client_scan(s, f); return;
+    case FANOUT_KEYS: submit_internal_scan(s, f, f->args[1]); return;
+    case FANOUT_LOCK_LIST: submit_lock_list(s, f); return;
+    case FANOUT_DBSIZE:
+    case FANOUT_RANDOMKEY:
+        if (f->is_scanning)
+            submit_internal_scan(s, f, BYTES_OF("*"));
         else
-            part_submit(s, f, f->kind == FAN_DBSIZE ? &dbsize : &randomkey, 1);
+            submit_to_current_shard(s, f, f->kind == FANOUT_DBSIZE ? &dbsize : &randomkey, 1);
         return;
-    case FAN_FLUSH: flush_submit(s, f); return;
-    case FAN_MIRROR: part_submit(s, f, f->args, f->n_args); return;
+    case FANOUT_FLUSH: submit_flush(s, f); return;
+    case FANOUT_MIRROR: submit_to_current_shard(s, f, f->args, f->n_args); return;
     }
 }
 
 /* ---- parsing a shard's reply ---- */
 
-struct walk_part {
-    bool end;
-    /* Position in the shard's key order at which the scan continues. Not used if `end` is
+struct shard_scan_result {
+    bool is_finished;
+    /* Position in the shard's key order at which the scan continues. Not used if `is_finished` is
      * set. */
-    uint64_t place;
+    uint64_t next_position;
     uint64_t n_keys;
     struct bytes keys; /* The keys, as RESP bulk strings. */
 };
 
-static bool walk_read(struct bytes part, struct walk_part *out)
+static bool parse_shard_scan_reply(struct bytes shard_reply, struct shard_scan_result *out)
 {
-    struct cursor in = cursor_of(part);
-    struct bytes place;
+    struct cursor in = cursor_of(shard_reply);
+    struct bytes position;
     int64_t n, v = 0;
 
     if (!reply_read_header(&in, '*', &n) || n != 2) return false;
-    if (!reply_read_bulk(&in, &place)) return false;
-    out->end = bytes_equal(place, BYTES_OF("end"));
-    if (!out->end && (!parse_i64(place, &v) || v < 0)) return false;
+    if (!reply_read_bulk(&in, &position)) return false;
+    out->is_finished = bytes_equal(position, BYTES_OF("end"));
+    if (!out->is_finished && (!parse_i64(position, &v) || v < 0)) return false;
     if (!reply_read_header(&in, '*', &n) || n < 0) return false;
-    out->place = (uint64_t)v;
+    out->next_position = (uint64_t)v;
     out->n_keys = (uint64_t)n;
     out->keys = (struct bytes){in.at, cursor_remaining(&in)};
     return true;
 }
 
-/* Removes from a shard's SCAN result (`part`) the keys that come after the last hash slot
+/* Removes from a shard's SCAN result (`result`) the keys that come after the last hash slot
  * being visited, and ends the scan of this shard once that slot is passed. Returns false if
  * the result is malformed. */
-static bool walk_cut(const struct fanout *f, struct walk_part *part)
+static bool trim_scan_to_slot_range(const struct fanout *f, struct shard_scan_result *result)
 {
-    struct cursor in = cursor_of(part->keys);
-    const uint32_t end = f->shards[f->at].slots.end;
+    struct cursor in = cursor_of(result->keys);
+    const uint32_t end = f->shards[f->shard_index].slots.end;
 
     if (end == SLOTS) return true;
-    if (!part->end && part->place < place_of_slot(end)) return true;
-    part->end = true;
-    for (uint64_t n = 0; n < part->n_keys; n++) {
-        const size_t before = (size_t)(in.at - part->keys.at);
+    if (!result->is_finished && result->next_position < scan_position_of_slot(end)) return true;
+    result->is_finished = true;
+    for (uint64_t n = 0; n < result->n_keys; n++) {
+        const size_t before = (size_t)(in.at - result->keys.at);
         struct bytes key;
         if (!reply_read_bulk(&in, &key)) return false;
         if (key_slot(key) < end) continue;
-        part->keys.len = before;
-        part->n_keys = n;
+        result->keys.len = before;
+        result->n_keys = n;
         return true;
     }
     return true;
@@ -373,17 +379,17 @@ static bool walk_cut(const struct fanout *f, struct walk_part *part)
 
 /* ---- continuing or finishing ---- */
 
-static bool shard_next(struct server *s, struct fanout *f)
+static bool visit_next_shard(struct server *s, struct fanout *f)
 {
-    f->at++;
-    f->place = place_of_slot(f->shards[f->at].slots.first);
-    part_begin(s, f);
+    f->shard_index++;
+    f->scan_position = scan_position_of_slot(f->shards[f->shard_index].slots.first);
+    submit_next_shard_request(s, f);
     return false;
 }
 
-static bool scan_end(struct fanout *f, uint64_t cursor)
+static bool write_scan_reply(struct fanout *f, uint64_t cursor)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
     char text[24];
 
     snprintf(text, sizeof text, "%llu", (unsigned long long)cursor);
@@ -394,30 +400,36 @@ static bool scan_end(struct fanout *f, uint64_t cursor)
     return true;
 }
 
-static uint64_t cursor_of_place(uint32_t ordinal, uint64_t place)
+static uint64_t encode_scan_cursor(uint32_t ordinal, uint64_t position)
 {
-    return (uint64_t)ordinal << CURSOR_PLACE_BITS | place >> SCAN_CURSOR_DROPPED_BITS;
+    return (uint64_t)ordinal << CURSOR_POSITION_BITS | position >> SCAN_CURSOR_DROPPED_BITS;
 }
 
-static bool scan_step(struct server *s, struct fanout *f, const struct walk_part *part)
+static bool continue_scan(struct server *s, struct fanout *f,
+                          const struct shard_scan_result *result)
 {
-    if (!part->end) return scan_end(f, cursor_of_place(f->shards[f->at].ordinal, part->place));
-    if (f->at + 1 == f->n_shards) return scan_end(f, 0);
-    if (f->n_keys < f->count && f->task.n_calls < SCAN_PARTS_MAX) return shard_next(s, f);
+    if (!result->is_finished)
+        return write_scan_reply(f, encode_scan_cursor(f->shards[f->shard_index].keyspace_ordinal,
+                                                      result->next_position));
+    if (f->shard_index + 1 == f->n_shards) return write_scan_reply(f, 0);
+    if (f->n_keys < f->scan_count && f->task.n_requests < SCAN_SHARDS_MAX)
+        return visit_next_shard(s, f);
 
-    const struct fanout_shard *next = &f->shards[f->at + 1];
+    const struct fanout_shard *next = &f->shards[f->shard_index + 1];
     const struct meta_shard *shard = meta_shard(&s->meta, next->group);
     uint32_t slot = next->slots.first;
     if (shard != NULL && shard->slot_first > slot) slot = shard->slot_first;
-    return scan_end(f, cursor_of_place(next->ordinal, place_of_slot(slot)));
+    return write_scan_reply(
+        f, encode_scan_cursor(next->keyspace_ordinal, scan_position_of_slot(slot)));
 }
 
-static bool keys_step(struct server *s, struct fanout *f, const struct walk_part *part)
+static bool continue_key_listing(struct server *s, struct fanout *f,
+                                 const struct shard_scan_result *result)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
     if (f->keys.len > KEYS_BYTES_MAX) {
-        reply_error(&r, f->kind == FAN_KEYS
+        reply_error(&r, f->kind == FANOUT_KEYS
                             ? "ERR reply too large: KEYS returns at most 64 MB of keys; use SCAN"
                             : "ERR reply too large: at most 64 MB of locks can be listed; "
                               "specify a keyspace");
@@ -427,33 +439,35 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
         /* Fail if there is no memory for the second copy of the keys that the reply
          * needs. */
         return task_fail(&f->task, ERROR_REPLY_MEMORY);
-    if (!part->end) {
-        f->place = part->place;
-        part_begin(s, f);
+    if (!result->is_finished) {
+        f->scan_position = result->next_position;
+        submit_next_shard_request(s, f);
         return false;
     }
-    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
     reply_array(&r, f->n_keys);
     buf_put(r.out, f->keys.at, f->keys.len);
     return true;
 }
 
-static bool walk_step(struct server *s, struct fanout *f)
+static bool handle_shard_scan_reply(struct server *s, struct fanout *f)
 {
-    struct walk_part part;
+    struct shard_scan_result result;
 
-    if (!walk_read(f->task.last.bytes, &part) || !walk_cut(f, &part))
+    if (!parse_shard_scan_reply(f->task.last_result.bytes, &result) ||
+        !trim_scan_to_slot_range(f, &result))
         /* The reply cannot be parsed, probably because the sender runs another
          * version. */
         return task_fail(&f->task, ERROR_NOLEADER);
-    buf_put(&f->keys, part.keys.at, part.keys.len);
-    f->n_keys += part.n_keys;
-    return f->kind == FAN_SCAN ? scan_step(s, f, &part) : keys_step(s, f, &part);
+    buf_put(&f->keys, result.keys.at, result.keys.len);
+    f->n_keys += result.n_keys;
+    return f->kind == FANOUT_SCAN ? continue_scan(s, f, &result)
+                                  : continue_key_listing(s, f, &result);
 }
 
 /* Estimates how many of the shard's `n` keys are in hash slots below `slot`, assuming an
  * even distribution. */
-static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t slot)
+static uint64_t estimate_keys_before_slot(const struct meta_shard *shard, uint64_t n, uint32_t slot)
 {
     if (slot <= shard->slot_first) return 0;
     if (slot > shard->slot_last) return n;
@@ -465,104 +479,109 @@ static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t
  * total. So a small shard is scanned. Scanning a large shard would take seconds, so its
  * count is estimated by assuming evenly distributed keys. In both cases the results of
  * all nodes add up to the true total. */
-static void dbsize_count(struct server *s, struct fanout *f, uint64_t n)
+static void add_shard_to_dbsize(struct server *s, struct fanout *f, uint64_t n)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->at].group);
-    const struct slot_range slots = f->shards[f->at].slots;
-    const bool all = slots.first == 0 && slots.end == SLOTS;
+    const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->shard_index].group);
+    const struct slot_range slots = f->shards[f->shard_index].slots;
+    const bool covers_shard = slots.first == 0 && slots.end == SLOTS;
 
-    f->walks = !all && n > 0 && n <= DBSIZE_WALKED_MAX;
-    if (all || shard == NULL)
+    f->is_scanning = !covers_shard && n > 0 && n <= DBSIZE_SCANNED_KEYS_MAX;
+    if (covers_shard || shard == NULL)
         f->n_keys += n;
-    else if (!f->walks)
-        f->n_keys += keys_before(shard, n, slots.end) - keys_before(shard, n, slots.first);
+    else if (!f->is_scanning)
+        f->n_keys += estimate_keys_before_slot(shard, n, slots.end) -
+                     estimate_keys_before_slot(shard, n, slots.first);
 }
 
-static bool dbsize_read(struct server *s, struct fanout *f)
+static bool parse_dbsize_reply(struct server *s, struct fanout *f)
 {
-    struct cursor in = cursor_of(f->task.last.bytes);
-    struct walk_part part;
+    struct cursor in = cursor_of(f->task.last_result.bytes);
+    struct shard_scan_result result;
     int64_t n;
 
-    if (!f->walks) {
+    if (!f->is_scanning) {
         if (!reply_read_header(&in, ':', &n) || n < 0) return false;
-        dbsize_count(s, f, (uint64_t)n);
+        add_shard_to_dbsize(s, f, (uint64_t)n);
         return true;
     }
-    if (!walk_read(f->task.last.bytes, &part) || !walk_cut(f, &part)) return false;
-    f->n_keys += part.n_keys;
-    f->place = part.place;
-    f->walks = !part.end;
+    if (!parse_shard_scan_reply(f->task.last_result.bytes, &result) ||
+        !trim_scan_to_slot_range(f, &result))
+        return false;
+    f->n_keys += result.n_keys;
+    f->scan_position = result.next_position;
+    f->is_scanning = !result.is_finished;
     return true;
 }
 
-static bool dbsize_step(struct server *s, struct fanout *f)
+static bool continue_dbsize(struct server *s, struct fanout *f)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
-    if (!dbsize_read(s, f)) return task_fail(&f->task, ERROR_NOLEADER);
-    if (f->walks) {
-        part_begin(s, f);
+    if (!parse_dbsize_reply(s, f)) return task_fail(&f->task, ERROR_NOLEADER);
+    if (f->is_scanning) {
+        submit_next_shard_request(s, f);
         return false;
     }
-    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
     reply_int(&r, (int64_t)f->n_keys);
     return true;
 }
 
-static bool mirror_step(struct server *s, struct fanout *f)
+static bool continue_mirror_command(struct server *s, struct fanout *f)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
-    if (f->command != COMMAND_MIRROR_STATUS) return dbsize_step(s, f);
-    buf_put(&f->keys, f->task.last.bytes.at, f->task.last.bytes.len);
-    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    if (f->command != COMMAND_MIRROR_STATUS) return continue_dbsize(s, f);
+    buf_put(&f->keys, f->task.last_result.bytes.at, f->task.last_result.bytes.len);
+    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
     reply_array(&r, f->n_shards);
     buf_put(r.out, f->keys.at, f->keys.len);
     return true;
 }
 
 /* Continues the scan with which RANDOMKEY looks for a permitted key. */
-static bool randomkey_scan_step(struct server *s, struct fanout *f)
+static bool continue_randomkey_scan(struct server *s, struct fanout *f)
 {
-    struct reply r = reply_of(f);
-    struct walk_part part;
+    struct reply r = fanout_reply_writer(f);
+    struct shard_scan_result result;
     struct bytes key = {NULL, 0};
 
-    if (!walk_read(f->task.last.bytes, &part)) return task_fail(&f->task, ERROR_NOLEADER);
-    if (part.n_keys > 0) {
-        struct cursor in = cursor_of(part.keys);
-        for (uint64_t left = prng_below(&s->prng, part.n_keys) + 1; left > 0; left--)
+    if (!parse_shard_scan_reply(f->task.last_result.bytes, &result))
+        return task_fail(&f->task, ERROR_NOLEADER);
+    if (result.n_keys > 0) {
+        struct cursor in = cursor_of(result.keys);
+        for (uint64_t left = prng_below(&s->prng, result.n_keys) + 1; left > 0; left--)
             if (!reply_read_bulk(&in, &key)) return task_fail(&f->task, ERROR_NOLEADER);
         reply_bulk(&r, key);
         return true;
     }
-    if (!part.end) {
-        f->place = part.place;
-        part_begin(s, f);
+    if (!result.is_finished) {
+        f->scan_position = result.next_position;
+        submit_next_shard_request(s, f);
         return false;
     }
-    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
     reply_null(&r);
     return true;
 }
 
-static bool randomkey_step(struct server *s, struct fanout *f)
+static bool continue_randomkey(struct server *s, struct fanout *f)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
-    if (f->walks) return randomkey_scan_step(s, f);
-    if (!bytes_equal(f->task.last.bytes, BYTES_OF("$-1\r\n"))) return task_pass(&f->task);
-    if (f->task.n_calls < f->n_shards) {
-        f->at = (f->first + f->task.n_calls) % f->n_shards;
-        part_begin(s, f);
+    if (f->is_scanning) return continue_randomkey_scan(s, f);
+    if (!bytes_equal(f->task.last_result.bytes, BYTES_OF("$-1\r\n")))
+        return task_reply_with_last_result(&f->task);
+    if (f->task.n_requests < f->n_shards) {
+        f->shard_index = (f->first_shard_index + f->task.n_requests) % f->n_shards;
+        submit_next_shard_request(s, f);
         return false;
     }
-    if (!client_may_see_all(f->task.answer->client_ctx, COMMAND_RANDOMKEY)) {
+    if (!client_may_see_all_keys(f->task.reply->client_ctx, COMMAND_RANDOMKEY)) {
         /* Each shard has examined only a sample, which may have had no permitted key. */
-        f->walks = true;
-        f->at = 0;
-        part_begin(s, f);
+        f->is_scanning = true;
+        f->shard_index = 0;
+        submit_next_shard_request(s, f);
         return false;
     }
     reply_null(&r);
@@ -571,7 +590,7 @@ static bool randomkey_step(struct server *s, struct fanout *f)
 
 /* ---- starting a command ---- */
 
-static bool cursor_parse(struct bytes text, uint64_t *out)
+static bool parse_scan_cursor(struct bytes text, uint64_t *out)
 {
     uint64_t v = 0;
 
@@ -586,26 +605,27 @@ static bool cursor_parse(struct bytes text, uint64_t *out)
 }
 
 /* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is
- * the cursor's keyspace number, and `place` is its position in that keyspace's key
+ * the cursor's keyspace number, and `position` is its position in that keyspace's key
  * order. */
-static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal, uint64_t place)
+static void skip_scanned_shards(struct server *s, struct fanout *f, uint32_t ordinal,
+                                uint64_t position)
 {
-    const uint64_t slot = place >> PLACE_SLOT_SHIFT;
+    const uint64_t slot = position >> POSITION_SLOT_SHIFT;
 
-    while (f->at < f->n_shards && f->shards[f->at].ordinal == ordinal) {
-        const struct fanout_shard *visit = &f->shards[f->at];
+    while (f->shard_index < f->n_shards && f->shards[f->shard_index].keyspace_ordinal == ordinal) {
+        const struct fanout_shard *visit = &f->shards[f->shard_index];
         const struct meta_shard *shard = meta_shard(&s->meta, visit->group);
         if (shard == NULL || (slot <= shard->slot_last && slot < visit->slots.end)) {
-            f->place = place;
+            f->scan_position = position;
             return;
         }
-        f->at++;
+        f->shard_index++;
     }
 }
 
 /* Reads the COUNT and MATCH options of SCAN. Returns the error if an option is
  * invalid. */
-static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
+static enum error_code parse_scan_options(struct fanout *f, struct bytes *glob)
 {
     int64_t count = 10;
 
@@ -621,38 +641,39 @@ static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
             return ERROR_SYNTAX;
         }
     }
-    f->count = (uint64_t)count;
+    f->scan_count = (uint64_t)count;
     return ERROR_NONE;
 }
 
 /* Parses the arguments of SCAN and chooses the shards. Returns true if the command is
- * already finished, with a reply or an error. keys_begin(), flush_begin() and
- * locks_begin() return true in the same case. */
-static bool scan_begin(struct server *s, struct fanout *f)
+ * already finished, with a reply or an error. prepare_keys_command(), prepare_flush() and
+ * prepare_lock_list() return true in the same case. */
+static bool prepare_scan(struct server *s, struct fanout *f)
 {
     uint64_t cursor;
     struct bytes glob;
 
-    if (!cursor_parse(f->args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
-    const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_PLACE_BITS);
-    const uint64_t mask = (UINT64_C(1) << CURSOR_PLACE_BITS) - 1;
-    const enum error_code invalid = scan_options_parse(f, &glob);
+    if (!parse_scan_cursor(f->args[1], &cursor)) return task_fail(&f->task, ERROR_CURSOR);
+    const uint32_t ordinal = (uint32_t)(cursor >> CURSOR_POSITION_BITS);
+    const uint64_t mask = (UINT64_C(1) << CURSOR_POSITION_BITS) - 1;
+    const enum error_code invalid = parse_scan_options(f, &glob);
     if (invalid != ERROR_NONE) return task_fail(&f->task, invalid);
-    shards_list(s, f, ordinal, NULL);
+    list_shards_to_visit(s, f, ordinal, NULL);
     if (f->n_shards == 0 && cursor == 0) /* The cluster metadata has not arrived yet. */
         return task_fail(&f->task, ERROR_NOLEADER);
-    shards_filter(s, f, glob);
-    if (cursor != 0) scan_skip(s, f, ordinal, (cursor & mask) << SCAN_CURSOR_DROPPED_BITS);
-    return f->at < f->n_shards ? false : scan_end(f, 0);
+    filter_shards_by_pattern(s, f, glob);
+    if (cursor != 0)
+        skip_scanned_shards(s, f, ordinal, (cursor & mask) << SCAN_CURSOR_DROPPED_BITS);
+    return f->shard_index < f->n_shards ? false : write_scan_reply(f, 0);
 }
 
-static bool keys_begin(struct server *s, struct fanout *f)
+static bool prepare_keys_command(struct server *s, struct fanout *f)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
-    shards_list(s, f, 0, NULL);
+    list_shards_to_visit(s, f, 0, NULL);
     if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
-    shards_filter(s, f, f->args[1]);
+    filter_shards_by_pattern(s, f, f->args[1]);
     if (f->n_shards > 0) return false;
     reply_array(&r, 0);
     return true;
@@ -661,7 +682,7 @@ static bool keys_begin(struct server *s, struct fanout *f)
 /* Prepares FLUSHALL, FLUSHDB or KEYSPACE FLUSH name, each with an optional ASYNC or SYNC.
  * FLUSHDB empties only the database's default keyspace, so that a framework that clears
  * its cache with FLUSHDB cannot delete data in named keyspaces. */
-static bool flush_begin(struct server *s, struct fanout *f)
+static bool prepare_flush(struct server *s, struct fanout *f)
 {
     const bool named = f->command == COMMAND_KEYSPACE_FLUSH;
     /* Number of arguments, including the command name, before the optional ASYNC or
@@ -677,16 +698,16 @@ static bool flush_begin(struct server *s, struct fanout *f)
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
-    shards_list(s, f, 0, only);
+    list_shards_to_visit(s, f, 0, only);
     /* The shards check this too, but by then the earlier shards would be empty. */
     for (uint32_t i = 0; i < f->n_shards; i++)
-        if (keyspace_of_group(&s->meta, f->shards[i].group)->policy.mirror != f->imports)
-            return task_fail(&f->task, f->imports ? ERROR_NOT_MIRROR : ERROR_MIRROR);
+        if (keyspace_of_group(&s->meta, f->shards[i].group)->policy.mirror != f->is_import)
+            return task_fail(&f->task, f->is_import ? ERROR_NOT_MIRROR : ERROR_MIRROR);
     return false;
 }
 
 /* Prepares MIRROR WRITTEN, MIRROR RESET or MIRROR STATUS. */
-static bool mirror_begin(struct server *s, struct fanout *f)
+static bool prepare_mirror_command(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = meta_keyspace_by_name(&s->meta, f->args[2]);
 
@@ -696,12 +717,12 @@ static bool mirror_begin(struct server *s, struct fanout *f)
         return task_fail(&f->task, ERROR_NOKEYSPACE);
     if (only->policy.mode != MODE_RAFT && only->policy.mode != MODE_PRIMARY)
         return task_fail(&f->task, ERROR_NOT_MIRROR);
-    shards_list(s, f, 0, only);
+    list_shards_to_visit(s, f, 0, only);
     return false;
 }
 
 /* Prepares LOCK LIST [keyspace]. */
-static bool locks_begin(struct server *s, struct fanout *f)
+static bool prepare_lock_list(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = NULL;
 
@@ -712,14 +733,14 @@ static bool locks_begin(struct server *s, struct fanout *f)
             return task_fail(&f->task, ERROR_NOKEYSPACE);
         if (only->policy.mode != MODE_RAFT) {
             char text[ERROR_FORMAT_MAX];
-            struct reply r = reply_of(f);
+            struct reply r = fanout_reply_writer(f);
             reply_error(&r, keyspace_error_format(ERROR_NEEDS_RAFT, "lock", only, text));
             return true;
         }
     }
-    shards_list(s, f, 0, only);
+    list_shards_to_visit(s, f, 0, only);
     if (f->n_shards > 0) return false;
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
     reply_array(&r, 0);
     return true;
 }
@@ -727,10 +748,10 @@ static bool locks_begin(struct server *s, struct fanout *f)
 /* Replies to SCAN, KEYS or DBSIZE on a server that appears as a master without slots. */
 static bool reply_no_keys(struct fanout *f)
 {
-    struct reply r = reply_of(f);
+    struct reply r = fanout_reply_writer(f);
 
-    if (f->kind == FAN_SCAN) return scan_end(f, 0);
-    if (f->kind == FAN_KEYS)
+    if (f->kind == FANOUT_SCAN) return write_scan_reply(f, 0);
+    if (f->kind == FANOUT_KEYS)
         reply_array(&r, 0);
     else
         reply_int(&r, 0);
@@ -739,87 +760,91 @@ static bool reply_no_keys(struct fanout *f)
 
 static bool fanout_prepare(struct server *s, struct fanout *f)
 {
-    if (slot_set_first_run(&f->slots, (struct slot_range){0, SLOTS}).first == SLOTS)
+    if (slot_set_first_range(&f->slots, (struct slot_range){0, SLOTS}).first == SLOTS)
         return reply_no_keys(f);
     switch (f->kind) {
-    case FAN_SCAN: return scan_begin(s, f);
-    case FAN_LOCKS:
-        if (locks_begin(s, f)) return true;
+    case FANOUT_SCAN: return prepare_scan(s, f);
+    case FANOUT_LOCK_LIST:
+        if (prepare_lock_list(s, f)) return true;
         break;
-    case FAN_FLUSH:
-        if (flush_begin(s, f)) return true;
+    case FANOUT_FLUSH:
+        if (prepare_flush(s, f)) return true;
         break;
-    case FAN_MIRROR:
-        if (mirror_begin(s, f)) return true;
+    case FANOUT_MIRROR:
+        if (prepare_mirror_command(s, f)) return true;
         break;
-    case FAN_KEYS: return keys_begin(s, f);
-    case FAN_DBSIZE:
-    case FAN_RANDOMKEY: shards_list(s, f, 0, NULL); break;
+    case FANOUT_KEYS: return prepare_keys_command(s, f);
+    case FANOUT_DBSIZE:
+    case FANOUT_RANDOMKEY: list_shards_to_visit(s, f, 0, NULL); break;
     }
     if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
-    if (f->kind == FAN_RANDOMKEY) f->at = f->first = (uint32_t)prng_below(&s->prng, f->n_shards);
+    if (f->kind == FANOUT_RANDOMKEY)
+        f->shard_index = f->first_shard_index = (uint32_t)prng_below(&s->prng, f->n_shards);
     return false;
 }
 
-static enum fanout_kind kind_of(enum command_id command)
+static enum fanout_kind fanout_kind_of_command(enum command_id command)
 {
     switch ((int)command) {
-    case COMMAND_SCAN: return FAN_SCAN;
-    case COMMAND_KEYS: return FAN_KEYS;
-    case COMMAND_LOCK_LIST: return FAN_LOCKS;
-    case COMMAND_DBSIZE: return FAN_DBSIZE;
+    case COMMAND_SCAN: return FANOUT_SCAN;
+    case COMMAND_KEYS: return FANOUT_KEYS;
+    case COMMAND_LOCK_LIST: return FANOUT_LOCK_LIST;
+    case COMMAND_DBSIZE: return FANOUT_DBSIZE;
     case COMMAND_MIRROR_STATUS:
     case COMMAND_MIRROR_WRITTEN:
-    case COMMAND_MIRROR_RESET: return FAN_MIRROR;
-    case COMMAND_RANDOMKEY: return FAN_RANDOMKEY;
+    case COMMAND_MIRROR_RESET: return FANOUT_MIRROR;
+    case COMMAND_RANDOMKEY: return FANOUT_RANDOMKEY;
     }
     check(command == COMMAND_FLUSHALL || command == COMMAND_FLUSHDB ||
           command == COMMAND_KEYSPACE_FLUSH);
-    return FAN_FLUSH;
+    return FANOUT_FLUSH;
 }
 
 /* ---- task steps ---- */
 
 /* Ends the command and returns true if the last request failed. A flush then reports
  * UNCERTAIN if earlier requests have already deleted keys. */
-static bool failed(struct fanout *f)
+static bool finish_if_request_failed(struct fanout *f)
 {
-    const struct task_result *last = &f->task.last;
+    const struct task_result *last = &f->task.last_result;
     const bool error = last->bytes.len > 0 && last->bytes.at[0] == '-';
 
     if (last->outcome == ERROR_NONE && !error && last->bytes.len > 0) return false;
-    if (f->kind == FAN_FLUSH && f->task.n_calls > 1) return task_fail(&f->task, ERROR_UNCERTAIN);
-    if (error) return task_pass(&f->task);
+    if (f->kind == FANOUT_FLUSH && f->task.n_requests > 1)
+        return task_fail(&f->task, ERROR_UNCERTAIN);
+    if (error) return task_reply_with_last_result(&f->task);
     return task_fail(&f->task, last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
 }
 
 /* Continues FLUSHALL or FLUSHDB after a shard has replied. A MODE multi shard is emptied
  * in batches, and replies with an integer while keys remain. That integer is the position
  * in the key order at which the next batch starts. */
-static bool flush_step(struct server *s, struct fanout *f)
+static bool continue_flush(struct server *s, struct fanout *f)
 {
-    struct cursor in = cursor_of(f->task.last.bytes);
-    int64_t place;
+    struct cursor in = cursor_of(f->task.last_result.bytes);
+    int64_t position;
 
-    if (reply_read_header(&in, ':', &place)) {
-        f->place = (uint64_t)place;
-        part_begin(s, f);
+    if (reply_read_header(&in, ':', &position)) {
+        f->scan_position = (uint64_t)position;
+        submit_next_shard_request(s, f);
         return false;
     }
-    return f->at + 1 < f->n_shards ? shard_next(s, f) : task_pass(&f->task);
+    return f->shard_index + 1 < f->n_shards ? visit_next_shard(s, f)
+                                            : task_reply_with_last_result(&f->task);
 }
 
 /* Discards the list of shards and the results, so that the command starts again. */
-static void restart(struct server *s, struct fanout *f)
+static void restart_fanout(struct server *s, struct fanout *f)
 {
     mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
     f->shards = NULL;
-    f->n_shards = f->at = f->task.n_calls = 0;
-    f->keys.len = f->n_keys = f->place = f->count = 0;
-    f->walks = false;
+    f->n_shards = f->shard_index = f->task.n_requests = 0;
+    f->keys.len = f->n_keys = f->scan_position = f->scan_count = 0;
+    f->is_scanning = false;
 }
 
-static bool has_group(const struct fanout_shard *shards, uint32_t n, struct group_id group)
+static bool shards_contain_group(const struct fanout_shard *shards, uint32_t n,
+                                 struct group_id group)
 {
     for (uint32_t i = 0; i < n; i++)
         if (shards[i].group.v == group.v) return true;
@@ -828,133 +853,136 @@ static bool has_group(const struct fanout_shard *shards, uint32_t n, struct grou
 
 /* Continues a flush with the new shards, and skips those that it has emptied. A second flush
  * of such a shard would delete keys that were written in between. */
-static bool flush_resume(struct server *s, struct fanout *f)
+static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
 {
     struct fanout_shard *old = f->shards;
-    const uint32_t n_old = f->n_shards, n_done = f->at, keyspace = old[n_done].keyspace;
+    const uint32_t n_old = f->n_shards, n_done = f->shard_index, keyspace = old[n_done].keyspace;
     uint32_t n = 0;
 
     f->shards = NULL;
-    f->n_shards = f->at = 0;
-    f->place = 0;
+    f->n_shards = f->shard_index = 0;
+    f->scan_position = 0;
     /* A SWAPDB may have given the database of a FLUSHDB another keyspace. */
-    const bool failed = flush_begin(s, f) || (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
-                                              f->shards[0].keyspace != keyspace);
+    const bool failed = prepare_flush(s, f) || (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
+                                                f->shards[0].keyspace != keyspace);
     for (uint32_t i = 0; i < f->n_shards; i++)
-        if (f->shards[i].keyspace >= keyspace && !has_group(old, n_done, f->shards[i].group))
+        if (f->shards[i].keyspace >= keyspace &&
+            !shards_contain_group(old, n_done, f->shards[i].group))
             f->shards[n++] = f->shards[i];
     f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
                            n * sizeof *f->shards);
     f->n_shards = n;
     mem_free(s->mem, old, n_old * sizeof *old);
     if (failed) return task_fail(&f->task, ERROR_UNCERTAIN);
-    if (n == 0) reply_ok(&(struct reply){&f->task.answer->bytes, f->task.resp});
-    if (n > 0) part_begin(s, f);
+    if (n == 0) reply_ok(&(struct reply){&f->task.reply->bytes, f->task.resp});
+    if (n > 0) submit_next_shard_request(s, f);
     return n == 0;
 }
 
 static bool fanout_step(struct server *s, struct task *t)
 {
-    struct fanout *f = fanout_of(t);
+    struct fanout *f = fanout_of_task(t);
 
-    if (t->last.outcome == ERROR_CLOSED && f->listed < s->meta.version_keyspaces) {
-        if (f->kind == FAN_FLUSH && t->n_calls > 1) return flush_resume(s, f);
-        restart(s, f);
+    if (t->last_result.outcome == ERROR_CLOSED && f->meta_version < s->meta.version_keyspaces) {
+        if (f->kind == FANOUT_FLUSH && t->n_requests > 1) return resume_flush_in_new_shards(s, f);
+        restart_fanout(s, f);
     }
-    if (f->task.n_calls == 0) {
+    if (f->task.n_requests == 0) {
         if (fanout_prepare(s, f)) return true;
-        const uint64_t first = place_of_slot(f->shards[f->at].slots.first);
-        if (f->place < first) f->place = first;
-        part_begin(s, f);
+        const uint64_t first = scan_position_of_slot(f->shards[f->shard_index].slots.first);
+        if (f->scan_position < first) f->scan_position = first;
+        submit_next_shard_request(s, f);
         return false;
     }
-    if (t->answer->client_ctx != NULL && t->last.outcome == ERROR_NONE)
-        client_ctx_note(t->answer->client_ctx, t->last.group, &t->last.seen, f->kind == FAN_FLUSH);
-    if (failed(f)) return true;
+    if (t->reply->client_ctx != NULL && t->last_result.outcome == ERROR_NONE)
+        client_record_position(t->reply->client_ctx, t->last_result.group, &t->last_result.seen,
+                               f->kind == FANOUT_FLUSH);
+    if (finish_if_request_failed(f)) return true;
     switch (f->kind) {
-    case FAN_SCAN:
-    case FAN_KEYS:
-    case FAN_LOCKS: return walk_step(s, f);
-    case FAN_MIRROR: return mirror_step(s, f);
-    case FAN_DBSIZE: return dbsize_step(s, f);
-    case FAN_RANDOMKEY: return randomkey_step(s, f);
-    case FAN_FLUSH: break;
+    case FANOUT_SCAN:
+    case FANOUT_KEYS:
+    case FANOUT_LOCK_LIST: return handle_shard_scan_reply(s, f);
+    case FANOUT_MIRROR: return continue_mirror_command(s, f);
+    case FANOUT_DBSIZE: return continue_dbsize(s, f);
+    case FANOUT_RANDOMKEY: return continue_randomkey(s, f);
+    case FANOUT_FLUSH: break;
     }
-    return flush_step(s, f);
+    return continue_flush(s, f);
 }
 
-static const struct task_kind fanout = {
+static const struct task_kind fanout_task_kind = {
     .size = sizeof(struct fanout),
-    .walks = true,
+    .scans_keys = true,
     .step = fanout_step,
-    .end = fanout_end,
+    .cleanup = fanout_free,
 };
-static const struct task_kind flush = {
+static const struct task_kind flush_task_kind = {
     .size = sizeof(struct fanout),
-    .outlives = true,
-    .walks = true,
+    .outlives_client = true,
+    .scans_keys = true,
     .step = fanout_step,
-    .end = fanout_end,
+    .cleanup = fanout_free,
 };
 
-void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
+void fanout_start(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, const struct slot_set *slots)
 {
     if (command->id == COMMAND_CONFLICTS) {
-        conflicts_begin(s, c, args, n_args);
+        conflicts_command_start(s, c, args, n_args);
         return;
     }
-    const enum fanout_kind kind = kind_of(command->id);
-    struct fanout *f = task_new(s, c, kind == FAN_FLUSH ? &flush : &fanout);
+    const enum fanout_kind kind = fanout_kind_of_command(command->id);
+    struct fanout *f = task_new(s, c, kind == FANOUT_FLUSH ? &flush_task_kind : &fanout_task_kind);
 
     f->command = command->id;
     f->kind = kind;
     f->database = c->database;
-    f->imports = c->imports;
-    const bool all = kind == FAN_FLUSH || kind == FAN_RANDOMKEY || kind == FAN_LOCKS ||
-                     kind == FAN_MIRROR;
-    if (all || slots == NULL)
-        slot_set_add(&f->slots, (struct slot_range){0, SLOTS});
+    f->is_import = c->is_importing;
+    const bool covers_all_slots = kind == FANOUT_FLUSH || kind == FANOUT_RANDOMKEY ||
+                                  kind == FANOUT_LOCK_LIST || kind == FANOUT_MIRROR;
+    if (covers_all_slots || slots == NULL)
+        slot_set_add_range(&f->slots, (struct slot_range){0, SLOTS});
     else
         f->slots = *slots;
-    f->text = buf_new(s->mem);
+    f->args_buf = buf_new(s->mem);
     f->keys = buf_new(s->mem);
-    args_keep(s, f, args, n_args);
+    copy_args(s, f, args, n_args);
     task_start(s, &f->task);
 }
 
 /* ---- SCAN as part of an EXEC in one shard ---- */
 
-static uint32_t ordinal_of_group(const struct meta *m, struct group_id group)
+static uint32_t keyspace_ordinal_of_group(const struct meta *m, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(m, group);
 
     for (uint32_t k = 0; shard != NULL && k < m->n_keyspaces; k++)
-        if (m->keyspaces[k]->id == shard->keyspace) return ordinal_of(m, k);
+        if (m->keyspaces[k]->id == shard->keyspace) return keyspace_ordinal(m, k);
     return 0;
 }
 
-bool fanout_cursor_read(const struct meta *m, struct group_id group, struct bytes cursor,
-                        uint64_t *place)
+bool fanout_decode_cursor(const struct meta *m, struct group_id group, struct bytes cursor,
+                          uint64_t *position)
 {
     uint64_t v;
 
-    if (!cursor_parse(cursor, &v)) return false;
-    *place = (v & ((UINT64_C(1) << CURSOR_PLACE_BITS) - 1)) << SCAN_CURSOR_DROPPED_BITS;
-    return v == 0 || v >> CURSOR_PLACE_BITS == ordinal_of_group(m, group);
+    if (!parse_scan_cursor(cursor, &v)) return false;
+    *position = (v & ((UINT64_C(1) << CURSOR_POSITION_BITS) - 1)) << SCAN_CURSOR_DROPPED_BITS;
+    return v == 0 || v >> CURSOR_POSITION_BITS == keyspace_ordinal_of_group(m, group);
 }
 
-bool fanout_scan_reply(const struct meta *m, struct group_id group, struct bytes part,
-                       struct buf *out)
+bool fanout_convert_scan_reply(const struct meta *m, struct group_id group,
+                               struct bytes shard_reply, struct buf *out)
 {
     struct reply r = {out, 2}; /* The reply is the same in RESP2 and RESP3. */
-    struct walk_part walk;
+    struct shard_scan_result result;
 
-    if (!walk_read(part, &walk)) return false;
-    const uint64_t next = cursor_of_place(ordinal_of_group(m, group), walk.place);
+    if (!parse_shard_scan_reply(shard_reply, &result)) return false;
+    const uint64_t next = encode_scan_cursor(keyspace_ordinal_of_group(m, group),
+                                             result.next_position);
     reply_array(&r, 2);
-    reply_bulk_int(&r, walk.end ? 0 : (int64_t)next);
-    reply_array(&r, walk.n_keys);
-    buf_put(out, walk.keys.at, walk.keys.len);
+    reply_bulk_int(&r, result.is_finished ? 0 : (int64_t)next);
+    reply_array(&r, result.n_keys);
+    buf_put(out, result.keys.at, result.keys.len);
     return true;
 }

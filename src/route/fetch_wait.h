@@ -10,11 +10,11 @@
 #include "store/fetch.h"
 
 /* Returns whether `r` must keep waiting for its fetch. */
-bool fetch_wait_continues(const struct server *s, const struct request *r);
-/* Returns the value of shard_request.fetch for an evaluation of `r`. */
-uint64_t *fetch_wait_target(const struct server *s, struct request *r);
+bool fetch_wait_is_pending(const struct server *s, const struct request *r);
+/* Returns the value of shard_request.fetch_tag for an evaluation of `r`. */
+uint64_t *fetch_wait_tag_ptr(const struct server *s, struct request *r);
 /* Records that the shard has refused `r` with SHARD_FETCHING. */
 void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *r);
 /* Starts the fetches of `r`, which has begun to wait for something else, if the local replica
  * will probably have to read the disk for `r`. */
-void fetch_wait_look_ahead(struct server *s, struct group_state *gs, struct request *r);
+void fetch_wait_prefetch_keys(struct server *s, struct group_state *gs, struct request *r);

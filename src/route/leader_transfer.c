@@ -4,7 +4,7 @@
 
 #include "route/route.h"
 
-bool lead_read(struct forward f, struct server_id *to)
+bool leader_transfer_parse_target(struct forward f, struct server_id *to)
 {
     struct bytes args[2];
 
@@ -15,20 +15,23 @@ bool lead_read(struct forward f, struct server_id *to)
     return true;
 }
 
-enum lead_state lead_look(struct server *s, const struct group_state *gs, struct server_id to,
-                          struct term since, struct reply *reply)
+enum leader_transfer_state leader_transfer_check_progress(struct server *s,
+                                                          const struct group_state *gs,
+                                                          struct server_id to,
+                                                          struct term start_term,
+                                                          struct reply *reply)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
     const struct server_id self = s->identity.server;
-    if (info.leader.v == self.v && info.term.v == since.v && to.v != self.v) {
-        if (info.transferring) return LEAD_WAITS;
+    if (info.leader.v == self.v && info.term.v == start_term.v && to.v != self.v) {
+        if (info.transferring) return LEADER_TRANSFER_PENDING;
         reply_errorf(reply,
                      "ERR leadership transfer of shard %u failed: the target server is "
                      "unreachable or did not catch up in time; '%s' is still the leader",
                      gs->group.v, meta_server_name(&s->meta, self));
-        return LEAD_ENDED;
+        return LEADER_TRANSFER_ENDED;
     }
-    if (info.leader.v == 0) return LEAD_WAITS;
+    if (info.leader.v == 0) return LEADER_TRANSFER_PENDING;
     if (to.v == 0 ? info.leader.v != self.v : info.leader.v == to.v)
         reply_int(reply, info.leader.v);
     else
@@ -36,5 +39,5 @@ enum lead_state lead_look(struct server *s, const struct group_state *gs, struct
                      "ERR leadership transfer of shard %u failed: server '%s' is now the "
                      "leader, which is not what was requested",
                      gs->group.v, meta_server_name(&s->meta, info.leader));
-    return LEAD_ENDED;
+    return LEADER_TRANSFER_ENDED;
 }

@@ -8,10 +8,13 @@
 
 /* Reads the target of a LEAD request into `to`. Returns false if the request is
  * malformed. */
-bool lead_read(struct forward f, struct server_id *to);
-enum lead_state { LEAD_WAITS = 1, LEAD_ENDED };
+bool leader_transfer_parse_target(struct forward f, struct server_id *to);
+enum leader_transfer_state { LEADER_TRANSFER_PENDING = 1, LEADER_TRANSFER_ENDED };
 /* Checks the progress of a transfer to `to` that this server began as the leader of term
- * `since`. Returns LEAD_ENDED and writes `reply` once the transfer has succeeded or
+ * `start_term`. Returns LEADER_TRANSFER_ENDED and writes `reply` once the transfer has succeeded or
  * failed. */
-enum lead_state lead_look(struct server *s, const struct group_state *gs, struct server_id to,
-                          struct term since, struct reply *reply);
+enum leader_transfer_state leader_transfer_check_progress(struct server *s,
+                                                          const struct group_state *gs,
+                                                          struct server_id to,
+                                                          struct term start_term,
+                                                          struct reply *reply);

@@ -29,26 +29,27 @@
 /* Returns whether server `a`, which may be this server, is closer than server `b`. */
 bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b);
 /* Returns the index of the voter to try first while no replica of `shard` has replied. */
-uint32_t nearby_first_voter(const struct server *s, const struct meta_shard *shard);
-/* Changes `way` from the usual target to a closer replica if there is one, and sets
- * r->nearby accordingly. `queue` may be NULL. Returns false if `r` must wait (N3). */
+uint32_t nearby_first_voter_to_try(const struct server *s, const struct meta_shard *shard);
+/* Changes `path` from the usual target to a closer replica if there is one, and sets
+ * r->nearby_state accordingly. `queue` may be NULL. Returns false if `r` must wait (N3). */
 MUST_USE bool nearby_redirect(const struct server *s, const struct group_state *gs,
                               struct request *r, const struct request_queue *queue,
-                              struct way *way);
+                              struct request_path *path);
 /* Records that `r` has been forwarded, to any target. */
-void nearby_forwarded(const struct server *s, const struct request *r);
+void nearby_on_forwarded(const struct server *s, const struct request *r);
 /* Makes `r` wait for the usual target, because the nearby replica has refused it. */
-void nearby_refused(struct server *s, struct group_state *gs, struct request *r);
-/* Returns whether the leader that server `from` names in `reply` replaces route_group.hint. */
-bool nearby_takes_hint(const struct server *s, const struct group_state *gs, struct server_id from,
-                       const struct forward_reply *reply);
+void nearby_on_refused(struct server *s, struct group_state *gs, struct request *r);
+/* Returns whether the leader that server `from` names in `reply` replaces
+ * route_group.leader_hint. */
+bool nearby_accepts_leader_hint(const struct server *s, const struct group_state *gs,
+                                struct server_id from, const struct forward_reply *reply);
 
 /* ---- at the replica ---- */
 
 /* Handles the request `r`, which arrived as `f` with NEARBY_TERM. Returns true if the
  * caller must not use `r` again. Otherwise the caller continues as for a request without a term. */
-MUST_USE bool nearby_received(struct server *s, struct group_state *gs, struct request *r,
-                              const struct forward *f);
+MUST_USE bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r,
+                                    const struct forward *f);
 /* Tries again a read that has waited at this follower (value_wait.h). Returns false if `r`
  * must be refused. */
-MUST_USE bool nearby_repeat_read(struct server *s, struct group_state *gs, struct request *r);
+MUST_USE bool nearby_retry_read(struct server *s, struct group_state *gs, struct request *r);

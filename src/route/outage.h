@@ -20,37 +20,37 @@ enum { OUTAGE_WAIT_MS = 50 };
 
 /* Returns whether `id` is this server or has sent a message within the last few
  * seconds. */
-bool outage_hears(const struct server *s, struct server_id id);
+bool outage_has_recent_contact(const struct server *s, struct server_id id);
 /* Returns whether server `id` is connected and was active recently enough to be sent a
  * request. A hung server keeps its connection open and may execute the request much
  * later, so the client would wait and then receive UNCERTAIN. A departing server gets no
  * requests either (departure.h). */
-bool outage_may_ask(const struct server *s, struct server_id id);
+bool outage_may_send_request(const struct server *s, struct server_id id);
 /* Returns whether enough of the shard's voters are reachable to elect a leader, or to
  * form a majority in MODE paxos. In MODE multi, one replica is enough. */
-bool outage_has_majority(const struct server *s, const struct meta_shard *shard);
+bool outage_is_majority_reachable(const struct server *s, const struct meta_shard *shard);
 
 /* Returns whether `id` is this server, or has shown within the last few seconds that its
  * link with this server works in both directions. */
-bool outage_responds(const struct server *s, struct server_id id);
+bool outage_is_server_responsive(const struct server *s, struct server_id id);
 /* Returns whether this server knows that it cannot serve the group: the group has no
  * leader, and too few voters have responded for longer than a failover takes. An ordinary
  * election never makes this true. In MODE multi, one replica that responds is enough. */
-bool outage_is_cut_off(const struct server *s, struct group_id group);
+bool outage_is_partitioned(const struct server *s, struct group_id group);
 
 /* Checks whether the group has a leader, and tracks the time without a leader. Called
  * when a request starts to wait, and periodically while it waits. */
-void outage_look(struct server *s, struct group_state *gs);
+void outage_check_leader(struct server *s, struct group_state *gs);
 /* Records that the group has a leader again, because the group has replied or the local
  * replica knows the leader. */
-void outage_ends(struct server *s, struct group_state *gs);
+void outage_on_leader_found(struct server *s, struct group_state *gs);
 /* Records that a request has waited for a leader for the whole timeout. */
-void outage_waited(const struct server *s, struct group_state *gs);
+void outage_on_leader_timeout(const struct server *s, struct group_state *gs);
 /* Records that this server stepped down as leader because a majority did not respond for
  * an election timeout. */
-void outage_deposed(struct server *s, struct group_state *gs);
+void outage_on_step_down(struct server *s, struct group_state *gs);
 /* Returns whether the group has an outage, so that waiting for a leader is pointless. */
-bool outage_lasts(const struct server *s, const struct group_state *gs);
+bool outage_is_ongoing(const struct server *s, const struct group_state *gs);
 
 /* Once per second, logs which servers are unreachable and which shards have lost their
  * majority. */

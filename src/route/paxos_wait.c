@@ -6,38 +6,40 @@
 #include "route/outage.h"
 #include "route/request_queue.h"
 
-enum { TRIES_MAX = 8 };
+enum { RETRIES_MAX = 8 };
 
-bool paxos_wait_extends(struct server *s, struct request *r)
+bool paxos_wait_extend_deadline(struct server *s, struct request *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
     if (shard == NULL || !meta_shard_is_paxos(&s->meta, shard) || r->queue == NULL ||
         s->now.ns < r->deadline.ns || s->config.mutant == MUTANT_paxos_fixed_deadline)
         return false;
-    if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT && r->state != REQUEST_ASKS)
+    if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT &&
+        r->state != REQUEST_CONFIRMING_READ)
         return false;
     const uint64_t advanced_ns = r->queue->advanced_at.ns;
-    const uint64_t end_ns = (advanced_ns > r->born.ns ? advanced_ns : r->born.ns) +
-                            server_request_timeout_ns(s) + paxos_wait_turns_ns(s);
-    if (s->now.ns >= end_ns || !outage_has_majority(s, shard)) return false;
+    const uint64_t end_ns = (advanced_ns > r->created_at.ns ? advanced_ns : r->created_at.ns) +
+                            server_request_timeout_ns(s) + paxos_wait_extra_timeout_ns(s);
+    if (s->now.ns >= end_ns || !outage_is_majority_reachable(s, shard)) return false;
     r->deadline.ns = end_ns;
     return true;
 }
 
-bool paxos_wait_repeats(struct server *s, struct request *r, const struct forward_reply *reply,
-                        enum error_code o)
+bool paxos_wait_should_retry(struct server *s, struct request *r, const struct forward_reply *reply,
+                             enum error_code error)
 {
-    const bool discarded = o == ERROR_NONE ? error_matches_reply(ERROR_PREEMPTED, reply->bytes)
-                                           : o == ERROR_PREEMPTED;
+    const bool discarded = error == ERROR_NONE ? error_matches_reply(ERROR_PREEMPTED, reply->bytes)
+                                               : error == ERROR_PREEMPTED;
     const enum mutant mutant = s->config.mutant;
 
-    if (LIKELY(!discarded) && (o != ERROR_UNCERTAIN || mutant != MUTANT_paxos_again)) return false;
-    if (r->origin != FROM_CLIENT || r->answer->client_ctx == NULL || r->tries >= TRIES_MAX ||
+    if (LIKELY(!discarded) && (error != ERROR_UNCERTAIN || mutant != MUTANT_paxos_again))
+        return false;
+    if (r->origin != FROM_CLIENT || r->reply->client_ctx == NULL || r->n_retries >= RETRIES_MAX ||
         mutant == MUTANT_paxos_not_repeated)
         return false;
-    if (r->answer->next != NULL && mutant != MUTANT_paxos_repeat_overtaken) return false;
-    r->tries++;
-    r->deadline = server_deadline(s, r->body.len);
+    if (r->reply->next != NULL && mutant != MUTANT_paxos_repeat_overtaken) return false;
+    r->n_retries++;
+    r->deadline = server_request_deadline(s, r->body.len);
     return true;
 }

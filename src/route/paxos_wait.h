@@ -14,7 +14,7 @@
 #include "route/request.h"
 
 /* Returns the time to add to a timeout for the turns of the other replicas. */
-static inline uint64_t paxos_wait_turns_ns(const struct server *s)
+static inline uint64_t paxos_wait_extra_timeout_ns(const struct server *s)
 {
     enum { ROUND_TRIPS = 16 }; /* Four other replicas with up to four round trips each. */
 
@@ -23,7 +23,7 @@ static inline uint64_t paxos_wait_turns_ns(const struct server *s)
 
 /* Postpones r->deadline and returns true if `r` has reached that deadline, but may just be
  * waiting for a turn in a MODE paxos shard. */
-bool paxos_wait_extends(struct server *s, struct request *r);
+bool paxos_wait_extend_deadline(struct server *s, struct request *r);
 /* Returns true if `r` must be executed again instead of finishing with this result. */
-bool paxos_wait_repeats(struct server *s, struct request *r, const struct forward_reply *reply,
-                        enum error_code o);
+bool paxos_wait_should_retry(struct server *s, struct request *r, const struct forward_reply *reply,
+                             enum error_code error);

@@ -8,16 +8,16 @@
  *
  * To write a reply that is known now:
  *
- *      struct reply r = pending_reply_now(c);
+ *      struct reply r = immediate_reply_begin(c);
  *      reply_bulk(&r, value);
- *      pending_reply_now_done(s, c);
+ *      immediate_reply_end(s, c);
  *
  * To reserve the place of a reply that comes later:
  *
- *      struct pending_reply *a = pending_reply_open(c);
+ *      struct pending_reply *a = pending_reply_reserve(c);
  *      ...
  *      reply_int(&(struct reply){&a->bytes, c->resp}, n);
- *      pending_reply_ready(s, a);
+ *      pending_reply_mark_ready(s, a);
  *
  *  A1  Replies are sent in the order of the commands.
  *  A2  A pending reply is filled once: by evaluation, by another server's reply, or by an
@@ -49,38 +49,38 @@ enum pending_reply_state {
 struct pending_reply {
     enum pending_reply_state state;
     /* Number of RESP replies in `bytes`. On failure, each becomes an error. */
-    uint32_t replies;
+    uint32_t n_replies;
     struct buf bytes;
     /* A large value that belongs in the middle of `bytes`, but is sent from its own
      * buffer to avoid a copy. */
-    struct external_section far;
-    /* Number of bytes of the reply, including the large value `far`, that are already
+    struct external_section external;
+    /* Number of bytes of the reply, including the large value `external`, that are already
      * sent. */
-    uint64_t sent;
+    uint64_t sent_bytes;
     /* Offset in the reply up to which bytes have been passed to the I/O layer. The bytes
-     * from `sent` to this offset are being sent. */
-    uint64_t given;
-    /* Number of bytes that this reply has added to client_ctx.owed_bytes, the total size
+     * from `sent_bytes` to this offset are being sent. */
+    uint64_t submitted_bytes;
+    /* Number of bytes that this reply has added to client_ctx.pending_reply_bytes, the total size
      * of the client's unsent replies. */
-    uint64_t counted;
+    uint64_t counted_bytes;
     /* The memory and the block with which this reply is counted in the total of all
      * client buffers (client_memory.h). */
     uint64_t charged_bytes;
     const struct block *charged_block;
     /* Size in bytes of the command that this reply belongs to. The size counts toward
-     * client_ctx.asked_bytes until the reply has content. */
-    uint64_t asked;
+     * client_ctx.pending_command_bytes until the reply has content. */
+    uint64_t command_bytes;
     /* Offset in `bytes` at which the most recent reply begins. */
-    uint64_t mark;
+    uint64_t last_reply_offset;
     /* Sequence number, on the client's connection, of the first command whose reply is in
      * `bytes`. See client_ctx.commands_total. */
-    uint64_t command;
-    bool mute; /* CLIENT REPLY OFF or SKIP: the content is discarded. */
+    uint64_t first_command_number;
+    bool is_muted; /* CLIENT REPLY OFF or SKIP: the content is discarded. */
     /* The reply is an error that reports an outage, and --disconnect-on-outage is set.
      * The server closes the connection instead of sending the reply. */
-    bool hangs_up;
+    bool closes_connection;
     /* The I/O layer is sending `bytes`, so the buffer must not grow or move. */
-    bool in_flight;
+    bool is_being_sent;
     struct shard_reply_condition condition;
     /* The Raft group in which the awaited event (`condition`), such as a commit, must
      * happen. */
@@ -91,22 +91,22 @@ struct pending_reply {
     /* The reply fails if the awaited event (`condition`), such as a commit, has not
      * happened by this time. */
     struct instant deadline;
-    struct instant awaiting_at; /* When the state became PENDING_REPLY_AWAITING. */
+    struct instant awaiting_since; /* When the state became PENDING_REPLY_AWAITING. */
     /* A pending reply is owned either by a client (`client_ctx`) or by a request
-     * (`request`). Both fields are NULL if the owning client has disconnected. */
-    struct client_ctx *client_ctx; /* Client whose `answers` list contains this reply. */
+     * (`owner_request`). Both fields are NULL if the owning client has disconnected. */
+    struct client_ctx *client_ctx; /* Client whose `first_reply` list contains this reply. */
     /* The request that owns this reply and passes it on to the request's creator, such as
      * another server or a task. */
-    struct request *request;
+    struct request *owner_request;
     /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
-    struct call_wait *waits;
+    struct pending_call *call_timings;
     /* The audit log lines that wait for this reply (audit_results.h), or NULL. */
-    struct audited_call *audited;
+    struct pending_audit_lines *audit_lines;
     /* The unfinished request whose result will become this reply's content, or NULL. */
-    struct request *pending;
+    struct request *source_request;
     /* Pub/sub messages that the command produced. They are published only when the reply
      * may be sent, for example after the commit. */
-    struct buf said;
+    struct buf pubsub_messages;
     /* Set if this is the reply to a blocking pop such as BLPOP. If the client disconnects
      * before the pop is committed, the server uses this field to push the elements
      * back. */
@@ -114,15 +114,15 @@ struct pending_reply {
     struct pending_reply *next; /* The client's next pending reply. */
     /* The client has disconnected. The server frees the reply once no request or list
      * points to it. */
-    bool orphan;
+    bool is_orphaned;
 };
 
 /* ---- the client context ---- */
 
-enum { CLIENT_NAME_MAX = 64, CLIENTS_EXTRA_MAX = 16 };
+enum { CLIENT_NAME_MAX = 64, CLIENTS_OVER_LIMIT_MAX = 16 };
 
 /* The log positions that a client has observed in one group. */
-struct client_ctx_seen {
+struct client_position {
     struct group_id group;
     /* The shard is a destination, and has reported that data which the client saw in a
      * source was lost (source_positions.h). */
@@ -131,19 +131,19 @@ struct client_ctx_seen {
      * none. */
     struct shard_position seen;
     /* Log position of the client's last write. The index is 0 if there is none. */
-    struct shard_position wrote;
+    struct shard_position last_write;
 };
 
 /* The kind of Redis server that a client expects, judging by its commands so far. See
  * admin/presentation.c. */
-enum client_shown {
-    SHOWN_NOTHING = 0,
-    SHOWN_LOOKS, /* The client has inspected the server with INFO or CONFIG GET. */
+enum client_expectation {
+    EXPECTS_UNKNOWN = 0,
+    EXPECTS_INSPECTED, /* The client has inspected the server with INFO or CONFIG GET. */
     /* After inspecting the server, the client has probed whether the server is a
      * Sentinel. */
-    SHOWN_TRIES,
-    SHOWN_CLUSTER,
-    SHOWN_SENTINEL,
+    EXPECTS_PROBED_SENTINEL,
+    EXPECTS_CLUSTER,
+    EXPECTS_SENTINEL,
 };
 
 /* The client context: the part of a client's state that routing and replies need. struct
@@ -151,45 +151,45 @@ enum client_shown {
 struct client_ctx {
     struct server *server;
     struct conn_id conn;
-    uint64_t number; /* The CLIENT ID. */
+    uint64_t id; /* The CLIENT ID. */
     uint8_t resp;
     uint8_t database; /* The database chosen with SELECT. */
     bool authenticated;
-    bool restricted; /* The user lacks some permission, so commands must be checked. */
+    bool is_restricted; /* The user lacks some permission, so commands must be checked. */
     /* Parsing is paused until the current command (such as WATCH, WAIT or SCAN)
      * finishes. */
-    bool held;
-    bool draining; /* Parsing is paused until every pending reply is ready. */
+    bool awaits_command;
+    bool awaits_all_replies; /* Parsing is paused until every pending reply is ready. */
     /* Parsing is paused because too many bytes of commands or replies are outstanding.
      * Parsing resumes at half the limit. */
-    bool choked;
+    bool is_backpressured;
     /* The client has been disconnected. The struct stays allocated while a send is in
-     * progress or one of the lists route.dirty and route.going_on contains the client. */
-    bool gone;
+     * progress or one of the lists route.needs_flush and route.needs_parse contains the client. */
+    bool is_disconnected;
     bool reply_off, reply_skip;
-    bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
-    /* The user has no permission for the current command. calls_note() resets this. */
-    bool denied;
+    bool command_failed; /* A command has failed. MULTI uses this to abort the transaction. */
+    /* The user has no permission for the current command. calls_record_command() resets this. */
+    bool command_denied;
     /* The current version of the connection's user (context/users.h); `default` before a
      * login. The pointer changes whenever the user does, so never keep a copy. */
     const struct acl_user *user;
     char address[64];
     char name[CLIENT_NAME_MAX + 1], lib_name[CLIENT_NAME_MAX + 1];
-    enum client_shown shown;
+    enum client_expectation expectation;
     uint64_t commands_total;
     /* Sequence number (`commands_total`) of the client's last CLUSTER NODES command. */
-    uint64_t nodes_asked;
+    uint64_t cluster_nodes_command;
     /* The client is `sennit status` of version 0.1.0, which expects server names in
      * CLUSTER NODES (admin/cluster.c). */
-    bool reads_names;
+    bool expects_server_names;
 
     /* The pending replies, in the order of the commands. */
-    struct pending_reply *answers, *last_answer;
-    uint32_t n_filling; /* Number of pending replies that have no content yet. */
-    uint32_t n_open;    /* Number of pending replies that are not ready to send. */
+    struct pending_reply *first_reply, *last_reply;
+    uint32_t n_empty_replies;   /* Number of pending replies that have no content yet. */
+    uint32_t n_unready_replies; /* Number of pending replies that are not ready to send. */
     /* Total size of the commands whose replies have no content yet. */
-    uint64_t asked_bytes;
-    uint64_t owed_bytes; /* Total size of all pending replies. */
+    uint64_t pending_command_bytes;
+    uint64_t pending_reply_bytes; /* Total size of all pending replies. */
     /* The space that is reserved for the replies to forwarded requests, and the size that
      * the next such reply is expected to have (reply_flow.h). */
     uint64_t reserved_bytes, recent_reply_bytes;
@@ -198,40 +198,40 @@ struct client_ctx {
     bool has_input;            /* Further commands have arrived and await parsing. */
     bool send_blocked;         /* The socket accepts no more bytes until the client reads. */
     bool no_touch;             /* CLIENT NO-TOUCH is on. */
-    bool imports;              /* CLIENT IMPORT is on. */
+    bool is_importing;         /* CLIENT IMPORT is on. */
     bool no_evict;             /* CLIENT NO-EVICT is on. */
 
     /* The next fields track the client's unfinished requests, and the log positions that
      * the client has observed. */
     /* The client's unfinished commands were routed with at least this version of the
      * cluster metadata (reroute.h). */
-    uint64_t routed;
+    uint64_t routed_meta_version;
     /* A rerouted request is running as a cross-shard transaction (M3 in reroute.h). */
     bool has_rerouted_transaction;
     /* SESSION RESUME may have named shards that this server does not know yet. */
     bool has_unknown_shards;
-    struct request *confirmation; /* The request of source_positions.h, or NULL. */
+    struct request *position_check_request; /* The request of source_positions.h, or NULL. */
     /* One request queue for each group with unfinished requests. */
     struct request_queue *request_queues;
-    struct client_ctx_seen *positions;
+    struct client_position *positions;
     uint32_t n_positions, positions_cap;
     /* The value of `commands_total` when a write last ended with UNCERTAIN. Reset to 0
      * once a later write is acknowledged. */
-    uint64_t uncertain_at;
+    uint64_t last_uncertain_command;
     /* The client uses session guarantees (the SESSION command). If a failover discarded a
      * write that the client has seen, its reads fail instead of returning older data. */
-    bool session;
+    bool has_session;
     uint32_t n_watches;
     /* The Raft group (shard) that holds the client's watched keys and the keys of the
      * commands queued after MULTI. */
-    struct group_id queue_group;
-    /* The watched keys are in several shards, so `queue_group` holds only some of
+    struct group_id multi_group;
+    /* The watched keys are in several shards, so `multi_group` holds only some of
      * them. */
-    bool watches_apart;
+    bool watches_cross_shard;
 
     /* CLIENT REQUEST: the id of the next command, or of the EXEC of a MULTI. */
-    uint8_t dedup[FORWARD_DEDUP_MAX];
-    uint8_t dedup_len;
+    uint8_t request_id[FORWARD_DEDUP_MAX];
+    uint8_t request_id_len;
 
     /* While an audited command starts: receives its reply if CLIENT REPLY discards it.
      * NULL at other times. */
@@ -239,97 +239,98 @@ struct client_ctx {
 
     const struct command *last_command;
     /* Start time of the last command that entered the slow log because it waited.
-     * `told_ns` is that command's duration. */
-    struct instant told_began;
-    uint64_t told_ns;
+     * `slowlog_duration_ns` is that command's duration. */
+    struct instant slowlog_started_at;
+    uint64_t slowlog_duration_ns;
 
     /* Published messages that wait for the client's earlier commands (publish.h). */
-    struct buf deferred;
+    struct buf deferred_publishes;
 
     /* The blocking command that the client is waiting in, or NULL. */
-    struct blocked *blocked;
+    struct blocked_command *blocked;
     /* The read of the change feed that the client is waiting for, or NULL. */
     struct feed_read *feed_read;
     /* The client's last blocking command, such as BLPOP, ended without receiving an
      * element. */
-    bool waited_in_vain;
+    bool last_block_was_empty;
 
     struct backup *backup; /* The backup that this client is taking, or NULL. */
 
-    struct listener *listeners; /* The client's subscriptions (pubsub/pubsub.h). */
-    uint32_t n_listens[N_CHANNEL_KINDS];
+    struct subscription *subscriptions; /* The client's subscriptions (pubsub/pubsub.h). */
+    uint32_t n_subscriptions[N_CHANNEL_KINDS];
     /* Client-side caching state (pubsub/tracking.h), or NULL if tracking is off. */
     struct tracker *tracker;
-    bool is_target; /* The client is or was the REDIRECT target of CLIENT TRACKING. */
+    bool is_redirect_target; /* The client is or was the REDIRECT target of CLIENT TRACKING. */
     /* While an EXEC runs in several steps (client/exec_steps.c), push messages such as
      * pub/sub messages are collected here and sent after the reply to EXEC. NULL at other
      * times. */
-    struct pending_reply *held_pushes;
+    struct pending_reply *deferred_pushes;
     /* A push message did not fit under the client's own output limit or under the limit
      * for all clients, so the client will be disconnected. */
     enum { OVERRUN_NONE = 0, OVERRUN_OWN_LIMIT, OVERRUN_TOTAL } overrun;
 
-    bool dirty; /* The client is in the route.dirty list. */
-    /* The client is in the route.going_on list, to be parsed in the next event loop
+    bool needs_flush; /* The client is in the route.needs_flush list. */
+    /* The client is in the route.needs_parse list, to be parsed in the next event loop
      * iteration. */
-    bool going_on;
-    struct client_ctx *dirty_next, *going_next;
+    bool needs_parse;
+    struct client_ctx *flush_next, *parse_next;
 };
 
 /* ---- pending replies ---- */
 
 /* Appends an empty pending reply to the client's list and returns it. */
-struct pending_reply *pending_reply_open(struct client_ctx *c);
+struct pending_reply *pending_reply_reserve(struct client_ctx *c);
 /* Returns an empty pending reply that belongs to the request `r` instead of a client.
  * When the reply may be sent or has failed, the route module calls
- * request_condition_result() and then frees the pending reply. */
-struct pending_reply *pending_reply_for_request(struct server *s, struct request *r);
-/* Replaces each reply in `a` with the error `o`, then acts like pending_reply_ready(). */
-void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o);
+ * request_on_condition_result() and then frees the pending reply. */
+struct pending_reply *pending_reply_new_for_request(struct server *s, struct request *r);
+/* Replaces each reply in `a` with the error `error`, then acts like pending_reply_mark_ready(). */
+void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error);
 /* Marks `a` as complete. If `a` belongs to a client, it is sent after the client's
  * earlier replies, or freed now if the client has disconnected. If `a` belongs to a
- * request, this function passes it to request_condition_result() and frees it. */
-void pending_reply_ready(struct server *s, struct pending_reply *a);
+ * request, this function passes it to request_on_condition_result() and frees it. */
+void pending_reply_mark_ready(struct server *s, struct pending_reply *a);
 /* Returns a writer for a reply that need not wait for a commit or for another server.
- * Call pending_reply_now_done() after writing. */
-struct reply pending_reply_now(struct client_ctx *c);
-/* Completes the single reply that was written after pending_reply_now(). */
-void pending_reply_now_done(struct server *s, struct client_ctx *c);
+ * Call immediate_reply_end() after writing. */
+struct reply immediate_reply_begin(struct client_ctx *c);
+/* Completes the single reply that was written after immediate_reply_begin(). */
+void immediate_reply_end(struct server *s, struct client_ctx *c);
 /* Returns the pending reply to which a push message is appended. The message is placed
  * before the client's first reply that is not ready. */
-struct pending_reply *pending_reply_push(struct client_ctx *c);
-/* Acts like pending_reply_push(), but always returns a new pending reply. */
-struct pending_reply *pending_reply_push_new(struct client_ctx *c);
-/* Completes the push message that was written after pending_reply_push(). */
-void pending_reply_pushed(struct server *s, struct pending_reply *a);
+struct pending_reply *push_message_begin(struct client_ctx *c);
+/* Acts like push_message_begin(), but always returns a new pending reply. */
+struct pending_reply *push_message_begin_separate(struct client_ctx *c);
+/* Completes the push message that was written after push_message_begin(). */
+void push_message_end(struct server *s, struct pending_reply *a);
 /* Returns the number of the client's first command whose reply is not ready, or
  * UINT64_MAX if all are ready. */
-uint64_t pending_replies_first_open(const struct client_ctx *c);
+uint64_t client_first_unready_command(const struct client_ctx *c);
 /* Returns the pending reply into which shard_run_request() should write the reply to the client's
  * command for group `gs`. The client's last pending reply is reused if it is ready to
  * send, or if it began to wait on `gs` in this event loop iteration. Otherwise a new,
  * empty pending reply (state PENDING_REPLY_FILLING) is returned.
  *
- * After writing, call pending_reply_hold(). If shard_run_request() wrote nothing, the caller must
- * still fill a new pending reply later, and must not touch a reused one. */
-struct pending_reply *pending_reply_for_condition(struct client_ctx *c, struct group_state *gs);
+ * After writing, call pending_reply_await_condition(). If shard_run_request() wrote nothing, the
+ * caller must still fill a new pending reply later, and must not touch a reused one. */
+struct pending_reply *pending_reply_reuse_or_reserve(struct client_ctx *c, struct group_state *gs);
 /* Holds the reply that was just written into `a` until `condition` is met. If the
  * condition is already met, the reply becomes ready immediately, and a request's reply is
- * passed to request_condition_result() before this function returns. */
-void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
-                        const struct shard_reply_condition *condition);
+ * passed to request_on_condition_result() before this function returns. */
+void pending_reply_await_condition(struct server *s, struct pending_reply *a,
+                                   struct group_state *gs,
+                                   const struct shard_reply_condition *condition);
 /* Completes the group's pending replies whose condition (such as a commit) is met. Fails
  * those whose condition can no longer be met, for example after a leader change. */
-void pending_replies_check(struct server *s, struct group_state *gs);
+void pending_replies_check_conditions(struct server *s, struct group_state *gs);
 /* Fails the group's pending replies whose condition was not met by their deadline. */
-void pending_replies_expire(struct server *s, struct group_state *gs);
+void pending_replies_check_timeouts(struct server *s, struct group_state *gs);
 /* Frees a pending reply that no longer belongs to a client, or keeps it for reuse. */
 void pending_reply_free(struct server *s, struct pending_reply *a);
 /* Returns the size of the reply in bytes, including a large value that is sent by
  * reference. */
-static inline uint64_t answer_len(const struct pending_reply *a)
+static inline uint64_t pending_reply_len(const struct pending_reply *a)
 {
-    return a->bytes.len + a->far.len;
+    return a->bytes.len + a->external.len;
 }
 
 /* Appends the whole reply to `out`, including the part that is sent by reference. */
@@ -339,67 +340,68 @@ void pending_reply_trim(struct pending_reply *a);
 /* Returns how many bytes of the client's pending replies are not sent yet. */
 static inline uint64_t client_unsent_bytes(const struct client_ctx *c)
 {
-    return c->owed_bytes - (c->answers != NULL ? c->answers->sent : 0);
+    return c->pending_reply_bytes - (c->first_reply != NULL ? c->first_reply->sent_bytes : 0);
 }
 
 /* Frees the pending replies that were kept for reuse. */
-void pending_replies_free(struct server *s);
+void pending_reply_pool_free(struct server *s);
 
 /* ---- client_ctx_reply.c: complete replies to the client's current command ---- */
 /* Replies with the error `text`. If the client is inside MULTI, the transaction will be
  * aborted. */
-void client_ctx_error(struct server *s, struct client_ctx *c, const char *text);
+void client_reply_error(struct server *s, struct client_ctx *c, const char *text);
 /* Replies with the error `text` without aborting a MULTI. */
-void client_ctx_plain_error(struct server *s, struct client_ctx *c, const char *text);
-/* Replies with the error `o`, like client_ctx_error(). */
-void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o);
+void client_reply_error_keep_multi(struct server *s, struct client_ctx *c, const char *text);
+/* Replies with the error `error`, like client_reply_error(). */
+void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error);
 /* Replies with a simple string such as "OK". */
-void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text);
+void client_reply_simple(struct server *s, struct client_ctx *c, const char *text);
 
 /* ---- client_ctx.c ---- */
 /* Schedules the client's output to be flushed at the end of this event loop iteration. */
-void client_ctx_touch(struct server *s, struct client_ctx *c);
+void client_schedule_flush(struct server *s, struct client_ctx *c);
 /* Schedules the client's input to be parsed in the next event loop iteration, unless
  * parsing is still paused then. */
-void client_ctx_resume(struct server *s, struct client_ctx *c);
+void client_schedule_parse(struct server *s, struct client_ctx *c);
 
 /* ---- seen.c ---- */
 /* Records that the client has observed the log position `seen` in `group`. `wrote` says
  * whether the command may have written. */
-void client_ctx_note(struct client_ctx *c, struct group_id group, const struct shard_position *seen,
-                     bool wrote);
-/* Sets client_ctx_seen.lost_in_source for `group`. */
-void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group);
+void client_record_position(struct client_ctx *c, struct group_id group,
+                            const struct shard_position *seen, bool wrote);
+/* Sets client_position.lost_in_source for `group`. */
+void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */
-void client_ctx_note_uncertain(struct client_ctx *c);
+void client_record_uncertain_write(struct client_ctx *c);
 /* Forgets the positions that the client has read. The positions of writes are kept for
  * WAIT. */
-void client_ctx_forget_seen(struct client_ctx *c);
+void client_clear_read_positions(struct client_ctx *c);
 /* Called after the client received the error LOST, which reports that data it had seen is
  * gone. For a MODE multi shard without SESSION, clears the client's position in `group`.
  * The client thus gets the error once, and then continues with the data that exists. */
-void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
+void client_clear_lost_position(struct client_ctx *c, struct group_id group);
 /* Returns the newest log position that the client has read or written in `group`. The
  * index is 0 if there is none. */
-struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group);
+struct shard_position client_seen_position(const struct client_ctx *c, struct group_id group);
 /* Returns whether the client has session guarantees for `group`, through SESSION or
  * between WATCH and EXEC. */
-bool client_ctx_in_session(const struct client_ctx *c, struct group_id group);
+bool client_is_in_session(const struct client_ctx *c, struct group_id group);
 /* Returns the log position that a replica must have reached to serve the client. The
  * index is 0 if there is no requirement. */
-struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group);
+struct shard_position client_required_position(const struct client_ctx *c, struct group_id group);
 /* Returns the request id set by CLIENT REQUEST, which is empty if there is none. */
-static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
+static inline struct bytes client_request_id(const struct client_ctx *c)
 {
-    return (struct bytes){c->dedup, c->dedup_len};
+    return (struct bytes){c->request_id, c->request_id_len};
 }
 /* Returns the value of forward.no_touch for the client's requests. */
-static inline bool client_ctx_no_touch(const struct client_ctx *c)
+static inline bool client_is_no_touch(const struct client_ctx *c)
 {
     return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature_level >= META_FEATURE_EVICT;
 }
 
 /* Pushes back the elements in `reply`, which a blocking pop took for a client that has
  * since disconnected. Defined in blocking/disconnect_undo.c. */
-void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply);
+void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
+                       struct bytes reply);

@@ -23,7 +23,8 @@
 /* If `r` is a write, starts to acquire the Paxos ownership of the hash slots that `r`
  * will need, so that `r` waits less when it is executed. `r` has just been queued for a
  * MODE paxos replica on this server. */
-void prefetch_queued(struct server *s, struct group_state *gs, struct request *r);
+void paxos_prefetch_slots(struct server *s, struct group_state *gs, struct request *r);
 /* Acquires the hash slots again that the waiting requests of `queue` need and this server
  * has lost. Does nothing if the slots were requested recently. */
-void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue);
+void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
+                               struct request_queue *queue);

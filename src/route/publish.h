@@ -16,10 +16,10 @@
  * must wait until the client's earlier commands have finished. That is so if `command` is
  * a PUBLISH and the queue of deferred messages is full, or if `command` could overtake a
  * deferred message. */
-bool publish_blocks(struct server *s, struct client_ctx *c, const struct command *command);
+bool publish_delays_command(struct server *s, struct client_ctx *c, const struct command *command);
 /* Sends the pub/sub message that the client's current command has published, if any.
  * Defers the message instead while earlier commands of the client are unfinished. */
-void publish_in_order(struct server *s, struct client_ctx *c);
+void publish_now_or_defer(struct server *s, struct client_ctx *c);
 /* Sends each deferred pub/sub message of the client once the commands before its PUBLISH
  * have finished. */
-void publish_deferred(struct server *s, struct client_ctx *c);
+void publish_flush_deferred(struct server *s, struct client_ctx *c);

@@ -14,27 +14,27 @@
 
 #include "peer/peer.h"
 
-struct copies_poll;
+struct replica_poll;
 
-struct copies {
+struct replica_count {
     uint32_t n; /* Number of replicas that have the write. */
     /* The shard's leader is among the replicas that have the write. In MODE multi and
      * MODE paxos, every replica counts as a leader. */
-    bool at_leader;
-    bool lost;             /* The leader reports that a failover discarded the write. */
-    bool all_replied;      /* Every reachable replica has replied at least once. */
-    struct instant ask_at; /* Time by which copies_count() should be called again. */
+    bool includes_leader;
+    bool is_write_lost;          /* The leader reports that a failover discarded the write. */
+    bool all_replied;            /* Every reachable replica has replied at least once. */
+    struct instant next_poll_at; /* Time by which replica_poll_count() should be called again. */
 };
 
 /* Starts to poll the replicas of `group` for the write at log position `position`, and
- * returns the poll. With `synced`, a replica counts only once it has the write on
+ * returns the poll. With `requires_sync`, a replica counts only once it has the write on
  * disk. */
-struct copies_poll *copies_begin(struct server *s, struct group_id group,
-                                 struct shard_position position, bool synced);
+struct replica_poll *replica_poll_start(struct server *s, struct group_id group,
+                                        struct shard_position position, bool requires_sync);
 /* Polls the replicas again if the polling interval has passed. Returns the counts from
  * the replies received so far. */
-struct copies copies_count(struct server *s, struct copies_poll *poll);
+struct replica_count replica_poll_count(struct server *s, struct replica_poll *poll);
 /* Frees a poll, which may be NULL. Later replies are ignored. */
-void copies_end(struct server *s, struct copies_poll *poll);
+void replica_poll_free(struct server *s, struct replica_poll *poll);
 /* Handles MESSAGE_COPIES. */
-heard_fn copies_message;
+peer_message_fn replica_poll_on_message;

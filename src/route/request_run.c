@@ -13,44 +13,44 @@
 
 /* MODE paxos: a read whose result a majority has failed to confirm this many times is
  * executed as a write that changes nothing. */
-enum { SETTLES_AFTER = 3 };
+enum { PAXOS_READ_RETRIES_MAX = 3 };
 
 static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_REQUEST_ID_MAX,
               "a forwarded request id must not be truncated");
 
-void decoded_free(struct server *s, struct decoded *d)
+void decoded_request_free(struct server *s, struct decoded_request *d)
 {
-    mem_free(s->mem, d->commands, d->n * sizeof *d->commands);
-    mem_free(s->mem, d->args, d->n * sizeof *d->args);
-    mem_free(s->mem, d->n_args, d->n * sizeof *d->n_args);
-    mem_free(s->mem, d->flat, d->n_flat * sizeof *d->flat);
+    mem_free(s->mem, d->commands, d->n_commands * sizeof *d->commands);
+    mem_free(s->mem, d->args, d->n_commands * sizeof *d->args);
+    mem_free(s->mem, d->n_args, d->n_commands * sizeof *d->n_args);
+    mem_free(s->mem, d->all_args, d->n_all_args * sizeof *d->all_args);
     mem_free(s->mem, d->watches, d->n_watches * sizeof *d->watches);
 }
 
-bool decode(struct server *s, struct forward f, struct decoded *d)
+bool request_decode(struct server *s, struct forward f, struct decoded_request *d)
 {
-    *d = (struct decoded){.n = f.n_commands,
-                          .n_watches = f.n_watches,
-                          .caller = f.caller,
-                          .imports = f.is_import,
-                          .no_touch = f.no_touch,
-                          .adoption_round = f.adoption_round};
-    struct forward count = f;
+    *d = (struct decoded_request){.n_commands = f.n_commands,
+                                  .n_watches = f.n_watches,
+                                  .caller = f.caller,
+                                  .is_import = f.is_import,
+                                  .no_touch = f.no_touch,
+                                  .adoption_round = f.adoption_round};
+    struct forward counting_pass = f;
     struct forward_watch w;
     for (uint32_t i = 0; i < f.n_watches; i++)
-        forward_next_watch(&count, &w);
-    struct bytes one[64];
+        forward_next_watch(&counting_pass, &w);
+    struct bytes stack_args[64];
     for (uint32_t i = 0; i < f.n_commands; i++) {
-        const uint32_t n = forward_peek_n_args(&count);
-        d->n_flat += n;
-        struct bytes *at = n <= 64 ? one : mem_alloc(s->mem, n * sizeof *at);
-        forward_next_command(&count, at);
-        if (at != one) mem_free(s->mem, at, n * sizeof *at);
+        const uint32_t n = forward_peek_n_args(&counting_pass);
+        d->n_all_args += n;
+        struct bytes *at = n <= 64 ? stack_args : mem_alloc(s->mem, n * sizeof *at);
+        forward_next_command(&counting_pass, at);
+        if (at != stack_args) mem_free(s->mem, at, n * sizeof *at);
     }
-    d->commands = mem_alloc_zeroed(s->mem, d->n * sizeof *d->commands);
-    d->args = mem_alloc_zeroed(s->mem, d->n * sizeof *d->args);
-    d->n_args = mem_alloc_zeroed(s->mem, d->n * sizeof *d->n_args);
-    d->flat = mem_alloc_zeroed(s->mem, d->n_flat * sizeof *d->flat);
+    d->commands = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->commands);
+    d->args = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->args);
+    d->n_args = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->n_args);
+    d->all_args = mem_alloc_zeroed(s->mem, d->n_all_args * sizeof *d->all_args);
     d->watches = mem_alloc_zeroed(s->mem, d->n_watches * sizeof *d->watches);
 
     for (uint32_t i = 0; i < d->n_watches; i++) {
@@ -58,10 +58,10 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
         d->watches[i] = (struct shard_watch){w.key, w.last_change};
     }
     uint32_t used = 0;
-    for (uint32_t i = 0; i < d->n; i++) {
+    for (uint32_t i = 0; i < d->n_commands; i++) {
         d->n_args[i] = forward_peek_n_args(&f);
-        d->args[i] = d->flat + used;
-        forward_next_command(&f, d->flat + used);
+        d->args[i] = d->all_args + used;
+        forward_next_command(&f, d->all_args + used);
         used += d->n_args[i];
         const struct command *container;
         if (d->n_args[i] == 0) return false;
@@ -73,16 +73,17 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
     return true;
 }
 
-static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t after)
+static uint32_t decoded_next_key(const struct decoded_request *d, uint32_t i, uint32_t after)
 {
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
 }
 
-bool request_misses_adoption(const struct meta *m, struct group_id group, const struct decoded *d)
+bool request_predates_adoption(const struct meta *m, struct group_id group,
+                               const struct decoded_request *d)
 {
     bool visits_shards = false;
 
-    for (uint32_t i = 0; i < d->n; i++)
+    for (uint32_t i = 0; i < d->n_commands; i++)
         visits_shards |= (d->commands[i]->flags & CF_FANOUT) != 0;
     if (LIKELY(!visits_shards)) return false;
     const struct meta_shard *shard = meta_shard(m, group);
@@ -92,22 +93,23 @@ bool request_misses_adoption(const struct meta *m, struct group_id group, const 
 
 /* The sender may not know yet that a keyspace was created or dropped. So the receiver
  * checks each key against its own cluster metadata. */
-bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d)
+bool request_keys_belong_to_group(struct server *s, struct group_id group,
+                                  const struct decoded_request *d)
 {
     for (uint32_t i = 0; i < d->n_watches; i++)
         if (!meta_group_owns_key(&s->meta, group, d->watches[i].key)) return false;
-    for (uint32_t i = 0; i < d->n; i++) {
+    for (uint32_t i = 0; i < d->n_commands; i++) {
         uint32_t at = 0;
         while ((at = decoded_next_key(d, i, at)) != 0)
             if (!meta_group_owns_key(&s->meta, group, d->args[i][at])) return false;
     }
-    return !request_misses_adoption(&s->meta, group, d);
+    return !request_predates_adoption(&s->meta, group, d);
 }
 
 /* Sets `group` to the shard of `key` and sets `*any`. Returns false instead if `*any` was
  * already set by an earlier key and `group` is a different shard. */
-static bool key_joins(const struct server *s, uint8_t database, struct bytes key, bool *any,
-                      struct group_id *group)
+static bool merge_key_group(const struct server *s, uint8_t database, struct bytes key, bool *any,
+                            struct group_id *group)
 {
     const struct meta_shard *shard = meta_shard_for_key(&s->meta, database, key);
     if (shard == NULL) return true;
@@ -117,24 +119,24 @@ static bool key_joins(const struct server *s, uint8_t database, struct bytes key
     return true;
 }
 
-bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
-                struct group_id *group)
+bool request_find_group_of_keys(const struct server *s, uint8_t database,
+                                const struct decoded_request *d, struct group_id *group)
 {
-    bool any = false, together = true;
-    for (uint32_t i = 0; i < d->n_watches && together; i++)
-        together = key_joins(s, database, d->watches[i].key, &any, group);
-    for (uint32_t i = 0; i < d->n && together; i++) {
+    bool any = false, in_one_shard = true;
+    for (uint32_t i = 0; i < d->n_watches && in_one_shard; i++)
+        in_one_shard = merge_key_group(s, database, d->watches[i].key, &any, group);
+    for (uint32_t i = 0; i < d->n_commands && in_one_shard; i++) {
         uint32_t at = 0;
-        while (together && (at = decoded_next_key(d, i, at)) != 0)
-            together = key_joins(s, database, d->args[i][at], &any, group);
+        while (in_one_shard && (at = decoded_next_key(d, i, at)) != 0)
+            in_one_shard = merge_key_group(s, database, d->args[i][at], &any, group);
     }
     if (!any && (meta_group_database(&s->meta, *group) != database ||
                  meta_reshard_successor_keyspace(&s->meta, *group) != 0))
-        return key_joins(s, database, BYTES_OF(""), &any, group);
-    return together;
+        return merge_key_group(s, database, BYTES_OF(""), &any, group);
+    return in_one_shard;
 }
 
-bool request_is_swapped(const struct server *s, const struct request *r)
+bool request_database_was_swapped(const struct server *s, const struct request *r)
 {
     /* The request kinds listed here address a Raft group directly, so SWAPDB does not
      * affect them. */
@@ -155,76 +157,78 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
     return k == NULL ? NULL : &k->policy;
 }
 
-static struct notifications_writer writer_of(const struct request *r)
+static struct notifications_writer writer_of_request(const struct request *r)
 {
     if (r->origin == FROM_CLIENT)
-        return (struct notifications_writer){.client = request_client_id(r->answer->client_ctx)};
+        return (struct notifications_writer){.client = request_client_id(r->reply->client_ctx)};
     if (r->origin != FROM_PEER || (r->peer_id & FORWARD_NO_CLIENT_ID) != 0)
         return (struct notifications_writer){.client = 0};
     return (struct notifications_writer){r->peer, (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
 }
 
 /* Returns the permissions that the request carries, or NULL if it has none. */
-static const struct caller_permissions *caller_of(struct server *s, const struct decoded *d,
-                                                  const struct request *r)
+static const struct caller_permissions *caller_of_request(struct server *s,
+                                                          const struct decoded_request *d,
+                                                          const struct request *r)
 {
     if (LIKELY(d->caller.len == 0)) return NULL;
     if (s->config.mutant == MUTANT_caller_dropped && r->origin == FROM_PEER) return NULL;
-    return caller_decode(s, request_client_ctx(r), d->caller);
+    return caller_decode_permissions(s, request_client_ctx(r), d->caller);
 }
 
-struct shard_request shard_request_of(struct server *s, const struct decoded *d,
-                                      const struct request *r)
+struct shard_request request_to_shard_request(struct server *s, const struct decoded_request *d,
+                                              const struct request *r)
 {
     const struct policy *policy = policy_of_group(s, r->group);
-    const struct group_state *gs = server_group_state(s, r->group);
+    const struct group_state *gs = server_group_state_ensure(s, r->group);
 
     return (struct shard_request){
         .commands = d->commands,
         .args = d->args,
         .n_args = d->n_args,
-        .n_commands = d->n,
+        .n_commands = d->n_commands,
         .watches = d->watches,
         .n_watches = d->n_watches,
         .now = s->wall,
         .monotonic_now = s->now,
         .is_exec = r->kind == FORWARD_EXEC,
-        .outbox = route_outbox(s),
-        .caller = caller_of(s, d, r),
-        .is_import = d->imports,
+        .outbox = route_reset_outbox(s),
+        .caller = caller_of_request(s, d, r),
+        .is_import = d->is_import,
         .no_touch = d->no_touch,
-        .writer = writer_of(r),
-        .borrowed_block = s->route->lent,
-        .borrowed_offset = s->route->lent_at,
-        .pressure = request_pressure(s, gs),
-        .log_full = request_lacks_space(s, gs),
-        .log_low = request_may_still_delete(s),
+        .writer = writer_of_request(r),
+        .borrowed_block = s->route->borrowed_block,
+        .borrowed_offset = s->route->borrowed_offset,
+        .pressure = request_memory_pressure(s, gs),
+        .log_full = request_is_disk_full(s, gs),
+        .log_low = request_has_space_for_deletes(s),
         .log_behind = !wal_has_space(s->wal),
         .ticket = r->serial,
-        .read_as_write = r->logged || r->tries >= SETTLES_AFTER,
-        .is_clock_skewed = request_clock_off(s, policy),
+        .read_as_write = r->replicate_as_write || r->n_retries >= PAXOS_READ_RETRIES_MAX,
+        .is_clock_skewed = request_has_clock_skew(s, policy),
         .read = policy == NULL ? READ_LINEARIZABLE : policy_leader_read_level(policy),
-        .lock_error = request_no_locks(s, policy),
-        .arrived_at = r->born,
-        .lock_queues = request_queue_in_line(r) ? NULL : &gs->route->lines,
+        .lock_error = request_lock_support_error(s, policy),
+        .arrived_at = r->created_at,
+        .lock_queues = request_is_in_wait_list(r) ? NULL : &gs->route->wait_lists,
     };
 }
 
-enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct request *r,
-                                struct forward f, struct shard_position position,
-                                struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, struct request *r,
+                                     struct forward f, struct shard_position position,
+                                     struct pending_reply *a,
+                                     struct shard_reply_condition *condition)
 {
-    struct decoded d;
+    struct decoded_request d;
     enum shard_refusal refusal = SHARD_ACCEPTED;
     struct reply reply = {&a->bytes, r->resp};
-    if (decode(s, f, &d)) {
-        struct shard_request q = shard_request_of(s, &d, r);
-        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &a->far;
+    if (request_decode(s, f, &d)) {
+        struct shard_request q = request_to_shard_request(s, &d, r);
+        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &a->external;
         q.verification = &r->verification;
-        q.fetch_tag = fetch_wait_target(s, r);
+        q.fetch_tag = fetch_wait_tag_ptr(s, r);
         q.request_id = f.dedup_id;
         q.position = position;
-        refusal = request_belongs_here(s, r->group, &d)
+        refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? shard_run_request(gs->shard, &q, &reply, condition)
                       : SHARD_PREFIX_CLOSED;
     } else {
@@ -232,13 +236,13 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct
         reply_error(&reply, "ERR the server that received the forwarded command does not "
                             "know it; the servers run different versions");
     }
-    decoded_free(s, &d);
+    decoded_request_free(s, &d);
     return refusal;
 }
 
-enum shard_refusal run_watch(struct server *s, struct group_state *gs, const struct request *r,
-                             struct forward f, struct shard_position position,
-                             struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_watch(struct server *s, struct group_state *gs, const struct request *r,
+                                  struct forward f, struct shard_position position,
+                                  struct pending_reply *a, struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_watches;
     enum shard_refusal refusal = SHARD_ACCEPTED;
@@ -267,9 +271,10 @@ enum shard_refusal run_watch(struct server *s, struct group_state *gs, const str
 
 /* The meta shard handles one change at a time, so that each command is evaluated against
  * committed metadata. */
-enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,
-                            struct forward f, struct pending_reply *a,
-                            struct shard_reply_condition *condition)
+enum shard_refusal evaluate_meta_request(struct server *s, struct group_state *gs,
+                                         struct request *r, struct forward f,
+                                         struct pending_reply *a,
+                                         struct shard_reply_condition *condition)
 {
     if (!shard_is_ready_leader(gs->shard)) {
         const struct shard_request none = {.n_commands = 0};

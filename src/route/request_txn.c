@@ -29,30 +29,30 @@ bool txn_decode(struct bytes in, struct txn *out)
     return out->groups.len % sizeof(uint32_t) == 0;
 }
 
-void prepare_head_encode(struct buf *out, const struct prepare_head *h)
+void prepare_header_encode(struct buf *out, const struct prepare_header *h)
 {
     char wait[I64_TEXT_MAX];
-    uint8_t asked[2 * sizeof(uint64_t)];
+    uint8_t fingerprint_and_time[2 * sizeof(uint64_t)];
     struct buf txn = buf_new(out->mem);
 
     txn_encode(&txn, &h->txn);
-    store_u64le(asked, h->asked);
-    store_u64le(asked + sizeof(uint64_t), (uint64_t)h->time_ms);
-    const struct bytes head[TXN_HEAD_ARGS] = {
+    store_u64le(fingerprint_and_time, h->fingerprint);
+    store_u64le(fingerprint_and_time + sizeof(uint64_t), (uint64_t)h->time_ms);
+    const struct bytes head[PREPARE_HEADER_ARGS] = {
         buf_bytes(&txn),
         {(const uint8_t *)wait, format_i64(wait, (int64_t)h->wait_ms)},
-        {asked, sizeof asked},
+        {fingerprint_and_time, sizeof fingerprint_and_time},
         h->expects,
         h->origins,
         h->reservation,
     };
-    forward_put_command(out, head, TXN_HEAD_ARGS - (h->reservation.len == 0));
+    forward_put_command(out, head, PREPARE_HEADER_ARGS - (h->reservation.len == 0));
     buf_free(&txn);
 }
 
 /* Removes the first command from `f` and stores its arguments in `args`. Returns false
  * unless the command has exactly `n` arguments. */
-static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
+static bool pop_header_command(struct forward *f, struct bytes *args, uint32_t n)
 {
     if (f->n_commands == 0 || forward_peek_n_args(f) != n) return false;
     forward_next_command(f, args);
@@ -61,10 +61,12 @@ static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
 }
 
 /* Removes the header from a PREPARE. A missing sixth argument is returned as empty. */
-static bool take_prepare_head(struct forward *f, struct bytes head[TXN_HEAD_ARGS])
+static bool pop_prepare_header(struct forward *f, struct bytes head[PREPARE_HEADER_ARGS])
 {
     head[5] = BYTES_OF("");
-    if (!take_head(f, head, TXN_HEAD_ARGS - 1) && !take_head(f, head, TXN_HEAD_ARGS)) return false;
+    if (!pop_header_command(f, head, PREPARE_HEADER_ARGS - 1) &&
+        !pop_header_command(f, head, PREPARE_HEADER_ARGS))
+        return false;
     return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
 }
 
@@ -80,25 +82,27 @@ static const struct reservation_request *reservation_decode(struct bytes in, str
     return out;
 }
 
-enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct request *r,
-                               struct forward f, struct shard_position position,
-                               struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
+                                        struct forward f, struct shard_position position,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition)
 {
-    struct bytes head[TXN_HEAD_ARGS];
+    struct bytes head[PREPARE_HEADER_ARGS];
     struct txn txn;
     struct reservation_request reservation;
-    struct decoded d;
+    struct decoded_request d;
     int64_t wait_ms;
     enum txn_vote vote = TXN_VOTE_YES;
 
-    if (!take_prepare_head(&f, head) || !txn_decode(head[0], &txn) || !parse_i64(head[1], &wait_ms))
+    if (!pop_prepare_header(&f, head) || !txn_decode(head[0], &txn) ||
+        !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
     /* The transaction's coordinator sets how long this PREPARE may wait for keys that
      * other transactions have locked. */
-    if (wait_ms > 0 && !r->claimed) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
+    if (wait_ms > 0 && !r->hit_key_lock) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
-    if (decode(s, f, &d)) {
-        struct shard_request q = shard_request_of(s, &d, r);
+    if (request_decode(s, f, &d)) {
+        struct shard_request q = request_to_shard_request(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
         q.request_id = f.dedup_id;
@@ -112,11 +116,11 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
          * be copies rather than references to the receive buffer. */
         q.borrowed_block = NULL;
         q.is_cross_shard = true;
-        q.fetch_tag = fetch_wait_target(s, r);
-        q.outbox = &s->route->counts;
+        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.outbox = &s->route->counting_outbox;
         if (wait_ms <= 0) q.ticket = 0;
         buf_put_u8(&a->bytes, TXN_VOTE_YES);
-        refusal = request_belongs_here(s, r->group, &d)
+        refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
                       : SHARD_PREFIX_CLOSED;
         if (refusal == SHARD_ACCEPTED)
@@ -124,9 +128,9 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
         else
             a->bytes.len = 0;
     }
-    decoded_free(s, &d);
+    decoded_request_free(s, &d);
     /* The periodic check ends a reservation whose coordinator has failed. */
-    if (vote == TXN_VOTE_RESERVED) group_state_watch(s, gs);
+    if (vote == TXN_VOTE_RESERVED) group_state_mark_active(s, gs);
     if (refusal != SHARD_KEYS_LOCKED) return refusal;
     const bool is_held = shard_is_held_for_backup(gs->shard);
     if (wait_ms > 0 && !is_held) return refusal;
@@ -138,8 +142,9 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct 
 /* Writes the start of the reply to LOOK, the request with which a cross-shard transaction
  * reads keys without locking them. Writes how long all keys have been unchanged, and the
  * log index of each key's last change. */
-static enum shard_refusal look_at_keys(struct group_state *gs, const struct shard_request *q,
-                                       struct buf *out, struct shard_reply_condition *condition)
+static enum shard_refusal write_key_versions(struct group_state *gs, const struct shard_request *q,
+                                             struct buf *out,
+                                             struct shard_reply_condition *condition)
 {
     const size_t size = q->n_watches * sizeof(struct log_index);
     struct log_index *changes = mem_alloc_zeroed(out->mem, size);
@@ -158,40 +163,43 @@ static enum shard_refusal look_at_keys(struct group_state *gs, const struct shar
     return refusal;
 }
 
-enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
-                            struct forward f, struct shard_position position,
-                            struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
+                                     struct forward f, struct shard_position position,
+                                     struct pending_reply *a,
+                                     struct shard_reply_condition *condition)
 {
     enum shard_refusal refusal = SHARD_NOT_LEADER;
-    struct decoded d;
+    struct decoded_request d;
 
-    if (decode(s, f, &d)) {
-        struct shard_request q = shard_request_of(s, &d, r);
+    if (request_decode(s, f, &d)) {
+        struct shard_request q = request_to_shard_request(s, &d, r);
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
         q.is_exec = true;
-        q.fetch_tag = fetch_wait_target(s, r);
-        refusal = request_belongs_here(s, r->group, &d) ? look_at_keys(gs, &q, &a->bytes, condition)
-                                                        : SHARD_PREFIX_CLOSED;
+        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        refusal = request_keys_belong_to_group(s, r->group, &d)
+                      ? write_key_versions(gs, &q, &a->bytes, condition)
+                      : SHARD_PREFIX_CLOSED;
         q.n_watches = 0;
-        /* shard_run_request() reads the same state as look_at_keys() did. So the condition that
-         * shard_run_request() sets for sending the reply, such as the commit of a log entry,
+        /* shard_run_request() reads the same state as write_key_versions() did. So the condition
+         * that shard_run_request() sets for sending the reply, such as the commit of a log entry,
          * covers the output of both calls. */
         if (refusal == SHARD_ACCEPTED)
             refusal = shard_run_request(gs->shard, &q, &reply, condition);
         if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     }
-    decoded_free(s, &d);
+    decoded_request_free(s, &d);
     return refusal;
 }
 
-enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct pending_reply *a,
-                              struct shard_reply_condition *condition)
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition)
 {
     struct bytes args[2];
     struct txn txn;
 
-    if (!take_head(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
+    if (!pop_header_command(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     int64_t end;
     if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
     const enum shard_refusal refusal = shard_txn_resolve(gs->shard, &txn.id, (enum txn_decision)end,
@@ -200,41 +208,42 @@ enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct p
     return refusal;
 }
 
-static void condition_join(struct shard_reply_condition *all,
-                           const struct shard_reply_condition *one)
+static void merge_reply_conditions(struct shard_reply_condition *merged,
+                                   const struct shard_reply_condition *single)
 {
-    const struct shard_reply_condition before = *all;
+    const struct shard_reply_condition before = *merged;
 
-    *all = *one;
-    if (all->index.v < before.index.v) all->index = before.index;
-    if (all->reply_index.v < before.reply_index.v) all->reply_index = before.reply_index;
-    if (all->round < before.round) all->round = before.round;
+    *merged = *single;
+    if (merged->index.v < before.index.v) merged->index = before.index;
+    if (merged->reply_index.v < before.reply_index.v) merged->reply_index = before.reply_index;
+    if (merged->round < before.round) merged->round = before.round;
 }
 
-enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
-                            struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct forward f,
+                                       struct pending_reply *a,
+                                       struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_commands > 0 ? forward_peek_n_args(&f) : 0;
-    struct bytes *asks = mem_alloc_zeroed(s->mem, n * sizeof *asks);
-    enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_ACCEPTED
-                                                                 : SHARD_NOT_LEADER;
+    struct bytes *queries = mem_alloc_zeroed(s->mem, n * sizeof *queries);
+    enum shard_refusal refusal = n > 0 && pop_header_command(&f, queries, n) ? SHARD_ACCEPTED
+                                                                             : SHARD_NOT_LEADER;
 
     for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
         struct txn txn;
-        struct shard_reply_condition one;
+        struct shard_reply_condition single;
         enum txn_state state = TXN_NO_RECORD;
-        const struct bytes id = {asks[i].at, TXN_ID_BYTES};
-        if (asks[i].len != TXN_ASK_BYTES || !txn_decode(id, &txn)) {
+        const struct bytes id = {queries[i].at, TXN_ID_BYTES};
+        if (queries[i].len != TXN_QUERY_BYTES || !txn_decode(id, &txn)) {
             refusal = SHARD_NOT_LEADER;
             break;
         }
-        const bool prepared = asks[i].at[TXN_ID_BYTES] != 0;
-        refusal = shard_txn_query_state(gs->shard, &txn.id, prepared, &state, &one);
+        const bool prepared = queries[i].at[TXN_ID_BYTES] != 0;
+        refusal = shard_txn_query_state(gs->shard, &txn.id, prepared, &state, &single);
         if (refusal != SHARD_ACCEPTED) break;
-        condition_join(condition, &one);
+        merge_reply_conditions(condition, &single);
         buf_put_u8(&a->bytes, (uint8_t)state);
     }
     if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
-    mem_free(s->mem, asks, n * sizeof *asks);
+    mem_free(s->mem, queries, n * sizeof *queries);
     return refusal;
 }

@@ -6,7 +6,7 @@
  *              five arguments:
  *                1. the transaction
  *                2. ms to wait for keys that other transactions have locked; may be 0
- *                3. u64 hash of the whole transaction (shard_request.asked), and u64
+ *                3. u64 hash of the whole transaction (shard_request.fingerprint), and u64
  *                   evaluation time in ms (0: the shard's time)
  *                4. the replies that the coordinator expects (shard_request.expects)
  *                5. the client's command names, for keyspace events
@@ -35,19 +35,19 @@
 
 /* Size of the fixed start of the reply to LOOK, a transaction's read without locks: a u8
  * vote and a u64 time. The log index of each key follows. */
-enum { TXN_LOOK_HEAD = 1 + 8 };
-enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 6 };
+enum { TXN_READ_HEADER_BYTES = 1 + 8 };
+enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_QUERY_BYTES = TXN_ID_BYTES + 1, PREPARE_HEADER_ARGS = 6 };
 
-struct prepare_head { /* The header of a PREPARE, as described above. */
+struct prepare_header { /* The header of a PREPARE, as described above. */
     struct txn txn;
-    uint64_t wait_ms, asked;
+    uint64_t wait_ms, fingerprint;
     int64_t time_ms;
     struct bytes expects, origins;
     struct bytes reservation; /* The sixth argument, which is left out if empty. */
 };
 
 /* Appends the header of a PREPARE to a request's body, as one command. */
-void prepare_head_encode(struct buf *out, const struct prepare_head *h);
+void prepare_header_encode(struct buf *out, const struct prepare_header *h);
 /* Appends the transaction's id and the ids of its participating Raft groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
 /* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is malformed. */
@@ -56,18 +56,22 @@ MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 /* Evaluates PREPARE, the first phase of two-phase commit. Each run_ function in this file
  * writes its reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or returns the
  * reason why the shard refuses the request. */
-enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct request *r,
-                               struct forward f, struct shard_position position,
-                               struct pending_reply *a, struct shard_reply_condition *condition);
+enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
+                                        struct forward f, struct shard_position position,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition);
 /* Evaluates LOOK, which reads keys without locking them and reports when they last
  * changed. */
-enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
-                            struct forward f, struct shard_position position,
-                            struct pending_reply *a, struct shard_reply_condition *condition);
+enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
+                                     struct forward f, struct shard_position position,
+                                     struct pending_reply *a,
+                                     struct shard_reply_condition *condition);
 /* Evaluates SETTLE, which gives the shard the outcome of a transaction. */
-enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct pending_reply *a,
-                              struct shard_reply_condition *condition);
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition);
 /* Evaluates TELL, which asks what this shard knows about transactions whose outcome the
  * sender does not know. */
-enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
-                            struct pending_reply *a, struct shard_reply_condition *condition);
+enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct forward f,
+                                       struct pending_reply *a,
+                                       struct shard_reply_condition *condition);

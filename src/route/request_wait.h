@@ -10,13 +10,13 @@
 #include "route/route.h"
 
 /* Converts a log position from the wire format. */
-static inline struct shard_position position_in(const struct forward_position *p)
+static inline struct shard_position position_from_wire(const struct forward_position *p)
 {
     return (struct shard_position){p->index, p->term, p->is_committed};
 }
 
 /* Converts a log position to the wire format. */
-static inline struct forward_position position_out(struct shard_position p)
+static inline struct forward_position position_to_wire(struct shard_position p)
 {
     return (struct forward_position){p.index, p.term, p.is_committed};
 }
@@ -26,33 +26,34 @@ static inline struct forward_position position_out(struct shard_position p)
 struct client_ctx *request_client_ctx(const struct request *r);
 /* Returns the client that will see the request's result. Unlike request_client_ctx(),
  * this includes the client of a task that sends data commands. */
-struct client_ctx *request_reader(const struct request *r);
+struct client_ctx *request_result_client(const struct request *r);
 
 /* Puts the request into `state`, sets the timer, and adds the request to the lists for
  * that state. */
-void request_enter(struct server *s, struct request *r, enum request_state state);
+void request_enter_state(struct server *s, struct request *r, enum request_state state);
 /* Removes the request from the lists of its current state. The caller must set a new
  * state or finish the request. */
-void request_leave(struct server *s, struct request *r);
+void request_leave_state(struct server *s, struct request *r);
 /* Shortens the timeouts of the group's waiting requests if no leader is expected soon
  * (outage.h). */
-void requests_hurry(struct server *s, struct group_state *gs);
+void requests_apply_outage_timeout(struct server *s, struct group_state *gs);
 
-/* Delivers the result to the request's creator. The result is `reply` if `o` is
- * ERROR_NONE, and otherwise the error `o`. The route module frees `r`, usually before
+/* Delivers the result to the request's creator. The result is `reply` if `error` is
+ * ERROR_NONE, and otherwise the error `error`. The route module frees `r`, usually before
  * this function returns, so the caller must not use `r` again. */
 void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
-                    enum error_code o);
+                    enum error_code error);
 /* Finishes a WAIT request with the reply `n`. The reply's position shows whether the write is
  * committed. */
-void request_count_reply(struct server *s, struct request *r, uint32_t n);
+void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t n);
 /* Replies to a peer that its request was not executed here, so that the peer can try
  * another server. Frees the request. */
-void request_refuse(struct server *s, struct group_state *gs, struct request *r,
-                    enum forward_status status);
+void request_refuse_to_peer(struct server *s, struct group_state *gs, struct request *r,
+                            enum forward_status status);
 /* Sends `reply`, which says that nothing was applied, to the server that forwarded `r`.
  * Frees `r`. */
-void request_return(struct server *s, struct request *r, const struct forward_reply *reply);
+void request_return_to_sender(struct server *s, struct request *r,
+                              const struct forward_reply *reply);
 /* Frees the request without delivering a result. */
 void request_free(struct server *s, struct request *r);
 /* Returns whether another server's request waits here because this MODE multi replica
@@ -62,11 +63,11 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r);
 /* ---- blocking/disconnect_undo.c ---- */
 /* Releases the lock that a LOCK ACQUIRE request obtained for a client that has since
  * disconnected. Does nothing for other commands or if the command named an OWNER. */
-void undo_request(struct server *s, const struct request *r, struct bytes reply);
+void undo_lock_acquire(struct server *s, const struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
 /* Tries to execute the request on this server or to forward it to the leader. r->state
  * must be 0, which means that the request is not in any state yet. Returns true if the
  * request is now in flight or finished; the caller must not use `r` again. Returns false
  * if the request must wait. */
-bool request_go(struct server *s, struct group_state *gs, struct request *r);
+bool request_try_dispatch(struct server *s, struct group_state *gs, struct request *r);

@@ -24,17 +24,17 @@
 #include "route/route.h"
 
 /* Returns whether the keyspaces have changed since `r` was routed on this server. */
-static inline bool request_is_outdated(const struct server *s, const struct request *r)
+static inline bool request_has_outdated_route(const struct server *s, const struct request *r)
 {
-    return r->routed < s->meta.version_keyspaces && r->origin != FROM_PEER;
+    return r->routed_meta_version < s->meta.version_keyspaces && r->origin != FROM_PEER;
 }
 
 /* Returns whether the client's next command must wait for the earlier replies (M1). */
 static inline bool reroute_blocks_parsing(const struct server *s, struct client_ctx *c)
 {
-    if (LIKELY(c->routed >= s->meta.version_keyspaces)) return false;
-    if (c->n_filling > 0) return true;
-    c->routed = s->meta.version;
+    if (LIKELY(c->routed_meta_version >= s->meta.version_keyspaces)) return false;
+    if (c->n_empty_replies > 0) return true;
+    c->routed_meta_version = s->meta.version;
     return false;
 }
 
@@ -43,20 +43,20 @@ static inline bool reroute_blocks_parsing(const struct server *s, struct client_
 void reroute_queue(struct server *s, struct request_queue *queue);
 /* Handles an outdated request that does not belong to a client. Returns true if the
  * request was finished or submitted to another shard. */
-bool reroute_internal(struct server *s, struct request *r);
+bool reroute_internal_request(struct server *s, struct request *r);
 /* Replaces the WAIT argument of a LOCK ACQUIRE with the time that is left, because a new
  * leader does not know how long the request has waited. A request with an id waits for the
  * whole time again, because a retry with that id must have the same arguments. */
 void request_restart_lock_wait(struct server *s, struct request *r);
 /* Handles FORWARD_CLOSED, with which a leader has returned `r`. */
-void reroute_returned(struct server *s, struct request *r);
+void reroute_on_request_returned(struct server *s, struct request *r);
 /* Schedules another attempt for all waiting requests of a client. */
 void reroute_retry_client(struct server *s, const struct client_ctx *c);
 /* Continues with the client's outdated requests after a transaction of M3 has ended. */
-void reroute_transaction_ended(struct server *s, struct client_ctx *c);
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c);
 /* Ends the outdated requests in `queue`, because the client has disconnected during a
  * transaction of M3. They could otherwise overtake that transaction. */
-void reroute_abandon(struct server *s, struct request_queue *queue);
+void reroute_fail_outdated_requests(struct server *s, struct request_queue *queue);
 /* Wakes the lock waiters and blocked commands whose keys have moved. Call this after the
  * cluster metadata has changed. */
-void reroute_follow_metadata(struct server *s);
+void reroute_on_metadata_change(struct server *s);

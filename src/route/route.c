@@ -7,72 +7,72 @@
 #include "route/replica_count.h"
 #include "route/stats/report.h"
 
-void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
-                 transact_fn *transact)
+void route_init(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
+                start_transaction_fn *start_transaction)
 {
     struct route *r = s->route = mem_alloc_zeroed(s->mem, sizeof *r);
 
     r->evaluate_meta_command = evaluate_meta_command;
-    r->transact = transact;
+    r->start_transaction = start_transaction;
     /* Start request ids at a random value, so that a late reply to a request from before
      * a restart cannot match a new request. */
-    r->next_request = prng_next(&s->prng);
-    r->sent = hmap_new(s->mem);
-    r->polls = hmap_new(s->mem);
+    r->next_request_id = prng_next(&s->prng);
+    r->sent_requests = hmap_new(s->mem);
+    r->replica_polls = hmap_new(s->mem);
     r->memory.blocks = hmap_new(s->mem);
     r->peer_request_queues = hmap_new(s->mem);
     r->timers = heap_new(s->mem);
-    r->dirty_end = &r->dirty;
-    r->said = buf_new(s->mem);
+    r->clients_to_flush_end = &r->clients_to_flush;
+    r->pubsub_messages = buf_new(s->mem);
     r->throttle.peers = buf_new(s->mem);
-    tasks_begin(&r->tasks);
-    blocked_begin(s);
-    peers_listen(s, MESSAGE_FORWARD, request_forwarded);
-    peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
-    peers_listen(s, MESSAGE_COPIES, copies_message);
-    peers_listen(s, MESSAGE_THROTTLE, throttle_message);
-    peers_listen(s, MESSAGE_DEPARTURE, departure_message);
-    script_cache_begin(s);
+    tasks_init(&r->tasks);
+    blocked_init(s);
+    peers_register_handler(s, MESSAGE_FORWARD, request_on_forwarded);
+    peers_register_handler(s, MESSAGE_FORWARD_REPLY, request_on_reply);
+    peers_register_handler(s, MESSAGE_COPIES, replica_poll_on_message);
+    peers_register_handler(s, MESSAGE_THROTTLE, throttle_on_message);
+    peers_register_handler(s, MESSAGE_DEPARTURE, departure_on_message);
+    script_cache_init(s);
 }
 
-const struct pubsub_outbox *route_outbox(struct server *s)
+const struct pubsub_outbox *route_reset_outbox(struct server *s)
 {
-    s->route->said.len = 0;
+    s->route->pubsub_messages.len = 0;
     return &s->route->outbox;
 }
 
-void route_publish(struct server *s)
+void route_publish_outbox(struct server *s)
 {
-    enum { SAID_KEPT_BYTES = 64 << 10 };
-    struct buf *said = &s->route->said;
+    enum { RETAINED_BYTES_MAX = 64 << 10 };
+    struct buf *messages = &s->route->pubsub_messages;
 
-    if (said->len == 0) return;
-    s->route->publish(s, buf_bytes(said));
-    said->len = 0;
-    if (said->cap > SAID_KEPT_BYTES) buf_free(said);
+    if (messages->len == 0) return;
+    s->route->publish(s, buf_bytes(messages));
+    messages->len = 0;
+    if (messages->cap > RETAINED_BYTES_MAX) buf_free(messages);
 }
 
-void route_group_begin(struct route_group *r, struct mem *mem)
+void route_group_init(struct route_group *r, struct mem *mem)
 {
-    r->lines = hmap_new(mem);
+    r->wait_lists = hmap_new(mem);
     r->awaiting_end = &r->awaiting;
     r->request_queues_end = &r->request_queues;
-    r->rounds_end = &r->rounds;
+    r->replica_waits_end = &r->replica_waits;
 }
 
 void route_free(struct server *s)
 {
     requests_free(s);
-    for (uint32_t i = 0; i < s->n_slots; i++)
-        hmap_free(&s->all_groups[i]->route->lines);
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        hmap_free(&s->all_groups[i]->route->wait_lists);
     heap_free(&s->route->timers);
-    hmap_free(&s->route->sent);
-    hmap_free(&s->route->polls);
+    hmap_free(&s->route->sent_requests);
+    hmap_free(&s->route->replica_polls);
     hmap_free(&s->route->memory.blocks);
     hmap_free(&s->route->peer_request_queues);
-    hmap_free(&s->route->told);
+    hmap_free(&s->route->sent_scripts);
     caller_cache_free(s);
-    buf_free(&s->route->said);
+    buf_free(&s->route->pubsub_messages);
     buf_free(&s->route->throttle.peers);
     mem_free(s->mem, s->route, sizeof *s->route);
 }

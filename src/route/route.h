@@ -26,63 +26,63 @@
 #include "route/throttle.h"
 
 struct gather;
-struct digests;
+struct digest_job;
 struct caller_cache;
 
 /* Routing state of one Raft group. */
 struct route_group {
     /* The leader according to other servers' replies. Used if this server has no replica
-     * of the group, or the replica's term is older than `hint_term`. */
-    struct server_id hint;
-    struct term hint_term;
-    /* When request_ask_leader() last sent a request, or 0. `asks_leader` is set until
-     * that request has succeeded. */
-    struct instant leader_asked;
-    bool asks_leader;
+     * of the group, or the replica's term is older than `leader_hint_term`. */
+    struct server_id leader_hint;
+    struct term leader_hint_term;
+    /* When request_discover_leader() last sent a request, or 0. `is_discovering_leader` is set
+     * until that request has succeeded. */
+    struct instant leader_discovery_at;
+    bool is_discovering_leader;
     /* Number of replicas that requests were sent to, one after another, in search of the
      * group's unknown leader. The count selects the next replica to try. */
-    uint32_t tries;
+    uint32_t n_replicas_tried;
     /* After all replicas have refused requests without naming a leader, this server backs
      * off and sends the next request at this time. */
-    struct instant ask_at;
+    struct instant backoff_until;
     /* MODE multi and MODE paxos: after a nearby replica has refused a request, the time
      * from which requests try that replica again (nearby.h). */
-    struct instant nearby_at;
-    /* `leaderless` is the time since which the group has had no leader, or 0 if it has
-     * one. `looked_at` is the time of the last outage_look(). */
-    struct instant leaderless, looked_at;
+    struct instant nearby_retry_at;
+    /* `leaderless_since` is the time since which the group has had no leader, or 0 if it has
+     * one. `outage_checked_at` is the time of the last outage_check_leader(). */
+    struct instant leaderless_since, outage_checked_at;
     /* The term in which this server led the group. Reset to 0 once the server has
      * processed its loss of leadership. */
-    struct term led;
+    struct term led_term;
     /* Set when this server stepped down as leader for lack of a majority
-     * (outage_deposed()): the time since which most voters had been unreachable. 0 if
+     * (outage_on_step_down()): the time since which most voters had been unreachable. 0 if
      * that never happened. */
-    struct instant alone;
+    struct instant majority_lost_at;
     /* MODE multi: a position that covers all data that the local replica had when it
      * stopped serving clients. The index is 0 if the replica has not stopped. */
-    struct shard_position site_left;
+    struct shard_position site_final_position;
     struct throttle_group throttle;
     struct shard_disks disks;
     /* List of pending replies whose reply condition is not met yet. */
     struct pending_reply *awaiting, **awaiting_end;
     /* List of request queues that have a waiting request. */
     struct request_queue *request_queues, **request_queues_end;
-    /* While request_queues_try() iterates over `request_queues`: the queue that it visits
+    /* While request_queues_retry() iterates over `request_queues`: the queue that it visits
      * next. */
-    struct request_queue *upcoming;
-    /* The requests that wait for a resource such as a lock: one struct line
+    struct request_queue *next_queue_to_retry;
+    /* The requests that wait for a resource such as a lock: one struct wait_list
      * (request_queue.h) per resource id. */
-    struct hmap lines;
+    struct hmap wait_lists;
     /* List of requests that wait for progress of the local replica: follower reads, WAIT
      * and leadership transfers (see enum request_state). */
-    struct request *rounds, **rounds_end;
+    struct request *replica_waits, **replica_waits_end;
     /* This server's blocked clients for the shard (blocked.c), or NULL. */
     struct blocked_shard *blocked;
     /* At the leader: the queues of blocked commands (waiters.c), or NULL. */
-    struct queues *queues;
+    struct shard_waiters *waiter_queues;
     /* Number of cross-shard transactions coordinated by this server that wait because
      * another transaction has locked some of their keys in this shard. */
-    uint32_t n_refused;
+    uint32_t n_blocked_txns;
 };
 
 /* Evaluates one command at the leader of the meta shard. Writes the metadata change to
@@ -92,91 +92,93 @@ typedef void evaluate_meta_command_fn(struct server *s, struct server_id from,
                                       struct meta_change *change, struct reply *reply);
 
 /* Starts a cross-shard transaction for the commands `f` of the client's request `r`. The
- * transaction takes over r->answer, and keeps no reference to `r` or `f`. */
-typedef void transact_fn(struct server *s, const struct request *r, struct forward f);
+ * transaction takes over r->reply, and keeps no reference to `r` or `f`. */
+typedef void start_transaction_fn(struct server *s, const struct request *r, struct forward f);
 
 /* Routing state of the server. */
 struct route {
     evaluate_meta_command_fn *evaluate_meta_command;
-    transact_fn *transact;
-    uint64_t keyspaces_seen; /* meta.version_keyspaces at reroute_follow_metadata(). */
+    start_transaction_fn *start_transaction;
+    uint64_t seen_keyspaces_version; /* meta.version_keyspaces at reroute_on_metadata_change(). */
     /* Clients whose output is flushed at the end of this event loop iteration. */
-    struct client_ctx *dirty, **dirty_end;
+    struct client_ctx *clients_to_flush, **clients_to_flush_end;
     /* Clients that have more input to parse. */
-    struct client_ctx *going_on, **going_on_end;
-    struct heap timers; /* Timers of all requests. */
-    struct hmap sent;   /* Forwarded requests, by request id. */
-    /* Maps a poll id to its struct copies_poll. A poll asks the replicas whether they
+    struct client_ctx *clients_to_parse, **clients_to_parse_end;
+    struct heap timers;        /* Timers of all requests. */
+    struct hmap sent_requests; /* Forwarded requests, by request id. */
+    /* Maps a poll id to its struct replica_poll. A poll asks the replicas whether they
      * have a write, for WAIT or WAITAOF. */
-    struct hmap polls;
+    struct hmap replica_polls;
     /* Request queues of other servers' clients, by request_queue.key. */
     struct hmap peer_request_queues;
-    uint32_t n_parked; /* Number of request queues whose next request waits for a lock. */
-    uint64_t next_request, next_serial;
+    uint32_t n_lock_waiters; /* Number of request queues whose next request waits for a lock. */
+    uint64_t next_request_id, next_serial;
     /* The reference-counted receive buffer that holds the current command if the command
      * is large, else NULL. */
-    struct block *lent;
-    size_t lent_at; /* Offset of the current command in the receive buffer `lent`. */
+    struct block *borrowed_block;
+    /* Offset of the current command in the receive buffer `borrowed_block`. */
+    size_t borrowed_offset;
     /* Group of the last client command that was executed immediately, or 0. */
-    struct group_id served;
+    struct group_id last_served_group;
     /* List of unused pending replies that are kept for reuse. */
-    struct pending_reply *free_answers;
-    uint32_t n_free_answers;
+    struct pending_reply *reply_pool;
+    uint32_t n_pooled_replies;
     struct client_memory memory;
     /* The open runs of other servers' clients (reply_flow.h), as the keys of their
      * request queues. */
-    uint64_t reply_runs[REPLY_RUNS];
+    uint64_t reply_runs[REPLY_RUN_TABLE_SIZE];
     struct throttle throttle;
     struct disk_states disks;
     struct tasks tasks;
-    struct blocked_room blocked;
+    struct blocked_commands blocked;
     struct waiters waiters;
     /* Running collections of server reports (stats/report.h), oldest first. */
     struct gather *gathers;
     /* Running computations of replica checksums (KEYSPACE DIGEST) that other servers have
      * requested. */
-    struct digests *digests;
+    struct digest_job *digests;
     /* When another server last forwarded a request to this server. */
-    struct instant forwarded_at;
+    struct instant last_peer_request_at;
     struct departure departure;
     /* This server has just started, and does not know yet which messages and events the
      * other servers need (pubsub/sync.c). */
     bool awaits_subscriptions;
     /* Earliest time at which a request that found no leader ends its backoff and tries a
-     * replica again (route_group.ask_at), or 0. */
-    struct instant ask_at;
-    /* `looked_at` is the last periodic check in outage_on_iteration(). `awake` is the
-     * time since which the process has run without being suspended. */
-    struct instant looked_at, awake;
+     * replica again (route_group.retry_at), or 0. */
+    struct instant retry_at;
+    /* `outage_checked_at` is the last periodic check in outage_on_iteration(). `running_since` is
+     * the time since which the process has run without being suspended. */
+    struct instant outage_checked_at, running_since;
     /* Whether any MODE multi replica on this server has ever stopped serving clients,
-     * which sets route_group.site_left. While this is false, commands skip the check of
+     * which sets route_group.site_final_position. While this is false, commands skip the check of
      * that field. */
-    bool any_site_left;
-    struct calls calls;
+    bool any_site_stopped;
+    struct command_stats calls;
     /* Records which Lua scripts were already sent on which peer connections, so that a
      * forwarded EVALSHA need not send its script again (script_cache.c). */
-    struct hmap told;
+    struct hmap sent_scripts;
     /* The users that requests have recently carried (authorize.c), or NULL. */
     struct caller_cache *callers;
 
     /* Pub/sub messages that the request being evaluated has produced. */
-    struct buf said;
+    struct buf pubsub_messages;
     /* Two destinations for the pub/sub messages that a command produces. `outbox`
-     * collects the messages in the buffer `said`. `counts` discards them, and only counts
-     * the subscribers. */
-    struct pubsub_outbox outbox, counts;
-    /* Callback that delivers the pub/sub messages in `said`, which commands have
+     * collects the messages in the buffer `pubsub_messages`. `counting_outbox` discards them, and
+     * only counts the subscribers. */
+    struct pubsub_outbox outbox, counting_outbox;
+    /* Callback that delivers the pub/sub messages in `messages`, which commands have
      * produced, to their subscribers. */
-    void (*publish)(struct server *s, struct bytes said);
+    void (*publish)(struct server *s, struct bytes messages);
 };
 
 /* Returns the bits of enum shard_pressure for a request to the group. */
-static inline uint8_t request_pressure(const struct server *s, const struct group_state *gs)
+static inline uint8_t request_memory_pressure(const struct server *s, const struct group_state *gs)
 {
     const struct throttle *t = &s->route->throttle;
 
-    return LIKELY(s->mem->used < t->ceiling + s->mem->reclaimable) ? t->pressure
-                                                                   : throttle_pressure(s, gs);
+    return LIKELY(s->mem->used < t->fast_path_bytes_max + s->mem->reclaimable)
+               ? t->pressure
+               : throttle_compute_pressure(s, gs);
 }
 
 /* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may
@@ -186,61 +188,62 @@ static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves
 {
     const struct throttle *t = &s->route->throttle;
 
-    return t->wanted_bytes > 0 || t->queued_bytes > throttle_share(s, 32) * halves;
+    return t->wanted_bytes > 0 || t->queued_bytes > throttle_limit_fraction(s, 32) * halves;
 }
 
 /* Returns whether this server postpones its clients' commands and the expiry of keys, because
  * their messages and events might not reach the subscribers on other servers. */
-static inline bool route_holds_commands(const struct server *s)
+static inline bool route_postpones_commands(const struct server *s)
 {
-    return s->route->awaits_subscriptions || s->now.ns < s->route->departure.holds_until.ns;
+    return s->route->awaits_subscriptions ||
+           s->now.ns < s->route->departure.holds_commands_until.ns;
 }
 
 /* Allocates s->route and registers the module's handlers for peer messages. */
-void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
-                 transact_fn *transact);
+void route_init(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
+                start_transaction_fn *start_transaction);
 /* Returns the emptied outbox for the pub/sub messages of one request. After evaluation,
- * either route_publish() sends them immediately, or pending_reply_hold() sends them once
- * the reply condition is met. */
-const struct pubsub_outbox *route_outbox(struct server *s);
+ * either route_publish_outbox() sends them immediately, or pending_reply_await_condition() sends
+ * them once the reply condition is met. */
+const struct pubsub_outbox *route_reset_outbox(struct server *s);
 /* Sends the pub/sub messages in the outbox and empties it. */
-void route_publish(struct server *s);
+void route_publish_outbox(struct server *s);
 /* Initializes the zeroed routing state of a group. */
-void route_group_begin(struct route_group *r, struct mem *mem);
+void route_group_init(struct route_group *r, struct mem *mem);
 /* Frees all requests and s->route. */
 void route_free(struct server *s);
 
 /* ---- stats/conflicts.c ---- */
-/* Starts the CONFLICTS command for client `a`. */
-void conflicts_begin(struct server *s, struct client_ctx *a, const struct bytes *args,
-                     uint32_t n_args);
+/* Starts the CONFLICTS command for client `client`. */
+void conflicts_command_start(struct server *s, struct client_ctx *client, const struct bytes *args,
+                             uint32_t n_args);
 
 /* ---- script_cache.c: scripts that clients name by their SHA1 ---- */
 /* Initializes the script cache state and registers the handler for MESSAGE_SCRIPT. */
-void script_cache_begin(struct server *s);
+void script_cache_init(struct server *s);
 /* Returns whether this server has an up-to-date definition of the function `name`. If
  * not, FCALL_RO must go to the leader. */
 bool script_cache_has_function(const struct server *s, struct bytes name);
 /* Sends the Lua scripts that request `r` names by SHA1 (EVALSHA) to the server that will
  * execute `r`. Must be called before `r` is forwarded. */
-void script_cache_tell(struct server *s, const struct request *r);
+void script_cache_send_for_request(struct server *s, const struct request *r);
 /* Passes a SCRIPT LOAD or SCRIPT FLUSH that was executed here on to all other servers. */
-void script_cache_command(struct server *s, const struct command *command,
-                          const struct bytes *args);
+void script_cache_broadcast_command(struct server *s, const struct command *command,
+                                    const struct bytes *args);
 
 /* ---- fanout.c ---- */
 struct slot_set;
 /* Starts a command that visits every shard. SCAN, KEYS and DBSIZE report only keys in
  * `slots`, or all keys if `slots` is NULL. The other commands ignore `slots`. */
-void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
+void fanout_start(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, const struct slot_set *slots);
-/* Decodes a client's SCAN cursor into `place`, the position in the key order at which the
+/* Decodes a client's SCAN cursor into `position`, the position in the key order at which the
  * scan continues. Returns false if the cursor is invalid or belongs to another keyspace
  * than that of shard `group`. */
-MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group, struct bytes cursor,
-                                 uint64_t *place);
-/* Converts `part`, the reply of shard `group` to SCAN, into the reply for a client and
+MUST_USE bool fanout_decode_cursor(const struct meta *m, struct group_id group, struct bytes cursor,
+                                   uint64_t *position);
+/* Converts `shard_reply`, the reply of shard `group` to SCAN, into the reply for a client and
  * appends it to `out`. Use this only if no other shard has to be scanned. Returns false
- * if `part` is an error. */
-MUST_USE bool fanout_scan_reply(const struct meta *m, struct group_id group, struct bytes part,
-                                struct buf *out);
+ * if `shard_reply` is an error. */
+MUST_USE bool fanout_convert_scan_reply(const struct meta *m, struct group_id group,
+                                        struct bytes shard_reply, struct buf *out);

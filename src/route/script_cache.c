@@ -8,14 +8,14 @@
 
 enum {
     SCRIPT_FEATURE = 3, /* First feature level that has MESSAGE_SCRIPT. */
-    TOLD_MAX = 64 * 1024,
-    ADD = 1, /* Message type: cache the script text that follows. */
-    FORGET,  /* Message type: remove all cached scripts. */
+    SENT_SCRIPTS_MAX = 64 * 1024,
+    SCRIPT_MESSAGE_ADD = 1, /* Message type: cache the script text that follows. */
+    SCRIPT_MESSAGE_FLUSH,   /* Message type: remove all cached scripts. */
 };
 
 /* Adds a script to the local cache. A compile error is ignored here, because the leader
  * reports the error. */
-static void keep(struct server *s, struct bytes text)
+static void cache_script(struct server *s, struct bytes text)
 {
     struct buf why = buf_new(s->mem);
 
@@ -23,66 +23,67 @@ static void keep(struct server *s, struct bytes text)
     buf_free(&why);
 }
 
-static struct buf *say(struct server *s, struct server_id to, uint8_t what, size_t *start)
+static struct buf *begin_script_message(struct server *s, struct server_id to, uint8_t type,
+                                        size_t *start)
 {
     const struct group_id none = {0};
     struct buf *body = s->meta.cluster.feature_level < SCRIPT_FEATURE
                            ? NULL
-                           : peer_say(s, to, none, MESSAGE_SCRIPT, start);
+                           : peer_message_begin(s, to, none, MESSAGE_SCRIPT, start);
 
-    if (body != NULL) buf_put_u8(body, what);
+    if (body != NULL) buf_put_u8(body, type);
     return body;
 }
 
-static void tell(struct server *s, struct server_id to, const struct script *script)
+static void send_script_once(struct server *s, struct server_id to, const struct script *script)
 {
-    const uint64_t key = hash64_seed(bytes_of_str(script->sha), peer_way(s, to).v);
+    const uint64_t key = hash64_seed(bytes_of_str(script->sha), peer_send_conn_id(s, to).v);
     size_t start;
 
-    if (hmap_find(&s->route->told, key) != NULL) return;
-    struct buf *body = say(s, to, ADD, &start);
+    if (hmap_find(&s->route->sent_scripts, key) != NULL) return;
+    struct buf *body = begin_script_message(s, to, SCRIPT_MESSAGE_ADD, &start);
     if (body == NULL) return;
     buf_put(body, script->text.at, script->text.len);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
     /* Limit the size of the table of scripts already sent. Clearing the table is safe,
      * because the scripts are then merely sent again. */
-    if (s->route->told.count == TOLD_MAX) hmap_free(&s->route->told);
-    hmap_put(&s->route->told, key, s);
+    if (s->route->sent_scripts.count == SENT_SCRIPTS_MAX) hmap_free(&s->route->sent_scripts);
+    hmap_put(&s->route->sent_scripts, key, s);
 }
 
 /* Handles one script command of a request that is about to be forwarded to server `to`.
  * For EVALSHA, sends the script's text to `to`. EVAL carries its own text, so the script
  * is only cached on this server, because a later EVALSHA may have to send it to a new
  * leader. */
-static void prepare(struct server *s, struct server_id to, const struct command *c,
-                    struct bytes script)
+static void send_or_cache_script(struct server *s, struct server_id to, const struct command *c,
+                                 struct bytes script)
 {
     if (c->id == COMMAND_EVAL || c->id == COMMAND_EVAL_RO) {
-        keep(s, script);
+        cache_script(s, script);
         return;
     }
-    const struct script *known = script_cache_find(s->scripts, script);
-    if (known != NULL) tell(s, to, known);
+    const struct script *cached = script_cache_find(s->scripts, script);
+    if (cached != NULL) send_script_once(s, to, cached);
 }
 
-void script_cache_tell(struct server *s, const struct request *r)
+void script_cache_send_for_request(struct server *s, const struct request *r)
 {
     struct forward f;
-    struct decoded d;
+    struct decoded_request d;
 
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
     /* The first command of a PREPARE is a header (request_txn.h), so skip it. */
     if (f.kind == FORWARD_PREPARE) {
-        struct bytes head[TXN_HEAD_ARGS];
+        struct bytes head[PREPARE_HEADER_ARGS];
         forward_next_command(&f, head);
         f.n_commands--;
     }
-    const bool known = decode(s, f, &d);
-    for (uint32_t i = 0; known && i < d.n; i++)
+    const bool is_decoded = request_decode(s, f, &d);
+    for (uint32_t i = 0; is_decoded && i < d.n_commands; i++)
         if (command_is_script(d.commands[i]) && !command_is_fcall(d.commands[i]))
-            prepare(s, r->target, d.commands[i], d.args[i][1]);
-    decoded_free(s, &d);
+            send_or_cache_script(s, r->target, d.commands[i], d.args[i][1]);
+    decoded_request_free(s, &d);
 }
 
 bool script_cache_has_function(const struct server *s, struct bytes name)
@@ -93,44 +94,46 @@ bool script_cache_has_function(const struct server *s, struct bytes name)
            library_set_find_function(&s->scripts->functions, name, &f);
 }
 
-static void forget(struct server *s)
+static void flush_script_cache(struct server *s)
 {
     script_cache_clear(s->scripts);
-    hmap_free(&s->route->told);
+    hmap_free(&s->route->sent_scripts);
 }
 
-void script_cache_command(struct server *s, const struct command *command, const struct bytes *args)
+void script_cache_broadcast_command(struct server *s, const struct command *command,
+                                    const struct bytes *args)
 {
     const struct script *last = s->scripts->newest;
     const bool loaded = command->id == COMMAND_SCRIPT_LOAD && last != NULL &&
                         bytes_equal(last->text, args[2]);
 
-    if (command->id == COMMAND_SCRIPT_FLUSH) forget(s);
+    if (command->id == COMMAND_SCRIPT_FLUSH) flush_script_cache(s);
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
         if (to.v == s->identity.server.v) continue;
-        if (loaded) tell(s, to, last);
-        if (command->id == COMMAND_SCRIPT_FLUSH && say(s, to, FORGET, &start) != NULL)
-            peer_said(s, to, start);
+        if (loaded) send_script_once(s, to, last);
+        if (command->id == COMMAND_SCRIPT_FLUSH &&
+            begin_script_message(s, to, SCRIPT_MESSAGE_FLUSH, &start) != NULL)
+            peer_message_end(s, to, start);
     }
 }
 
-static bool script_message(struct server *s, const struct heard *heard)
+static bool on_script_message(struct server *s, const struct peer_message *message)
 {
-    struct cursor in = cursor_of(heard->body);
-    uint8_t what;
+    struct cursor in = cursor_of(message->body);
+    uint8_t type;
 
-    if (!get_u8(&in, &what)) return false;
-    if (what == FORGET)
-        forget(s);
+    if (!get_u8(&in, &type)) return false;
+    if (type == SCRIPT_MESSAGE_FLUSH)
+        flush_script_cache(s);
     else
-        keep(s, (struct bytes){in.at, cursor_remaining(&in)});
+        cache_script(s, (struct bytes){in.at, cursor_remaining(&in)});
     return true;
 }
 
-void script_cache_begin(struct server *s)
+void script_cache_init(struct server *s)
 {
-    s->route->told = hmap_new(s->mem);
-    peers_listen(s, MESSAGE_SCRIPT, script_message);
+    s->route->sent_scripts = hmap_new(s->mem);
+    peers_register_handler(s, MESSAGE_SCRIPT, on_script_message);
 }

@@ -6,7 +6,7 @@
 #include "route/source_positions.h"
 #include "shard/position.h"
 
-static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_id group)
+static struct client_position *find_or_add_position(struct client_ctx *c, struct group_id group)
 {
     struct mem *mem = c->server->mem;
 
@@ -18,14 +18,14 @@ static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_i
                                   cap * sizeof *c->positions);
         c->positions_cap = cap;
     }
-    struct client_ctx_seen *p = &c->positions[c->n_positions++];
-    *p = (struct client_ctx_seen){.group = group};
+    struct client_position *p = &c->positions[c->n_positions++];
+    *p = (struct client_position){.group = group};
     return p;
 }
 
 /* Returns whether `a` is later in the log than `b`. Terms never decrease along a log, so
  * the term is compared first. */
-static bool is_later(const struct shard_position *a, const struct shard_position *b)
+static bool is_later_position(const struct shard_position *a, const struct shard_position *b)
 {
     if (a->term.v != b->term.v) return a->term.v > b->term.v;
     return a->index.v > b->index.v || (a->index.v == b->index.v && a->is_committed);
@@ -34,7 +34,7 @@ static bool is_later(const struct shard_position *a, const struct shard_position
 /* Returns whether the write at `a` replaces `b` as the client's last write. Within a
  * term, the larger index wins. A write in any other term wins too, because even a write
  * that a deposed leader accepted is the client's latest. */
-static bool is_further(const struct shard_position *a, const struct shard_position *b)
+static bool replaces_last_write(const struct shard_position *a, const struct shard_position *b)
 {
     return a->term.v != b->term.v || a->index.v > b->index.v;
 }
@@ -43,7 +43,7 @@ static bool is_further(const struct shard_position *a, const struct shard_positi
  * position identifies one incarnation of one replica, so terms cannot be ordered.
  * Instead, the last reply always has the newest position, because a replica serves a
  * connection only if the replica has all data that the connection has seen. */
-static bool is_sites(const struct client_ctx *c, struct group_id group)
+static bool is_leaderless_shard(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
@@ -51,7 +51,7 @@ static bool is_sites(const struct client_ctx *c, struct group_id group)
     return shard != NULL && meta_shard_is_leaderless(m, shard);
 }
 
-static bool is_paxos(const struct client_ctx *c, struct group_id group)
+static bool is_paxos_shard(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
@@ -59,59 +59,63 @@ static bool is_paxos(const struct client_ctx *c, struct group_id group)
     return shard != NULL && meta_shard_is_paxos(m, shard);
 }
 
-/* Clears c->uncertain_at if the write that is being acknowledged was sent after the
+/* Clears c->last_uncertain_command if the write that is being acknowledged was sent after the
  * client's last UNCERTAIN error. Pipelined writes finish in any order, so that is certain
  * only if every unfinished command arrived after the error. */
-static void note_write_acknowledged(struct client_ctx *c)
+static void on_write_acknowledged(struct client_ctx *c)
 {
-    if (UNLIKELY(c->uncertain_at != 0) && pending_replies_first_open(c) > c->uncertain_at)
-        c->uncertain_at = 0;
+    if (UNLIKELY(c->last_uncertain_command != 0) &&
+        client_first_unready_command(c) > c->last_uncertain_command)
+        c->last_uncertain_command = 0;
 }
 
-void client_ctx_note(struct client_ctx *c, struct group_id group, const struct shard_position *seen,
-                     bool wrote)
+void client_record_position(struct client_ctx *c, struct group_id group,
+                            const struct shard_position *seen, bool wrote)
 {
     if (seen->index.v == 0) return;
 
-    struct client_ctx_seen *p = position_get(c, group);
-    const bool other = seen->term.v != p->seen.term.v;
-    if (UNLIKELY(other) && is_paxos(c, group)) {
+    struct client_position *p = find_or_add_position(c, group);
+    const bool is_other_term = seen->term.v != p->seen.term.v;
+    if (UNLIKELY(is_other_term) && is_paxos_shard(c, group)) {
         /* In MODE paxos only writes have a log position, and positions in different hash
          * slots cannot be compared. So store the position of the most recently
          * acknowledged write. */
-        p->wrote = *seen;
-        note_write_acknowledged(c);
+        p->last_write = *seen;
+        on_write_acknowledged(c);
         return;
     }
-    if (is_later(seen, &p->seen) || (other && is_sites(c, group))) p->seen = *seen;
-    if (wrote && is_further(seen, &p->wrote)) p->wrote = *seen;
-    if (wrote) note_write_acknowledged(c);
+    if (is_later_position(seen, &p->seen) || (is_other_term && is_leaderless_shard(c, group)))
+        p->seen = *seen;
+    if (wrote && replaces_last_write(seen, &p->last_write)) p->last_write = *seen;
+    if (wrote) on_write_acknowledged(c);
 }
 
-void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group)
+void client_record_lost_in_source(struct client_ctx *c, struct group_id group)
 {
-    position_get(c, group)->lost_in_source = true;
+    find_or_add_position(c, group)->lost_in_source = true;
 }
 
-void client_ctx_note_uncertain(struct client_ctx *c)
+void client_record_uncertain_write(struct client_ctx *c)
 {
-    if (c->server->config.mutant != MUTANT_doubt_forgotten) c->uncertain_at = c->commands_total;
+    if (c->server->config.mutant != MUTANT_doubt_forgotten)
+        c->last_uncertain_command = c->commands_total;
 }
 
-void client_ctx_forget_seen(struct client_ctx *c)
+void client_clear_read_positions(struct client_ctx *c)
 {
-    uint32_t kept = 0;
+    uint32_t n_retained = 0;
 
-    source_positions_cancel(c);
+    source_positions_cancel_check(c);
     for (uint32_t i = 0; i < c->n_positions; i++) {
-        const struct client_ctx_seen p = c->positions[i];
-        if (p.wrote.index.v == 0) continue;
-        c->positions[kept++] = (struct client_ctx_seen){.group = p.group, .wrote = p.wrote};
+        const struct client_position p = c->positions[i];
+        if (p.last_write.index.v == 0) continue;
+        c->positions[n_retained++] = (struct client_position){.group = p.group,
+                                                              .last_write = p.last_write};
     }
-    c->n_positions = kept;
+    c->n_positions = n_retained;
 }
 
-struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group)
+struct shard_position client_seen_position(const struct client_ctx *c, struct group_id group)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
         if (c->positions[i].group.v == group.v) return c->positions[i].seen;
@@ -126,34 +130,36 @@ struct shard_position client_ctx_position(const struct client_ctx *c, struct gro
  * the watched keys, then use a log that extends the log that WATCH saw. WATCH reads the
  * leader's latest state, so its log position is later than all positions that the
  * connection saw before. */
-bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
+bool client_is_in_session(const struct client_ctx *c, struct group_id group)
 {
-    const bool watches = c->n_watches > 0 && (c->queue_group.v == group.v || c->watches_apart) &&
+    const bool watches = c->n_watches > 0 &&
+                         (c->multi_group.v == group.v || c->watches_cross_shard) &&
                          c->server->config.mutant != MUTANT_exec_without_place;
 
-    return c->session || watches;
+    return c->has_session || watches;
 }
 
-void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
+void client_clear_lost_position(struct client_ctx *c, struct group_id group)
 {
-    if (is_sites(c, group) && !client_ctx_in_session(c, group))
-        position_get(c, group)->seen = (struct shard_position){0};
+    if (is_leaderless_shard(c, group) && !client_is_in_session(c, group))
+        find_or_add_position(c, group)->seen = (struct shard_position){0};
 }
 
 /* Returns the log position that the connection has seen in a MODE multi shard, given the
  * recorded position `seen`. Reads from this server's own replica are not recorded. So
  * once that replica has stopped serving, a connection that may have read from it counts
- * as having seen all of the replica's data (route_group.site_left). */
-static struct shard_position after_local_site(const struct client_ctx *c, struct group_id group,
-                                              struct shard_position seen)
+ * as having seen all of the replica's data (route_group.site_final_position). */
+static struct shard_position include_local_site_reads(const struct client_ctx *c,
+                                                      struct group_id group,
+                                                      struct shard_position seen)
 {
     const struct group_state *gs = server_group_state_find(c->server, group);
 
-    if (gs == NULL || gs->route->site_left.index.v == 0) return seen;
+    if (gs == NULL || gs->route->site_final_position.index.v == 0) return seen;
     const bool read_here = seen.index.v == 0
                                ? gs->shard != NULL
                                : position_origin_server(&seen).v == c->server->identity.server.v;
-    return read_here ? gs->route->site_left : seen;
+    return read_here ? gs->route->site_final_position : seen;
 }
 
 /* The result is the log position that a replica must have reached to serve the client. If
@@ -161,13 +167,14 @@ static struct shard_position after_local_site(const struct client_ctx *c, struct
  * position is returned even without SESSION. A connection may switch replicas there, and
  * the next replica may lack data that the connection wrote or read at the previous
  * one. */
-struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group)
+struct shard_position client_required_position(const struct client_ctx *c, struct group_id group)
 {
-    struct shard_position seen = client_ctx_position(c, group);
+    struct shard_position seen = client_seen_position(c, group);
 
-    if (UNLIKELY(c->server->route->any_site_left)) seen = after_local_site(c, group, seen);
-    if (client_ctx_in_session(c, group)) return seen;
-    if (position_origin_server(&seen).v == 0 || !is_sites(c, group) ||
+    if (UNLIKELY(c->server->route->any_site_stopped))
+        seen = include_local_site_reads(c, group, seen);
+    if (client_is_in_session(c, group)) return seen;
+    if (position_origin_server(&seen).v == 0 || !is_leaderless_shard(c, group) ||
         c->server->config.mutant == MUTANT_site_position_unsent)
         return (struct shard_position){0};
     seen.is_committed = false;

@@ -2,18 +2,18 @@
 /* A set of hash slots, stored as a bitmap. */
 #include "route/slot_set.h"
 
-void slot_set_add(struct slot_set *set, struct slot_range range)
+void slot_set_add_range(struct slot_set *set, struct slot_range range)
 {
     for (uint32_t slot = range.first; slot < range.end;) {
-        const bool whole_word = slot % 64 == 0 && slot + 64 <= range.end;
+        const bool fills_word = slot % 64 == 0 && slot + 64 <= range.end;
 
-        set->words[slot / 64] |= whole_word ? UINT64_MAX : UINT64_C(1) << slot % 64;
-        slot += whole_word ? 64 : 1;
+        set->words[slot / 64] |= fills_word ? UINT64_MAX : UINT64_C(1) << slot % 64;
+        slot += fills_word ? 64 : 1;
     }
 }
 
 /* Returns the first slot of `within` whose membership equals `member`, or within.end. */
-static uint32_t find(const struct slot_set *set, struct slot_range within, bool member)
+static uint32_t find_first_slot(const struct slot_set *set, struct slot_range within, bool member)
 {
     for (uint32_t slot = within.first; slot < within.end; slot += 64 - slot % 64) {
         const uint64_t word = set->words[slot / 64];
@@ -26,8 +26,8 @@ static uint32_t find(const struct slot_set *set, struct slot_range within, bool 
     return within.end;
 }
 
-struct slot_range slot_set_first_run(const struct slot_set *set, struct slot_range within)
+struct slot_range slot_set_first_range(const struct slot_set *set, struct slot_range within)
 {
-    within.first = find(set, within, true);
-    return (struct slot_range){within.first, find(set, within, false)};
+    within.first = find_first_slot(set, within, true);
+    return (struct slot_range){within.first, find_first_slot(set, within, false)};
 }

@@ -14,7 +14,7 @@ struct slot_set {
 };
 
 /* Adds the slots of `range` to the set. */
-void slot_set_add(struct slot_set *set, struct slot_range range);
+void slot_set_add_range(struct slot_set *set, struct slot_range range);
 /* Returns the first range of consecutive slots that are in both `set` and `within`. If there
  * is no such slot, the result is empty and starts at within.end. */
-struct slot_range slot_set_first_run(const struct slot_set *set, struct slot_range within);
+struct slot_range slot_set_first_range(const struct slot_set *set, struct slot_range within);

@@ -18,9 +18,9 @@
 #include "route/route.h"
 
 /* Returns whether a session may need source_positions_check(). */
-static inline bool source_positions_matter(const struct server *s, const struct client_ctx *c)
+static inline bool source_positions_need_check(const struct server *s, const struct client_ctx *c)
 {
-    return UNLIKELY(c->session) && (s->meta.n_cutovers > 0 || c->has_unknown_shards);
+    return UNLIKELY(c->has_session) && (s->meta.n_cutovers > 0 || c->has_unknown_shards);
 }
 /* Returns whether the session may use the shard `group` (P1 and P2). With POSITION_NOT_REACHED,
  * a confirmation has been requested if one is needed, and the waiting requests are retried
@@ -28,16 +28,18 @@ static inline bool source_positions_matter(const struct server *s, const struct 
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
                                                  struct group_id group);
 /* Returns whether the session may use the shard now. Sends no request. */
-bool source_positions_allow(const struct server *s, struct client_ctx *c, struct group_id group);
+bool source_positions_allow_shard(const struct server *s, struct client_ctx *c,
+                                  struct group_id group);
 /* Cancels the client's confirmation, because its positions are replaced or freed. */
-void source_positions_cancel(struct client_ctx *c);
+void source_positions_cancel_check(struct client_ctx *c);
 /* Returns whether a position in `group` is implied by the client's positions in all shards
  * that replaced the group. A session token needs no such position. */
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group);
 /* Returns a request that confirms the client's positions in the sources of `destination`.
  * With `writes`, the positions of the client's last writes are included. */
-struct request *source_positions_request(struct server *s, const struct client_ctx *c,
-                                         struct group_id destination, bool writes);
+struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
+                                             struct group_id destination, bool writes);
 /* Evaluates FORWARD_POSITIONS, like the other run_ functions (request_run.h). */
-enum shard_refusal run_positions(struct server *s, struct group_state *gs, const struct request *r,
-                                 struct forward f, struct shard_reply_condition *condition);
+enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
+                                             const struct request *r, struct forward f,
+                                             struct shard_reply_condition *condition);

@@ -4,11 +4,11 @@
 
 #include "route/reroute.h"
 
-enum { WALKS_PER_ITERATION = 16 };
+enum { SCAN_STEPS_PER_ITERATION = 16 };
 
 /* ---- lists ---- */
 
-static void put(struct task_list *list, struct task *t)
+static void task_list_append(struct task_list *list, struct task *t)
 {
     t->next = NULL;
     t->prev_next = list->end;
@@ -16,20 +16,20 @@ static void put(struct task_list *list, struct task *t)
     list->end = &t->next;
 }
 
-static struct task_list *list_of(struct server *s, const struct task *t)
+static struct task_list *list_of_task(struct server *s, const struct task *t)
 {
     switch (t->state) {
     case TASK_NEW: break;
-    case TASK_CALLS: return &s->route->tasks.calling;
-    case TASK_DUE: return &s->route->tasks.due;
-    case TASK_WAITS: return &s->route->tasks.waiting;
+    case TASK_SUSPENDED: return &s->route->tasks.suspended;
+    case TASK_RUNNABLE: return &s->route->tasks.runnable;
+    case TASK_POLLING: return &s->route->tasks.polling;
     }
     return NULL;
 }
 
-static void move(struct server *s, struct task *t, enum task_state state)
+static void set_task_state(struct server *s, struct task *t, enum task_state state)
 {
-    struct task_list *from = list_of(s, t);
+    struct task_list *from = list_of_task(s, t);
 
     if (from != NULL) {
         *t->prev_next = t->next;
@@ -39,32 +39,32 @@ static void move(struct server *s, struct task *t, enum task_state state)
             from->end = t->prev_next;
     }
     t->state = state;
-    if (state != TASK_NEW) put(list_of(s, t), t);
+    if (state != TASK_NEW) task_list_append(list_of_task(s, t), t);
 }
 
 /* ---- creation and completion ---- */
 
-static struct task *task_of(struct server *s, const struct task_kind *kind,
-                            struct pending_reply *answer, uint8_t resp)
+static struct task *alloc_task(struct server *s, const struct task_kind *kind,
+                               struct pending_reply *reply, uint8_t resp)
 {
     struct task *t = mem_alloc_zeroed(s->mem, kind->size);
 
     t->kind = kind;
-    t->answer = answer;
+    t->reply = reply;
     t->resp = resp;
-    t->reply = buf_new(s->mem);
+    t->result_buf = buf_new(s->mem);
     return t;
 }
 
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
 {
-    c->held = true;
-    return task_of(s, kind, pending_reply_open(c), c->resp);
+    c->awaits_command = true;
+    return alloc_task(s, kind, pending_reply_reserve(c), c->resp);
 }
 
-void *task_for_request(struct server *s, const struct request *r, const struct task_kind *kind)
+void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind)
 {
-    struct task *t = task_of(s, kind, r->answer, r->resp);
+    struct task *t = alloc_task(s, kind, r->reply, r->resp);
 
     t->is_rerouted = true;
     return t;
@@ -72,9 +72,9 @@ void *task_for_request(struct server *s, const struct request *r, const struct t
 
 static void task_free(struct server *s, struct task *t)
 {
-    move(s, t, TASK_NEW);
-    if (t->kind->end != NULL) t->kind->end(s, t);
-    buf_free(&t->reply);
+    set_task_state(s, t, TASK_NEW);
+    if (t->kind->cleanup != NULL) t->kind->cleanup(s, t);
+    buf_free(&t->result_buf);
     mem_free(s->mem, t, t->kind->size);
 }
 
@@ -83,7 +83,7 @@ static void task_free(struct server *s, struct task *t)
  * ends UNCERTAIN only if it writes. */
 static bool is_uncertain_write(const struct task *t)
 {
-    const struct pending_reply *a = t->answer;
+    const struct pending_reply *a = t->reply;
     const enum error_code failure = t->failure;
     const struct command *command = a->client_ctx->last_command;
     const struct bytes reply = buf_bytes(&a->bytes);
@@ -95,43 +95,44 @@ static bool is_uncertain_write(const struct task *t)
     return command != NULL && ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
 }
 
-static void task_end(struct server *s, struct task *t)
+static void finish_task(struct server *s, struct task *t)
 {
-    struct pending_reply *a = t->answer;
+    struct pending_reply *a = t->reply;
     const enum error_code failure = t->failure;
     const bool is_rerouted = t->is_rerouted;
 
-    if (a->client_ctx != NULL && is_uncertain_write(t)) client_ctx_note_uncertain(a->client_ctx);
+    if (a->client_ctx != NULL && is_uncertain_write(t))
+        client_record_uncertain_write(a->client_ctx);
     task_free(s, t);
     if (a->client_ctx != NULL && is_rerouted) {
-        reroute_transaction_ended(s, a->client_ctx);
+        reroute_on_transaction_end(s, a->client_ctx);
     } else if (a->client_ctx != NULL) {
-        a->client_ctx->held = false;
-        a->client_ctx->task_reply_bytes = answer_len(a);
-        client_ctx_resume(s, a->client_ctx);
+        a->client_ctx->awaits_command = false;
+        a->client_ctx->task_reply_bytes = pending_reply_len(a);
+        client_schedule_parse(s, a->client_ctx);
     }
     if (failure != ERROR_NONE)
-        pending_reply_error(s, a, failure);
+        pending_reply_fail(s, a, failure);
     else
-        pending_reply_ready(s, a);
+        pending_reply_mark_ready(s, a);
 }
 
-void tasks_begin(struct tasks *t)
+void tasks_init(struct tasks *t)
 {
-    t->calling.end = &t->calling.first;
-    t->due.end = &t->due.first;
-    t->waiting.end = &t->waiting.first;
+    t->suspended.end = &t->suspended.first;
+    t->runnable.end = &t->runnable.first;
+    t->polling.end = &t->polling.first;
 }
 
 void tasks_free(struct server *s)
 {
-    struct task_list *all[] = {&s->route->tasks.calling, &s->route->tasks.due,
-                               &s->route->tasks.waiting};
+    struct task_list *all[] = {&s->route->tasks.suspended, &s->route->tasks.runnable,
+                               &s->route->tasks.polling};
 
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         while (all[i]->first != NULL) {
             struct task *t = all[i]->first;
-            if (t->answer->client_ctx == NULL) pending_reply_free(s, t->answer);
+            if (t->reply->client_ctx == NULL) pending_reply_free(s, t->reply);
             task_free(s, t);
         }
     }
@@ -140,21 +141,22 @@ void tasks_free(struct server *s)
 /* ---- steps ---- */
 
 /* Runs one step of the task. Returns false if the task has ended and was freed. */
-static bool step(struct server *s, struct task *t)
+static bool run_task_step(struct server *s, struct task *t)
 {
-    if (t->state == TASK_DUE) move(s, t, TASK_NEW);
-    if (t->answer->client_ctx == NULL && !t->kind->outlives) {
+    if (t->state == TASK_RUNNABLE) set_task_state(s, t, TASK_NEW);
+    if (t->reply->client_ctx == NULL && !t->kind->outlives_client) {
         /* The client has disconnected, so end the task. The error code is arbitrary,
          * because no reply is sent. */
         (void)task_fail(t, ERROR_NOLEADER);
     } else if (!t->kind->step(s, t)) {
-        if (t->state == TASK_CALLS || t->state == TASK_DUE) return true;
-        if (t->state == TASK_NEW) move(s, t, TASK_WAITS);
-        if (t->deadline.ns == 0 || !server_is_overdue(s, t->deadline, s->patient_until))
+        if (t->state == TASK_SUSPENDED || t->state == TASK_RUNNABLE) return true;
+        if (t->state == TASK_NEW) set_task_state(s, t, TASK_POLLING);
+        if (t->deadline.ns == 0 ||
+            !server_request_timed_out(s, t->deadline, s->timeouts_postponed_until))
             return true;
-        t->kind->too_late(s, t);
+        t->kind->on_timeout(s, t);
     }
-    task_end(s, t);
+    finish_task(s, t);
     return false;
 }
 
@@ -162,72 +164,72 @@ void task_start(struct server *s, struct task *t)
 {
     /* A request of the task that this server executes locally may finish immediately.
      * Then the next step can run now. */
-    for (uint32_t n = 0; n < WALKS_PER_ITERATION; n++)
-        if ((t->state != TASK_NEW && t->state != TASK_DUE) || !step(s, t)) return;
+    for (uint32_t n = 0; n < SCAN_STEPS_PER_ITERATION; n++)
+        if ((t->state != TASK_NEW && t->state != TASK_RUNNABLE) || !run_task_step(s, t)) return;
 }
 
-void task_start_late(struct server *s, struct task *t)
+void task_start_deferred(struct server *s, struct task *t)
 {
-    move(s, t, TASK_WAITS);
+    set_task_state(s, t, TASK_POLLING);
 }
 
-void task_call(struct server *s, struct task *t, struct request *r)
+void task_submit_request(struct server *s, struct task *t, struct request *r)
 {
     r->origin = FROM_TASK;
     r->task = t;
-    t->n_calls++;
-    move(s, t, TASK_CALLS);
+    t->n_requests++;
+    set_task_state(s, t, TASK_SUSPENDED);
     request_submit(s, r);
 }
 
-void task_pause(struct server *s, struct instant until)
+void task_schedule_wakeup(struct server *s, struct instant until)
 {
-    struct instant *wake = &s->route->tasks.wake;
+    struct instant *wake = &s->route->tasks.wake_at;
 
     if (wake->ns == 0 || until.ns < wake->ns) *wake = until;
 }
 
 void task_sleep(struct server *s, struct task *t)
 {
-    move(s, t, TASK_CALLS);
+    set_task_state(s, t, TASK_SUSPENDED);
 }
 
 void task_wake(struct server *s, struct task *t)
 {
-    if (t->state == TASK_CALLS) move(s, t, TASK_DUE);
+    if (t->state == TASK_SUSPENDED) set_task_state(s, t, TASK_RUNNABLE);
 }
 
-bool task_fail(struct task *t, enum error_code o)
+bool task_fail(struct task *t, enum error_code error)
 {
-    t->failure = o;
+    t->failure = error;
     return true;
 }
 
-bool task_pass(struct task *t)
+bool task_reply_with_last_result(struct task *t)
 {
-    if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
-    buf_put(&t->answer->bytes, t->last.bytes.at, t->last.bytes.len);
+    if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
+    buf_put(&t->reply->bytes, t->last_result.bytes.at, t->last_result.bytes.len);
     return true;
 }
 
-void task_result(struct server *s, const struct request *r, const struct forward_reply *reply,
-                 enum error_code o)
+void task_on_request_result(struct server *s, const struct request *r,
+                            const struct forward_reply *reply, enum error_code error)
 {
     struct task *t = r->task;
 
-    t->last = (struct task_result){.outcome = o,
-                                   .group = r->group,
-                                   .routed = r->routed,
-                                   .index = r->index,
-                                   .deadline = r->deadline};
-    t->reply.len = 0;
-    if (o == ERROR_NONE) {
+    t->last_result = (struct task_result){.outcome = error,
+                                          .group = r->group,
+                                          .routed_meta_version = r->routed_meta_version,
+                                          .meta_index = r->meta_index,
+                                          .deadline = r->deadline};
+    t->result_buf.len = 0;
+    if (error == ERROR_NONE) {
         const struct forward_position *p = &reply->position;
-        buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
-        t->last.bytes = buf_bytes(&t->reply);
-        t->last.seen = (struct shard_position){p->index, p->term, p->is_committed};
+        buf_put(&t->result_buf, reply->bytes.at, reply->bytes.len);
+        t->last_result.bytes = buf_bytes(&t->result_buf);
+        t->last_result.seen = (struct shard_position){p->index, p->term, p->is_committed};
     }
-    move(s, t, TASK_DUE);
+    set_task_state(s, t, TASK_RUNNABLE);
 }
 
 /* Tasks that scan keys share a limited number of steps per iteration (T3 in task.h).
@@ -235,17 +237,17 @@ void task_result(struct server *s, const struct request *r, const struct forward
 bool tasks_on_iteration(struct server *s)
 {
     struct tasks *tasks = &s->route->tasks;
-    uint32_t walks = 0;
+    uint32_t n_scan_steps = 0;
     struct task *next;
 
-    if (s->now.ns >= tasks->wake.ns) tasks->wake.ns = 0;
-    for (struct task *t = tasks->waiting.first; t != NULL; t = next) {
+    if (s->now.ns >= tasks->wake_at.ns) tasks->wake_at.ns = 0;
+    for (struct task *t = tasks->polling.first; t != NULL; t = next) {
         next = t->next;
-        step(s, t);
+        run_task_step(s, t);
     }
-    for (struct task *t = tasks->due.first; t != NULL; t = next) {
+    for (struct task *t = tasks->runnable.first; t != NULL; t = next) {
         next = t->next;
-        if (!t->kind->walks || walks++ < WALKS_PER_ITERATION) step(s, t);
+        if (!t->kind->scans_keys || n_scan_steps++ < SCAN_STEPS_PER_ITERATION) run_task_step(s, t);
     }
-    return tasks->due.first != NULL;
+    return tasks->runnable.first != NULL;
 }

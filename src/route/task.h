@@ -11,13 +11,13 @@
  *      static bool count_step(struct server *s, struct task *t)
  *      {
  *          struct count *c = (struct count *)(void *)t;
- *          if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
- *          ... t->last.bytes is the reply to the previous call, if there was one
+ *          if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
+ *          ... t->last_result.bytes is the reply to the previous call, if there was one
  *          if (c->at < many) {
- *              task_call(s, t, a request for part c->at++);
+ *              task_submit_request(s, t, a request for part c->at++);
  *              return false;
  *          }
- *          reply_int(&(struct reply){&t->answer->bytes, t->resp}, sum);
+ *          reply_int(&(struct reply){&t->reply->bytes, t->resp}, sum);
  *          return true;
  *      }
  *      static const struct task_kind count = {.size = sizeof(struct count),
@@ -31,7 +31,7 @@
  *  T1  A task ends exactly once: when a step returns true, at its deadline, or when its
  *      client has disconnected and no call is in flight. Then `end` is called, and no
  *      other callback after it.
- *  T2  Only tasks and blocking/blocked.c pause and resume a client (client_ctx.held).
+ *  T2  Only tasks and blocking/blocked.c pause and resume a client (client_ctx.awaits_command).
  *  T3  A step never runs inside another step. Only a few steps that scan keys run in each
  *      event loop iteration, so that a scan of millions of keys does not block the
  *      loop. */
@@ -46,33 +46,33 @@ struct task_kind {
      * has struct task as its first member. */
     size_t size;
     /* The task continues after its client disconnects, as FLUSHALL does. */
-    bool outlives;
+    bool outlives_client;
     /* The task's requests scan keys. Only a few steps of such tasks run per event loop
      * iteration, so that a long scan does not block the loop (T3 at the top of this
      * file). */
-    bool walks;
+    bool scans_keys;
     /* Does a limited amount of work. Returns true when the task is done and has written
      * its reply. */
     bool (*step)(struct server *s, struct task *t);
     /* Called at the task's deadline. Writes a reply from what is known so far. */
-    void (*too_late)(struct server *s, struct task *t);
+    void (*on_timeout)(struct server *s, struct task *t);
     /* Frees the task's resources. May be NULL. */
-    void (*end)(struct server *s, struct task *t);
+    void (*cleanup)(struct server *s, struct task *t);
 };
 
-/* The result of the last request that a task submitted with task_call(). */
+/* The result of the last request that a task submitted with task_submit_request(). */
 struct task_result {
     enum error_code outcome;
-    /* The reply, if `outcome` is ERROR_NONE. Valid until the next task_call(). */
+    /* The reply, if `outcome` is ERROR_NONE. Valid until the next task_submit_request(). */
     struct bytes bytes;
     struct group_id group;
     /* Version of the cluster metadata that was used to map the request's keys to
      * `group`. */
-    uint64_t routed;
+    uint64_t routed_meta_version;
     struct shard_position seen;
     /* If the request changed the cluster metadata: the index of that change in the meta
      * shard's log. */
-    struct log_index index;
+    struct log_index meta_index;
     struct instant deadline; /* The request's deadline. */
 };
 
@@ -80,18 +80,18 @@ struct task {
     const struct task_kind *kind;
     /* The command's reply. answer->client_ctx is NULL once the client has
      * disconnected. */
-    struct pending_reply *answer;
+    struct pending_reply *reply;
     uint8_t resp;
     /* The task replaces a rerouted request, and so has not paused its client. */
     bool is_rerouted;
     /* Time at which a task that waits without a request in flight gives up
-     * (task_kind.too_late), or 0 for no limit. */
+     * (task_kind.on_timeout), or 0 for no limit. */
     struct instant deadline;
     enum error_code failure; /* The error set by task_fail(). */
-    uint32_t n_calls;        /* Number of task_call() calls so far. */
-    struct task_result last;
-    struct buf reply; /* Storage for last.bytes. */
-    enum task_state { TASK_NEW = 0, TASK_CALLS, TASK_DUE, TASK_WAITS } state;
+    uint32_t n_requests;     /* Number of task_submit_request() calls so far. */
+    struct task_result last_result;
+    struct buf result_buf; /* Storage for last.bytes. */
+    enum task_state { TASK_NEW = 0, TASK_SUSPENDED, TASK_RUNNABLE, TASK_POLLING } state;
     /* Links of the list in struct tasks that holds the tasks with this `state`. */
     struct task *next, **prev_next;
 };
@@ -101,14 +101,14 @@ struct task_list {
 };
 
 struct tasks {
-    struct task_list calling; /* Tasks that have a request in flight or are sleeping. */
+    struct task_list suspended; /* Tasks that have a request in flight or are sleeping. */
     /* Tasks whose next step is ready to run, because a result has arrived or task_wake()
      * was called. */
-    struct task_list due;
-    struct task_list waiting; /* Tasks that are stepped in every event loop iteration. */
-    /* Earliest time at which a task that called task_pause() must be stepped again, or
+    struct task_list runnable;
+    struct task_list polling; /* Tasks that are stepped in every event loop iteration. */
+    /* Earliest time at which a task that called task_schedule_wakeup() must be stepped again, or
      * 0. */
-    struct instant wake;
+    struct instant wake_at;
 };
 
 /* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
@@ -116,40 +116,40 @@ struct tasks {
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
 /* Returns a new zeroed task of `kind` that supplies the reply of the client's request `r`
  * (M3 in reroute.h). */
-void *task_for_request(struct server *s, const struct request *r, const struct task_kind *kind);
+void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind);
 /* Runs the task's first steps now. The caller may already have submitted the task's first
- * request with task_call(). */
+ * request with task_submit_request(). */
 void task_start(struct server *s, struct task *t);
 /* Starts the task at the end of this event loop iteration. */
-void task_start_late(struct server *s, struct task *t);
+void task_start_deferred(struct server *s, struct task *t);
 /* Submits `r` on behalf of the task. The task's next step runs when the result is in
- * t->last. This must be the last action of a step. */
-void task_call(struct server *s, struct task *t, struct request *r);
+ * t->last_result. This must be the last action of a step. */
+void task_submit_request(struct server *s, struct task *t, struct request *r);
 
 /* Ensures that an event loop iteration runs no later than `until`. A task step that waits
- * for a time calls this and returns false. It must call task_pause() again in each step
+ * for a time calls this and returns false. It must call task_schedule_wakeup() again in each step
  * until that time. */
-void task_pause(struct server *s, struct instant until);
+void task_schedule_wakeup(struct server *s, struct instant until);
 /* Suspends the task until task_wake(). The calling step must return false. */
 void task_sleep(struct server *s, struct task *t);
 /* Schedules the next step of a sleeping task. */
 void task_wake(struct server *s, struct task *t);
 
-/* Makes the task reply with the error `o`. Returns true, which the step function should
+/* Makes the task reply with the error `error`. Returns true, which the step function should
  * return to end the task. */
-bool task_fail(struct task *t, enum error_code o);
+bool task_fail(struct task *t, enum error_code error);
 /* Makes the task reply with the unchanged result of its last request. Returns true, which
  * the step function should return to end the task. */
-bool task_pass(struct task *t);
+bool task_reply_with_last_result(struct task *t);
 
 /* Stores the result of the request `r` in the task that submitted it, and schedules the
  * task's next step. */
-void task_result(struct server *s, const struct request *r, const struct forward_reply *reply,
-                 enum error_code o);
+void task_on_request_result(struct server *s, const struct request *r,
+                            const struct forward_reply *reply, enum error_code error);
 /* Steps the tasks that are waiting or due. Returns true if more steps are due
  * immediately. */
 bool tasks_on_iteration(struct server *s);
 /* Initializes the task lists. */
-void tasks_begin(struct tasks *t);
+void tasks_init(struct tasks *t);
 /* Frees all tasks at shutdown. */
 void tasks_free(struct server *s);

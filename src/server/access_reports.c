@@ -16,21 +16,22 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
 
     if (report.len == 0) return;
     if (!is_sweep && report.len < SEND_EARLY_BYTES) {
-        group_state_watch(s, gs);
+        group_state_mark_active(s, gs);
         return;
     }
     const struct server_id leader = shard_leader(gs->shard);
     const bool may_send = s->meta.cluster.feature_level >= META_FEATURE_EVICT && leader.v != 0 &&
                           leader.v != s->identity.server.v;
-    struct buf *body = may_send ? peer_say(s, leader, gs->group, MESSAGE_ACCESSES, &start) : NULL;
+    struct buf *body = may_send ? peer_message_begin(s, leader, gs->group, MESSAGE_ACCESSES, &start)
+                                : NULL;
     if (body != NULL) {
         buf_put(body, report.at, report.len);
-        peer_said(s, leader, start);
+        peer_message_end(s, leader, start);
     }
     shard_access_report_clear(gs->shard);
 }
 
-bool access_reports_receive(struct server *s, const struct heard *heard)
+bool access_reports_receive(struct server *s, const struct peer_message *heard)
 {
     struct shard *replica = group_state_replica(server_group_state_find(s, heard->group));
 

@@ -9,4 +9,4 @@
 /* Sends the local replica's report if that is large, or if `is_sweep` is set. Otherwise
  * schedules the group for the next sweep, which is at most 100 ms away. */
 void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep);
-heard_fn access_reports_receive; /* Handles MESSAGE_ACCESSES. */
+peer_message_fn access_reports_receive; /* Handles MESSAGE_ACCESSES. */

@@ -10,8 +10,9 @@
 
 static bool has_requests(const struct route_group *r)
 {
-    return r->awaiting != NULL || r->request_queues != NULL || r->lines.count > 0 ||
-           r->rounds != NULL || r->blocked != NULL || r->queues != NULL || r->n_refused > 0;
+    return r->awaiting != NULL || r->request_queues != NULL || r->wait_lists.count > 0 ||
+           r->replica_waits != NULL || r->blocked != NULL || r->waiter_queues != NULL ||
+           r->n_blocked_txns > 0;
 }
 
 static bool is_unused(const struct server *s, const struct group_state *gs)
@@ -19,24 +20,25 @@ static bool is_unused(const struct server *s, const struct group_state *gs)
     /* Group ids are never reused, so a lower id without a record was dropped. */
     return gs->shard == NULL && gs->group.v != META_GROUP &&
            gs->group.v < s->meta.cluster.next_group_id && meta_shard(&s->meta, gs->group) == NULL &&
-           !gs->dirty && !gs->watched && !gs->syncing && !gs->loading && gs->job == NULL &&
-           gs->controller->n_keeping == 0 && !has_requests(gs->route);
+           !gs->dirty && !gs->watched && !gs->syncing && !gs->loading && gs->deferred_job == NULL &&
+           gs->controller->n_rollback_writes == 0 && !has_requests(gs->route);
 }
 
 struct group_state *dropped_group_take(struct server *s, uint32_t *next, uint32_t *budget)
 {
     /* A closing points to its group state, and a scrape has an index into s->all_groups. */
-    if (s->n_slots == 0 || s->controller->closings != NULL || s->admin->n_scrapes > 0) return NULL;
+    if (s->n_groups == 0 || s->controller->shard_closes != NULL || s->admin->n_scrapes > 0)
+        return NULL;
     for (; *budget > 0; --*budget, ++*next) {
-        *next %= s->n_slots;
+        *next %= s->n_groups;
         struct group_state *gs = s->all_groups[*next];
         if (!is_unused(s, gs)) continue;
-        throttle_count(s, gs);
-        hmap_free(&gs->route->lines);
-        hmap_remove(&s->slots, gs->group.v);
-        s->n_slots--;
+        throttle_update_group_totals(s, gs);
+        hmap_free(&gs->route->wait_lists);
+        hmap_remove(&s->groups, gs->group.v);
+        s->n_groups--;
         memmove(s->all_groups + *next, s->all_groups + *next + 1,
-                (s->n_slots - *next) * sizeof *s->all_groups);
+                (s->n_groups - *next) * sizeof *s->all_groups);
         return gs;
     }
     return NULL;

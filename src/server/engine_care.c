@@ -21,8 +21,8 @@ enum {
 void engine_care_renew_readers(struct server *s, struct engine_care *care)
 {
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
-    for (uint32_t i = 0; i < RENEWALS_MAX && i < s->n_slots; i++) {
-        const struct group_state *gs = s->all_groups[care->renew_at++ % s->n_slots];
+    for (uint32_t i = 0; i < RENEWALS_MAX && i < s->n_groups; i++) {
+        const struct group_state *gs = s->all_groups[care->renew_at++ % s->n_groups];
         if (gs->shard != NULL) store_renew_reader(shard_store(gs->shard));
     }
 }
@@ -30,16 +30,16 @@ void engine_care_renew_readers(struct server *s, struct engine_care *care)
 static void checkpoint_deletions(struct server *s, struct engine_care *care)
 {
     if (care->groups_left == 0 && s->now.ns >= care->search_at.ns) {
-        care->groups_left = s->n_slots;
+        care->groups_left = s->n_groups;
         care->search_at.ns = s->now.ns + SEARCH_EVERY_MS * NS_PER_MS;
     }
     for (uint32_t i = 0, started = 0;
          care->groups_left > 0 && i < SEARCHED_MAX && started < CHECKPOINTS_MAX; i++) {
-        if (--care->groups_left >= s->n_slots) continue;
+        if (--care->groups_left >= s->n_groups) continue;
         struct group_state *gs = s->all_groups[care->groups_left];
         if (gs->shard == NULL || !store_has_unwritten_deletions(shard_store(gs->shard))) continue;
         shard_request_checkpoint(gs->shard);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         started++;
     }
 }
@@ -50,14 +50,14 @@ static void sweep_garbage(struct server *s)
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (gs != NULL && gs->shard != NULL && store_may_have_garbage(shard_store(gs->shard)))
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
 }
 
 static bool needs_corrupt_files(const struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
-        const struct integrity *in = gs->controller->integrity;
+        const struct integrity_tracker *in = gs->controller->integrity;
         if (gs->shard != NULL && shard_is_corrupt(gs->shard) &&
             (!s->is_low_on_space || in == NULL || in->status.is_blocked))
             return true;
@@ -81,7 +81,7 @@ void engine_care_on_sweep(struct server *s, struct engine_care *care)
 
     s->engine = kv.ops->status(kv.engine);
     if (s->meta.has_cluster) kv.ops->set_has_peers(kv.engine, s->meta.n_servers > 1);
-    out_of_space_is_near(s, s->engine.is_low_on_space);
+    out_of_space_set_low(s, s->engine.is_low_on_space);
     engine_care_renew_readers(s, care);
     sweep_garbage(s);
     if (s->engine.file_bytes >= SEARCH_BYTES_MIN) checkpoint_deletions(s, care);
@@ -98,7 +98,7 @@ void engine_care_end_iteration(struct server *s)
     struct buf *fetches = &s->stores.new_fetches;
 
     if (LIKELY(fetches->len == 0)) return;
-    const struct bytes copy = server_keep(s, buf_bytes(fetches));
-    server_act(s, SERVER_FETCH)->bytes = copy;
+    const struct bytes copy = server_copy_for_action(s, buf_bytes(fetches));
+    server_add_action(s, SERVER_FETCH)->bytes = copy;
     buf_free(fetches);
 }

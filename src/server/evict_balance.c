@@ -38,7 +38,7 @@ static struct local_view look_locally(struct server *s, uint32_t keyspace)
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         v.has_all &= group_state_replica(gs) != NULL;
-        if (group_state_replica(gs) == NULL || !group_state_leads(gs)) continue;
+        if (group_state_replica(gs) == NULL || !group_state_is_leader(gs)) continue;
         v.leads = true;
         v.led_bytes += shard_data_size(gs->shard).bytes;
         v.needs_budget |= shard_needs_evict_budget(gs->shard);
@@ -52,7 +52,7 @@ static uint64_t reported_bytes(const struct gather *g, struct group_id group)
     const struct report_row *best = NULL;
 
     for (uint32_t i = 0; i < g->n_parts; i++) {
-        const struct report_row *row = gather_row(&g->parts[i], group);
+        const struct report_row *row = gather_find_row(&g->parts[i], group);
         if (row == NULL || !row->has_usage) continue;
         if (best == NULL || row->applied.v > best->applied.v ||
             (row->applied.v == best->applied.v && row->role == REPORT_LEADER))
@@ -110,20 +110,20 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k, const str
             .allowance_bytes = allowance_of(sizes[i], total, p),
             .is_full = total > p->maxmemory_bytes};
         if (group_state_replica(gs) != NULL && shard_set_evict_budget(gs->shard, budget))
-            group_state_retry(s, gs);
+            group_state_schedule_retry(s, gs);
     }
 }
 
 static void end_gather(struct server *s, struct balanced_keyspace *k)
 {
-    if (k->gather != NULL) gather_close(s, k->gather);
+    if (k->gather != NULL) gather_release(s, k->gather);
     k->gather = NULL;
 }
 
 static void balance(struct server *s, struct balanced_keyspace *k, const struct policy *p)
 {
     if (k->gather != NULL) {
-        if (!gather_ended(s, k->gather)) return;
+        if (!gather_is_complete(s, k->gather)) return;
         set_budgets(s, k, p);
         end_gather(s, k);
     }
@@ -133,7 +133,7 @@ static void balance(struct server *s, struct balanced_keyspace *k, const struct 
         set_budgets(s, k, p);
     } else if (k->is_changing || v.needs_budget || v.led_bytes != k->led_bytes ||
                s->now.ns >= k->sampled_at.ns + IDLE_MS * NS_PER_MS) {
-        k->gather = gather_open_with(s, REPORT_GET_REPLICAS, k->id, BYTES_OF(""));
+        k->gather = gather_start_with_records(s, REPORT_GET_REPLICAS, k->id, BYTES_OF(""));
         k->sampled_at = s->now;
         k->led_bytes = v.led_bytes;
     }

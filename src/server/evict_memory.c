@@ -71,9 +71,9 @@ static void limit_data(struct server *s, struct evicting_list all)
         const uint64_t even = pool_bytes / e->n_siblings;
         shard_set_evict_share(e->gs->shard, limit, limit < even ? limit : even);
         /* Start eviction, or retry the writes that wait for it. */
-        if (limit != old && group_state_leads(e->gs) &&
+        if (limit != old && group_state_is_leader(e->gs) &&
             (e->data_bytes > limit || e->data_bytes > old))
-            group_state_retry(s, e->gs);
+            group_state_schedule_retry(s, e->gs);
     }
 }
 

@@ -8,7 +8,7 @@
  *
  *    1  The server saves its identity as IDENTITY_CLAIMED with the join address, and
  *       restarts.
- *    2  The server removes the log files and all stored data, and saves IDENTITY_JOINS.
+ *    2  The server removes the log files and all stored data, and saves IDENTITY_MUST_REJOIN.
  *    3  The server asks to join at that address, as if --join had been given.
  *
  * If the process stops between these steps, the next start continues. If the server has
@@ -25,7 +25,7 @@
 #include "server/server.h"
 
 /* How long to wait for a join address after a server of another cluster has addressed
- * this server as a member. Matches GREETING_MS in peer/connection.c. */
+ * this server as a member. Matches HANDSHAKE_TIMEOUT_MS in peer/connection.c. */
 enum { WORD_MS = 5000 };
 
 void server_member_addresses(const struct server *s, char *out, size_t out_bytes)
@@ -48,20 +48,20 @@ void server_member_addresses(const struct server *s, char *out, size_t out_bytes
 
 void claimed_suspect(struct server *s)
 {
-    if (s->keys_at.ns <= s->now.ns || s->meta.n_servers > 1) return;
-    s->keys_at.ns = s->now.ns + 2 * WORD_MS * NS_PER_MS;
+    if (s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1) return;
+    s->serve_keys_at.ns = s->now.ns + 2 * WORD_MS * NS_PER_MS;
 }
 
 void claimed_by(struct server *s, const char *by, struct bytes join)
 {
-    const bool served = s->keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
+    const bool served = s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
 
     if (s->identity.state == IDENTITY_CLAIMED) return;
-    if (!served && join.len < sizeof s->identity.join) {
-        memcpy(s->identity.join, join.at, join.len);
-        s->identity.join[join.len] = 0;
+    if (!served && join.len < sizeof s->identity.rejoin_address) {
+        memcpy(s->identity.rejoin_address, join.at, join.len);
+        s->identity.rejoin_address[join.len] = 0;
     }
-    if (s->identity.join[0] == 0)
+    if (s->identity.rejoin_address[0] == 0)
         server_log(s, LOG_ERROR,
                    "wrong data directory: a server of another cluster, at %s, expects "
                    "this server to be its member '%s', but this data directory does not "
@@ -71,18 +71,18 @@ void claimed_by(struct server *s, const char *by, struct bytes join)
     /* End the delay before serving keys. No key is served anyway, because serves_keys()
      * returns false in state IDENTITY_CLAIMED (another cluster treats this server as its
      * member). */
-    s->keys_at = s->now;
+    s->serve_keys_at = s->now;
     identity_save(s);
 }
 
 void claimed_refuse(struct server *s)
 {
-    if (s->identity.join[0] != 0) {
-        server_exit(s, SERVER_AGAIN,
+    if (s->identity.rejoin_address[0] != 0) {
+        server_exit(s, SERVER_RESTART_CODE,
                     "restarting to join the cluster at %s: that cluster has this server "
                     "as member '%s', but the member's data is not here. This data "
                     "directory holds no keys yet and will be cleared",
-                    s->identity.join, s->identity.name);
+                    s->identity.rejoin_address, s->identity.name);
         return;
     }
     server_exit(s, 1,
@@ -98,11 +98,11 @@ void claimed_refuse(struct server *s)
 /* ---- the next start ---- */
 
 /* Discards the cluster that this server created by mistake. Saves the identity in state
- * IDENTITY_JOINS, without a cluster id or server id. The same storage job deletes
+ * IDENTITY_MUST_REJOIN, without a cluster id or server id. The same storage job deletes
  * everything else in the storage engine. Startup continues in start_job_done(). */
 static void forget(struct server *s)
 {
-    s->identity.state = IDENTITY_JOINS;
+    s->identity.state = IDENTITY_MUST_REJOIN;
     s->identity.cluster.v = 0;
     s->identity.server.v = 0;
     identity_save(s);
@@ -110,11 +110,11 @@ static void forget(struct server *s)
 
 bool claimed_begin(struct server *s)
 {
-    if (s->identity.state != IDENTITY_JOINS &&
-        (s->identity.state != IDENTITY_CLAIMED || s->identity.join[0] == 0))
+    if (s->identity.state != IDENTITY_MUST_REJOIN &&
+        (s->identity.state != IDENTITY_CLAIMED || s->identity.rejoin_address[0] == 0))
         return false;
     for (uint32_t i = 0; i < s->config.n_wal_files; i++)
-        server_act(s, SERVER_WAL)->wal_op = (struct wal_op){
+        server_add_action(s, SERVER_WAL)->wal_op = (struct wal_op){
             .kind = WAL_OP_REMOVE, .id = i + 1, .file = s->config.wal_files[i].file};
     s->lifecycle->old_files = s->config.n_wal_files;
     s->config.n_wal_files = 0;
@@ -135,7 +135,7 @@ void claimed_file_gone(struct server *s, int error)
 
 void claimed_join(struct server *s)
 {
-    if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.join);
+    if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.rejoin_address);
     server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s", (int)s->config.join.len,
                (const char *)s->config.join.at);
 }

@@ -18,8 +18,8 @@ static void worked(void *ctx, struct shard *shard)
     struct server *s = ctx;
     struct group_state *gs = server_group_state_find(s, shard_group(shard));
 
-    if (site_budget_blocks_requests(shard)) group_state_be_patient(s, gs);
-    group_state_touch(s, gs);
+    if (site_budget_blocks_requests(shard)) group_state_postpone_timeouts(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
 void multi_budget_begin(struct server *s)
@@ -36,14 +36,14 @@ static bool writers_starve(const struct server *s)
 {
     const struct throttle *t = &s->route->throttle;
 
-    return t->is_short && t->has_waiters &&
+    return t->is_low_on_memory && t->has_waiters &&
            s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * NS_PER_MS;
 }
 
 void multi_budget_check_log(struct server *s)
 {
-    s->site_budget.log_has_space = s->wal_full == 0 && wal_has_space(s->wal) &&
-                                   !s->route->throttle.is_over && !writers_starve(s);
+    s->site_budget.log_has_space = s->wal_errno == 0 && wal_has_space(s->wal) &&
+                                   !s->route->throttle.is_over_limit && !writers_starve(s);
 }
 
 void multi_budget_on_iteration(struct server *s)
@@ -53,9 +53,9 @@ void multi_budget_on_iteration(struct server *s)
 
     if (site_budget_resize_window(b, s->mem) || announces != b->announces_windows) {
         b->announces_windows = announces;
-        for (uint32_t i = 0; i < s->n_slots; i++) {
+        for (uint32_t i = 0; i < s->n_groups; i++) {
             struct group_state *gs = s->all_groups[i];
-            if (gs->shard != NULL && shard_is_leaderless(gs->shard)) group_state_touch(s, gs);
+            if (gs->shard != NULL && shard_is_leaderless(gs->shard)) group_state_mark_dirty(s, gs);
         }
     }
     if (b->first == NULL) return;

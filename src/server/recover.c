@@ -4,16 +4,16 @@
  * of serving:
  *
  *    1  Report for each shard where the local log ends and what may be lost. A dry
- *       run (RECOVER_LOOK) ends here.
- *    2  Save the identity as IDENTITY_BEGUN, which prevents a normal start.
+ *       run (RECOVER_INSPECT) ends here.
+ *    2  Save the identity as IDENTITY_RECOVERING, which prevents a normal start.
  *    3  Apply each replica's whole log to the store, including uncommitted entries,
  *       because those may have been acknowledged. The checkpoint has this server as the
  *       only member, and starts a new epoch.
  *    4  Rewrite the cluster metadata, placing every shard on this server. A shard
  *       without a local replica is recreated empty under a new group id.
- *    5  Save the identity as IDENTITY_LOG_VOID with a new cluster id, so that no
+ *    5  Save the identity as IDENTITY_WAL_OBSOLETE with a new cluster id, so that no
  *       member of the old cluster is accepted. The caller then removes the log files.
- *    6  The next start finds IDENTITY_LOG_VOID and no log, and proceeds normally.
+ *    6  The next start finds IDENTITY_WAL_OBSOLETE and no log, and proceeds normally.
  *
  * An interrupted recovery can be run again. */
 #include "base/file_error.h"
@@ -112,7 +112,7 @@ static void repeat_cutover(struct server *s, struct shard *root)
         apply_all(shard_store(root), (struct log_index){shard_applied_index(root).v + 1},
                   buf_bytes(&effects));
         buf_free(&effects);
-        reconcile_rebuild(s);
+        reconcile_rebuild_meta(s);
         server_log(s, LOG_INFO,
                    "the resharding has cut over although this server's metadata lacks the "
                    "cutover; the recovery keeps the new shards");
@@ -232,7 +232,7 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
     check(job != NULL);
     job->id = ++s->next_job;
     gs->controller->retire_job = job;
-    server_act(s, SERVER_JOB)->job = job;
+    server_add_action(s, SERVER_JOB)->job = job;
     s->n_jobs++;
     s->lifecycle->recover->n_jobs++;
     buf_free(&extra);
@@ -242,7 +242,7 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
  * has not removed yet. The next start would otherwise miss their log, and treat the whole log as lost. */
 static void checkpoint_dropped(struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *record = meta_shard(&s->meta, gs->group);
         if (!has_replica(gs) ||
@@ -257,7 +257,7 @@ static void checkpoint_dropped(struct server *s)
  * replica has closed a prefix. Such a keyspace then counts as dropped, so the prefix reopens. */
 static void skip_lost_keyspaces(struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
         struct key_position place = {0};
         struct shard_closed_prefix closed;
@@ -277,10 +277,10 @@ static void rewrite(struct server *s)
 
     /* Choose the new cluster id before rewriting the cluster metadata, because the
      * metadata contains the id. */
-    s->identity.was = s->identity.cluster;
+    s->identity.previous_cluster = s->identity.cluster;
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;
-    while (s->identity.cluster.v == s->identity.was.v);
+    while (s->identity.cluster.v == s->identity.previous_cluster.v);
     skip_lost_keyspaces(s);
     meta_recover_cluster(&s->meta, s->identity.server, s->identity.cluster, next_epoch, s,
                          &(struct meta_change){&effects});
@@ -309,9 +309,9 @@ void recover_begin(struct server *s)
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
 
     s->lifecycle->recover = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle->recover);
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->shard != NULL) shard_replay_entire_log(s->all_groups[i]->shard);
-    if (has_replica(root)) reconcile_rebuild(s);
+    if (has_replica(root)) reconcile_rebuild_meta(s);
     if (!s->meta.has_cluster) {
         server_exit(s, 1,
                     "this server never received the cluster metadata, so there is "
@@ -320,18 +320,18 @@ void recover_begin(struct server *s)
     }
     repeat_cutover(s, root->shard);
     tell(s);
-    if (s->config.recover == RECOVER_LOOK) {
+    if (s->config.recover == RECOVER_INSPECT) {
         server_exit(s, 0, "nothing was changed");
         return;
     }
-    s->identity.state = IDENTITY_BEGUN;
+    s->identity.state = IDENTITY_RECOVERING;
     /* `sennit recover` continues in recover_saved() once the identity is saved. */
     identity_save(s);
 }
 
 void recover_saved(struct server *s)
 {
-    if (s->identity.state == IDENTITY_BEGUN)
+    if (s->identity.state == IDENTITY_RECOVERING)
         rewrite(s);
     else
         server_exit(s, 0, "this server is now a single-server cluster");
@@ -340,7 +340,7 @@ void recover_saved(struct server *s)
 bool recover_job_done(struct server *s, struct kv_job *job, int error)
 {
     if (s->lifecycle->recover == NULL || start_owns_job(s, job)) return false;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->controller->retire_job != job) continue;
         gs->controller->retire_job = NULL;
@@ -354,7 +354,7 @@ bool recover_job_done(struct server *s, struct kv_job *job, int error)
         return true;
     }
     if (--s->lifecycle->recover->n_jobs > 0) return true;
-    s->identity.state = IDENTITY_LOG_VOID;
+    s->identity.state = IDENTITY_WAL_OBSOLETE;
     identity_save(s);
     return true;
 }

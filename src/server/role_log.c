@@ -93,8 +93,8 @@ void role_log_update(struct server *s, const struct group_state *gs, struct role
     const bool allowed = take_line(s, gs->group);
     server_log(s, allowed ? LOG_INFO : LOG_DEBUG, "role change: %s", (const char *)text.at);
     if (!allowed)
-        notice_event(s, NOTICE_LEADS, 0, LOG_INFO,
-                     "too many role changes to list (log level debug shows all); latest: %s",
-                     (const char *)text.at);
+        notice_log_event(s, NOTICE_ROLE_CHANGES, 0, LOG_INFO,
+                         "too many role changes to list (log level debug shows all); latest: %s",
+                         (const char *)text.at);
     buf_free(&text);
 }

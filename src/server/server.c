@@ -84,7 +84,7 @@ static struct group_state *group_state_new(struct server *s)
 
     w->gs.route = &w->route;
     w->gs.controller = &w->controller;
-    route_group_begin(&w->route, s->mem);
+    route_group_init(&w->route, s->mem);
     return &w->gs;
 }
 
@@ -97,7 +97,7 @@ static void group_free(struct server *s, struct group_state *gs)
 
 static void free_dropped_groups(struct server *s)
 {
-    uint32_t budget = s->n_slots < DROPPED_PER_SWEEP ? s->n_slots : DROPPED_PER_SWEEP;
+    uint32_t budget = s->n_groups < DROPPED_PER_SWEEP ? s->n_groups : DROPPED_PER_SWEEP;
 
     for (uint32_t i = 0; i < DROPPED_PER_SWEEP; i++) {
         struct group_state *gs = dropped_group_take(s, &s->lifecycle->dropped_at, &budget);
@@ -108,50 +108,50 @@ static void free_dropped_groups(struct server *s)
 
 static void groups_free(struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         group_free(s, s->all_groups[i]);
 }
 
-static heard_fn on_multi_message;
+static peer_message_fn on_multi_message;
 
 static const struct peers_events peers_events = {
-    .lost = requests_conn_lost,
-    .up = pubsub_up,
-    .way = requests_way,
-    .asks_to_join = admit_join,
-    .joined = start_joined,
-    .claimed = claimed_by,
-    .suspected = claimed_suspect,
-    .refuses_removed = holdings_put_for_removed,
-    .was_removed = holdings_on_removed,
+    .on_conn_lost = requests_on_conn_lost,
+    .on_conn_up = pubsub_on_peer_up,
+    .on_group_reachable = requests_on_peer_connected,
+    .on_join_request = join_request_forward,
+    .on_join_reply = start_joined,
+    .on_foreign_join_address = claimed_by,
+    .on_foreign_claim = claimed_suspect,
+    .encode_removal_data = holdings_encode_for_removed_server,
+    .on_removed = holdings_on_connection_refused,
 };
 
 struct server *server_new(const struct server_config *config, struct instant now,
                           struct wall_time wall)
 {
     struct server *s = mem_alloc_zeroed(config->mem, sizeof *s);
-    context_begin(s, config, now, wall);
+    context_init(s, config, now, wall);
     s->mem->temporary = temporary_mem_new(s->mem);
     s->group_state_new = group_state_new;
-    users_begin(s, auth_update_clients);
-    peers_begin(s, &peers_events);
-    peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
-    peers_listen(s, MESSAGE_ACCESSES, access_reports_receive);
-    route_begin(s, meta_leader_evaluate, transact_request);
-    feed_prepare(s);
-    pubsub_begin(s);
-    controller_begin(s);
+    users_init(s, auth_update_clients);
+    peers_init(s, &peers_events);
+    peers_register_handler(s, MESSAGE_CAUSAL, on_multi_message);
+    peers_register_handler(s, MESSAGE_ACCESSES, access_reports_receive);
+    route_init(s, meta_leader_evaluate_request, txn_coordinate_rerouted);
+    feed_init(s);
+    pubsub_init(s);
+    controller_init(s);
     admin_begin(s, clients_add_up);
     status_begin(s);
     clients_prepare(s);
     http_begin(s);
     s->lifecycle = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle);
-    s->kept.bytes_max = s->config.limits.kept_bytes_max;
+    s->read_cache.bytes_max = s->config.limits.read_cache_bytes_max;
     s->stores = (struct store_shared){.fetching = hmap_new(s->mem), .new_fetches = buf_new(s->mem)};
     multi_budget_begin(s);
     scrub_begin(s);
     start_begin(s);
-    clocks_load(s);
+    clock_sync_load_saved_time(s);
     backup_time_load(s);
     return s;
 }
@@ -171,7 +171,7 @@ void server_free(struct server *s)
     /* Free the timer heaps before the groups, because the heap nodes are embedded in each
      * struct group_state. */
     heap_free(&s->group_state_timers);
-    heap_free(&s->due);
+    heap_free(&s->expiry_heap);
     groups_free(s);
     hmap_free(&s->stores.fetching);
     buf_free(&s->stores.new_fetches);
@@ -192,7 +192,7 @@ void server_time(struct server *s, struct instant now, struct wall_time wall)
 {
     check(now.ns >= s->now.ns);
     s->now = now;
-    s->wall = clocks_time(s, now, wall);
+    s->wall = clock_sync_cluster_time(s, now, wall);
     if (s->config.mutant == MUTANT_deadlines_by_wall)
         /* This deliberate bug (mutant) tests the simulator's checkers: keys expire by the
          * local wall clock instead of the time that the servers agree on. */
@@ -203,9 +203,9 @@ void server_iteration_took(struct server *s, uint64_t ns)
 {
     uint32_t span = 0;
 
-    for (uint64_t upto_ns = NS_PER_MS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS; span++)
+    for (uint64_t upto_ns = NS_PER_MS / 10; ns > upto_ns && span + 1 < ITERATION_BUCKETS; span++)
         upto_ns *= 10;
-    s->stats.turns_took[span]++;
+    s->stats.iteration_buckets[span]++;
     histogram_add(&s->stats.iteration, ns, 1);
     latency_add(s, LATENCY_LOOP, ns);
 }
@@ -214,21 +214,21 @@ bool server_sent(struct server *s, struct conn_id conn, size_t taken)
 {
     if (!client_sent(s, conn, taken)) {
         if (http_sent(s, conn, taken)) return true;
-        peer_sent(s, conn, taken);
+        peer_on_sent(s, conn, taken);
     }
-    return s->route->dirty != NULL;
+    return s->route->clients_to_flush != NULL;
 }
 
 void server_writable(struct server *s, struct conn_id conn)
 {
-    if (!client_writable(s, conn) && !http_writable(s, conn)) peer_writable(s, conn);
+    if (!client_writable(s, conn) && !http_writable(s, conn)) peer_on_writable(s, conn);
 }
 
 void server_take_wal(struct server *s, const struct wal_out *out)
 {
     s->route->disks.n_wal_ops += out->n_ops;
     for (uint32_t i = 0; i < out->n_ops; i++) {
-        struct server_action *a = server_act(s, SERVER_WAL);
+        struct server_action *a = server_add_action(s, SERVER_WAL);
         a->wal_op = out->ops[i];
         if (out->ops[i].kind != WAL_OP_SYNC) continue;
         s->stats.syncs++;
@@ -240,31 +240,31 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     for (uint32_t i = 0; i < out->n_reads; i++) {
         const struct wal_read_result *done = &out->reads[i];
         if ((done->tag & FEED_READ_TAG) != 0) {
-            feed_on_load(s, done);
+            feed_on_wal_read(s, done);
             continue;
         }
         if ((done->tag & RESHARD_READ_TAG) != 0) {
-            reshard_senders_on_load(s, done);
+            reshard_senders_on_wal_read(s, done);
             continue;
         }
         struct group_state *gs = server_group_state_find(s, (struct group_id){(uint32_t)done->tag});
         if (gs == NULL || gs->shard == NULL) continue;
         gs->loading = false;
-        if (gs->controller->retiring == RETIRE_KEEP)
-            retire_loaded(s, gs, done);
+        if (gs->controller->retire_phase == RETIRE_SAVE_ROLLBACK)
+            retire_on_wal_read(s, gs, done);
         else
             shard_on_entries_loaded(gs->shard, done, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
     if (out->failed) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1,
                     "cannot continue with the write-ahead log in %s (data that was "
                     "already synced is safe): %s",
-                    out_of_space_path(s, "wal", path, sizeof path), out->failed_text);
+                    out_of_space_format_path(s, "wal", path, sizeof path), out->failed_text);
     }
-    out_of_space_in_log(s, out->shortage_errno);
-    s->wal_low = out->accepts_deletes;
+    out_of_space_set_wal_errno(s, out->shortage_errno);
+    s->wal_allows_deletes = out->accepts_deletes;
     s->lifecycle->wal_wake = out->wake_at;
     disk_failover_update(s);
 }
@@ -278,7 +278,7 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     }
     struct wal_out out;
     latency_end(s, LATENCY_SYNC, op);
-    disk_state_wal_done(s);
+    disk_state_on_wal_done(s);
     wal_op_done(s->wal, op, error, got, s->now, &out);
     s->lifecycle->wal_alive = true;
     server_take_wal(s, &out);
@@ -292,17 +292,17 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
  * whereas further log writes only use up space. */
 static void store_lacks_room(struct server *s, int error)
 {
-    out_of_space_in_store(s, error);
-    s->store_room_at.ns = s->now.ns + STORE_ROOM_MS * NS_PER_MS;
+    out_of_space_set_store_errno(s, error);
+    s->store_priority_until.ns = s->now.ns + STORE_ROOM_MS * NS_PER_MS;
     wal_set_engine_out_of_space(s->wal, true);
     disk_failover_update(s);
 }
 
 static void store_room_on_iteration(struct server *s)
 {
-    if (s->store_room_at.ns == 0 || s->now.ns < s->store_room_at.ns) return;
-    s->store_room_at.ns = 0;
-    out_of_space_in_store(s, 0);
+    if (s->store_priority_until.ns == 0 || s->now.ns < s->store_priority_until.ns) return;
+    s->store_priority_until.ns = 0;
+    out_of_space_set_store_errno(s, 0);
     wal_set_engine_out_of_space(s->wal, false);
 }
 
@@ -310,7 +310,7 @@ void server_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
     struct group_state *gs = server_group_state_find(s, store_finish_fetch(&s->stores, tag));
-    if (gs != NULL) group_state_retry(s, gs);
+    if (gs != NULL) group_state_schedule_retry(s, gs);
 }
 
 void server_job_done(struct server *s, struct kv_job *job, int error)
@@ -318,7 +318,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (s->phase == PHASE_ENDED) return;
     if (s->n_jobs > 0) s->n_jobs--;
     latency_job_done(s, job);
-    throttle_job_done(s);
+    throttle_on_job_done(s);
     s->route->disks.store_stalled_ns = 0;
     s->lifecycle->trim_in_vain = 0;
     if (recover_job_done(s, job, error)) return;
@@ -335,23 +335,24 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
         server_exit(s, 1,
                     "the store in %s could not be written: %s; %s. No data is lost, "
                     "because the write-ahead log contains it",
-                    out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
+                    out_of_space_format_path(s, "store", path, sizeof path), file_error_text(error),
                     file_error_remedy(error));
         return;
     }
     if (file_error_is_transient(error)) store_lacks_room(s, error);
     engine_care_renew_readers(s, &s->lifecycle->engine_care);
-    if (clocks_job_done(s, job) || backup_time_job_done(s, job) || scrub_job_done(s, job, error))
+    if (clock_sync_on_job_done(s, job) || backup_time_job_done(s, job) ||
+        scrub_job_done(s, job, error))
         return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
     /* Every storage job that was not handled above belongs to a Raft group. */
     check(gs != NULL);
-    if (retire_job_done(s, gs, job, error)) return;
+    if (retire_on_job_done(s, gs, job, error)) return;
     check(gs->shard != NULL && shard_owns_job(gs->shard, job));
     shard_on_job_done(gs->shard, job, error, s->now);
     /* Retry the group's waiting requests, because writes may be waiting for the memory
      * that the finished storage job has freed. */
-    group_state_retry(s, gs);
+    group_state_schedule_retry(s, gs);
 }
 
 /* ---- the event loop iteration ---- */
@@ -366,7 +367,7 @@ static void syncing_on_iteration(struct server *s)
             continue;
         }
         shard_on_wal_durable(gs->shard, s->durable, s->written, s->lifecycle->wal_alive, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
         if (shard_is_syncing(gs->shard))
             s->syncing[kept++] = gs;
         else
@@ -380,10 +381,11 @@ static void syncing_on_iteration(struct server *s)
  * earliest backoff has ended. */
 static void asks_on_iteration(struct server *s)
 {
-    if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
-    s->route->ask_at.ns = 0;
+    if (s->route->retry_at.ns == 0 || s->now.ns < s->route->retry_at.ns) return;
+    s->route->retry_at.ns = 0;
     for (uint32_t i = 0; i < s->n_watched; i++)
-        if (s->watched[i]->route->request_queues != NULL) group_state_retry(s, s->watched[i]);
+        if (s->watched[i]->route->request_queues != NULL)
+            group_state_schedule_retry(s, s->watched[i]);
 }
 
 static void timers_on_iteration(struct server *s)
@@ -396,12 +398,12 @@ static void timers_on_iteration(struct server *s)
         struct group_state *gs =
             (struct group_state *)(void *)((char *)node - offsetof(struct group_state, timer));
         if (gs->shard != NULL) shard_tick(gs->shard, s->now, s->wall);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
     while ((node = heap_min(&s->route->timers)) != NULL && node->key <= s->now.ns) {
         heap_remove(&s->route->timers, node);
-        request_timeout(s,
-                        (struct request *)(void *)((char *)node - offsetof(struct request, timer)));
+        request_on_timer(
+            s, (struct request *)(void *)((char *)node - offsetof(struct request, timer)));
     }
 }
 
@@ -416,25 +418,26 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
 {
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
-        struct buf *body = peer_say(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
+        struct buf *body = peer_message_begin(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
         /* No message can be sent to that server now, so drop the message. Raft tolerates
          * message loss. */
         if (body == NULL) continue;
         size_t at;
         const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &at);
         if (is_urgent(s, &out->msgs[i]))
-            peer_said_urgent(s, out->msgs[i].to, start);
+            peer_message_end_urgent(s, out->msgs[i].to, start);
         else if (e == NULL)
-            peer_said(s, out->msgs[i].to, start);
+            peer_message_end(s, out->msgs[i].to, start);
         else
-            peer_said_around(s, out->msgs[i].to, start,
-                             &(struct external_section){
-                                 .block = e->block,
-                                 .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
-                                 .len = e->payload.len,
-                                 .insert_offset = at,
-                             });
-        if (out->msgs[i].flags & RAFT_IDLE) vouch_said(s, gs, &out->msgs[i]);
+            peer_message_end_with_external(
+                s, out->msgs[i].to, start,
+                &(struct external_section){
+                    .block = e->block,
+                    .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
+                    .len = e->payload.len,
+                    .insert_offset = at,
+                });
+        if (out->msgs[i].flags & RAFT_IDLE) idle_heartbeat_on_append_sent(s, gs, &out->msgs[i]);
     }
 }
 
@@ -446,28 +449,29 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
     for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
         const struct causal_msg *m = &out->leaderless_msgs[i];
         size_t start;
-        if (shard_is_acceptor(gs->shard) && throttle_is_clogged(s, m->to)) continue;
-        struct buf *body = peer_say(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
+        if (shard_is_acceptor(gs->shard) && throttle_is_peer_not_reading(s, m->to)) continue;
+        struct buf *body = peer_message_begin(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);
         if (m->external.block == NULL) {
-            peer_said(s, m->to, start);
+            peer_message_end(s, m->to, start);
             continue;
         }
         struct external_section rest = m->external;
         rest.insert_offset = body->len;
-        peer_said_around(s, m->to, start, &rest);
+        peer_message_end_with_external(s, m->to, start, &rest);
     }
 }
 
-static bool on_multi_message(struct server *s, const struct heard *heard)
+static bool on_multi_message(struct server *s, const struct peer_message *heard)
 {
     struct group_state *gs = server_group_state_find(s, heard->group);
-    const bool has_room = s->wal_full == 0 && wal_has_space(s->wal) && !s->route->throttle.is_over;
+    const bool has_room = s->wal_errno == 0 && wal_has_space(s->wal) &&
+                          !s->route->throttle.is_over_limit;
 
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
     multi_budget_check_log(s);
     return shard_receive_leaderless(gs->shard, heard->from, heard->body, heard->block,
                                     has_room && disk_failover_accepts_writes(gs), s->now, s->wall);
@@ -478,9 +482,9 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
  * log to save them again. */
 static void release(struct server *s, struct group_state *gs)
 {
-    if (gs->controller->released.v == 0 || gs->controller->n_keeping > 0) return;
-    wal_release_entries(s->wal, gs->group, gs->controller->released);
-    gs->controller->released.v = 0;
+    if (gs->controller->pending_trim_index.v == 0 || gs->controller->n_rollback_writes > 0) return;
+    wal_release_entries(s->wal, gs->group, gs->controller->pending_trim_index);
+    gs->controller->pending_trim_index.v = 0;
 }
 
 /* Starts the shard's pending storage job, but only once all discarded log entries have
@@ -488,9 +492,9 @@ static void release(struct server *s, struct group_state *gs)
  * restart could no longer find those entries. */
 static void run_job(struct server *s, struct group_state *gs)
 {
-    if (gs->job == NULL || gs->controller->n_keeping > 0) return;
-    group_state_job(s, gs, gs->job);
-    gs->job = NULL;
+    if (gs->deferred_job == NULL || gs->controller->n_rollback_writes > 0) return;
+    group_state_submit_job(s, gs, gs->deferred_job);
+    gs->deferred_job = NULL;
 }
 
 static void role_changed(struct server *s, struct group_state *gs)
@@ -499,14 +503,14 @@ static void role_changed(struct server *s, struct group_state *gs)
     const struct term term = shard_term(gs->shard);
 
     log_role(s, gs);
-    requests_term_changed(s, gs);
+    requests_on_term_change(s, gs);
     if (leader.v == s->identity.server.v) {
-        gs->route->led = term;
-    } else if (leader.v == 0 && gs->route->led.v == term.v) {
+        gs->route->led_term = term;
+    } else if (leader.v == 0 && gs->route->led_term.v == term.v) {
         /* This server has just stepped down as leader. Clear the term that it led, so
          * that the step-down is handled only once. */
-        gs->route->led.v = 0;
-        outage_deposed(s, gs);
+        gs->route->led_term.v = 0;
+        outage_on_step_down(s, gs);
     }
 }
 
@@ -531,24 +535,24 @@ static void log_catch_up(struct server *s, const struct group_state *gs,
 
 static void group_state_step(struct server *s, struct group_state *gs)
 {
-    const bool retry = gs->retry;
-    gs->retry = false;
+    const bool retry = gs->needs_retry;
+    gs->needs_retry = false;
     if (retry && group_state_replica(gs) == NULL) requests_group_on_iteration(s, gs);
     if (gs->shard == NULL) return;
     run_job(s, gs);
-    if (gs->controller->retiring != RETIRE_NOT) {
-        retire_step(s, gs);
+    if (gs->controller->retire_phase != RETIRE_NONE) {
+        retire_advance_removal(s, gs);
         return;
     }
     struct shard_out out;
     char name[META_LABEL_MAX];
-    const bool time_known = !clock_waits(clocks_own(s), s->now);
+    const bool time_known = !clock_is_waiting(clock_sync_local_clock(s), s->now);
     const struct wall_time wall = time_known ? s->wall : (struct wall_time){0};
     throttle_pause_followers(s, gs);
-    integrity_look(s, gs);
+    integrity_advance_checks(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     scrub_log_findings(s, gs);
-    if (shard_has_partial_entry(gs->shard)) group_state_be_patient(s, gs);
+    if (shard_has_partial_entry(gs->shard)) group_state_postpone_timeouts(s, gs);
     if (out.catch_up_report.from.v != 0) log_catch_up(s, gs, &out.catch_up_report);
     if (out.peer_with_lost_log.v != 0)
         server_log(s, LOG_ERROR,
@@ -557,43 +561,43 @@ static void group_state_step(struct server *s, struct group_state *gs)
                    "replica does not count toward a quorum until it is repaired",
                    meta_server_label(&s->meta, out.peer_with_lost_log, name),
                    (unsigned)gs->group.v);
-    rollback_keep_discarded(s, gs, &out);
+    rollback_save_discarded(s, gs, &out);
     if (out.is_diverged) {
         server_log(s, LOG_WARNING,
                    "rebuilding the replica of shard %u: the new leader's log lacks "
                    "entries that this replica had committed",
                    gs->group.v);
-        gs->controller->keep_from = out.diverged_from;
-        gs->controller->keep_upto = out.diverged_upto;
-        retire_begin(s, gs);
+        gs->controller->rollback_from = out.diverged_from;
+        gs->controller->rollback_upto = out.diverged_upto;
+        retire_replica(s, gs);
     }
-    sites_refused(s, gs, &out);
+    sites_log_refused_write(s, gs, &out);
     if (!gs->syncing && shard_is_syncing(gs->shard)) {
         gs->syncing = true;
         s->syncing[s->n_syncing++] = gs;
     }
     if (!out.is_idle) {
-        vouch_end(s, gs);
-        vouch_woken(s, gs);
+        idle_heartbeat_remove_group(s, gs);
+        idle_heartbeat_on_follower_woken(s, gs);
     }
     send_messages(s, &out, gs);
     send_multi_messages(s, &out, gs);
     access_reports_send(s, gs, false);
-    if (out.discards_entries) rollback_keep_replaced(s, gs, out.with_snapshot);
-    if (out.job != NULL) gs->job = out.job;
+    if (out.discards_entries) rollback_save_replaced(s, gs, out.with_snapshot);
+    if (out.job != NULL) gs->deferred_job = out.job;
     run_job(s, gs);
     if (out.load_wanted && !gs->loading) {
         gs->loading = true;
         wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto, out.load.bytes_max);
     }
-    if (out.released_index.v != 0) gs->controller->released = out.released_index;
+    if (out.released_index.v != 0) gs->controller->pending_trim_index = out.released_index;
     release(s, gs);
     if (out.role_changed) role_changed(s, gs);
-    integrity_look(s, gs);
-    notify_shard(s, gs->shard);
-    paxos_change_step(s, gs);
-    requests_freed(s, gs);
-    if (out.progressed) pending_replies_check(s, gs);
+    integrity_advance_checks(s, gs);
+    notify_publish_shard_events(s, gs->shard);
+    paxos_change_continue_pause(s, gs);
+    requests_retry_unlocked(s, gs);
+    if (out.progressed) pending_replies_check_conditions(s, gs);
     if (out.progressed || retry) feed_on_progress(s, gs->group);
     if (out.progressed || retry) requests_group_on_iteration(s, gs);
     if (out.wake.ns != 0)
@@ -618,7 +622,7 @@ static bool step_dirty_groups(struct server *s)
         s->n_dirty = 0;
         for (uint32_t i = 0; i < n; i++) {
             group_state_step(s, s->stepping[i]);
-            throttle_count(s, s->stepping[i]);
+            throttle_update_group_totals(s, s->stepping[i]);
         }
     }
     return s->n_dirty > 0;
@@ -630,33 +634,33 @@ static void expire(struct server *s, struct group_state *gs)
 {
     struct wall_time first;
 
-    heap_remove(&s->due, &gs->due);
+    heap_remove(&s->expiry_heap, &gs->expiry_node);
     if (gs->shard == NULL || !shard_is_ready_leader(gs->shard)) return;
-    if (clocks_wait(s) || route_holds_commands(s)) {
-        group_state_watch(s, gs);
+    if (clock_sync_is_waiting(s) || route_postpones_commands(s)) {
+        group_state_mark_active(s, gs);
         return;
     }
     const bool expired = shard_remove_expired(gs->shard, s->wall, s->now);
     /* Schedule a MODE multi replica for processing even if no key expired, because it
      * polls the other replicas while it has tombstones to remove. */
-    if (expired || shard_is_leaderless(gs->shard)) group_state_touch(s, gs);
+    if (expired || shard_is_leaderless(gs->shard)) group_state_mark_dirty(s, gs);
     /* The records that deduplicate retried requests have no expiry timer, so check the
      * shard again in the next periodic sweep. */
-    if (shard_count_dedup_items(gs->shard) > 0) group_state_watch(s, gs);
+    if (shard_count_dedup_items(gs->shard) > 0) group_state_mark_active(s, gs);
     if (shard_has_cleanup_backlog(gs->shard)) {
-        heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
+        heap_set(&s->expiry_heap, &gs->expiry_node, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
     if (!store_next_expiry_time(shard_store(gs->shard), &first)) return;
     /* A key has expired but shard_remove_expired() deleted nothing. Schedule the shard for the
      * next periodic expiry check instead of retrying immediately. */
     if (!expired && first.ms < s->wall.ms) first = s->wall;
-    heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
+    heap_set(&s->expiry_heap, &gs->expiry_node, first.ms > 0 ? (uint64_t)first.ms : 0);
 }
 
 static bool expiry_goes_on(const struct server *s)
 {
-    const struct heap_node *node = heap_min(&s->due);
+    const struct heap_node *node = heap_min(&s->expiry_heap);
     return node != NULL && (int64_t)node->key < s->lifecycle->swept_wall.ms;
 }
 
@@ -671,27 +675,27 @@ static void expiry_on_iteration(struct server *s)
     s->lifecycle->expired_at = s->now;
     if (entries > EXPIRE_PER_ITERATION) entries = EXPIRE_PER_ITERATION;
     for (; entries > 0 && expiry_goes_on(s); entries--)
-        expire(s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->due) -
-                                                 offsetof(struct group_state, due)));
+        expire(s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->expiry_heap) -
+                                                 offsetof(struct group_state, expiry_node)));
 }
 
 static void sweep_group(struct server *s, struct group_state *gs)
 {
-    if (gs->route->awaiting != NULL) pending_replies_expire(s, gs);
-    if (gs->route->request_queues != NULL || gs->route->rounds != NULL) {
+    if (gs->route->awaiting != NULL) pending_replies_check_timeouts(s, gs);
+    if (gs->route->request_queues != NULL || gs->route->replica_waits != NULL) {
         requests_group_on_iteration(s, gs);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
     expire(s, gs);
     access_reports_send(s, gs, true);
-    doubt_sweep(s, gs);
-    integrity_look(s, gs);
-    paxos_change_step(s, gs);
-    membership_step(s, gs);
+    txn_resolve_in_doubt(s, gs);
+    integrity_advance_checks(s, gs);
+    paxos_change_continue_pause(s, gs);
+    membership_advance_change(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */
     log_role(s, gs);
-    if (gs->route->awaiting != NULL) group_state_watch(s, gs);
+    if (gs->route->awaiting != NULL) group_state_mark_active(s, gs);
 }
 
 /* Sets the size limit of the read cache to at most three quarters of the memory that is
@@ -699,13 +703,13 @@ static void sweep_group(struct server *s, struct group_state *gs)
  * quarter leaves space for other uses while the cache shrinks. */
 static void update_read_cache_limit(struct server *s)
 {
-    const uint64_t others = s->mem->used - s->kept.bytes + s->route->throttle.wanted_bytes +
+    const uint64_t others = s->mem->used - s->read_cache.bytes + s->route->throttle.wanted_bytes +
                             s->engine.memory_bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
     const uint64_t room = limit > others ? (limit - others) / 4 * 3 : 0;
-    const uint64_t most = s->config.limits.kept_bytes_max;
+    const uint64_t most = s->config.limits.read_cache_bytes_max;
 
-    s->kept.bytes_max = room < most ? room : most;
+    s->read_cache.bytes_max = room < most ? room : most;
 }
 
 /* Evicts items of one shard from the read cache if the cache is too large or has unused
@@ -713,13 +717,13 @@ static void update_read_cache_limit(struct server *s)
  * pauses until the next periodic sweep (SWEEP_MS). */
 static bool read_cache_on_iteration(struct server *s)
 {
-    const struct store_read_cache *k = &s->kept;
+    const struct store_read_cache *k = &s->read_cache;
     struct lifecycle *lifecycle = s->lifecycle;
 
     for (uint32_t i = 0; i < TRIM_LOOKS; i++) {
         if (k->bytes <= k->bytes_max && k->unused_bytes == 0) return false;
-        if (lifecycle->trim_in_vain >= s->n_slots) return false;
-        const struct group_state *gs = s->all_groups[lifecycle->trim_at % s->n_slots];
+        if (lifecycle->trim_in_vain >= s->n_groups) return false;
+        const struct group_state *gs = s->all_groups[lifecycle->trim_at % s->n_groups];
         lifecycle->trim_in_vain++;
         if (gs->shard != NULL && store_trim_memory(shard_store(gs->shard))) {
             lifecycle->trim_in_vain = 0;
@@ -738,12 +742,13 @@ static void sweep_on_iteration(struct server *s)
     s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
     s->lifecycle->swept_wall = s->wall;
     free_dropped_groups(s);
-    for (node = heap_min(&s->due); node != NULL && (int64_t)node->key < s->wall.ms;
-         node = heap_min(&s->due)) {
+    for (node = heap_min(&s->expiry_heap); node != NULL && (int64_t)node->key < s->wall.ms;
+         node = heap_min(&s->expiry_heap)) {
         struct group_state *gs = (struct group_state *)(void *)((char *)(uintptr_t)node -
-                                                                offsetof(struct group_state, due));
-        heap_remove(&s->due, &gs->due);
-        group_state_watch(s, gs);
+                                                                offsetof(struct group_state,
+                                                                         expiry_node));
+        heap_remove(&s->expiry_heap, &gs->expiry_node);
+        group_state_mark_active(s, gs);
     }
     /* Work on a copy of s->watched, the groups that need a periodic check, because
      * sweep_group() may add groups to that list for the next check. */
@@ -754,18 +759,18 @@ static void sweep_on_iteration(struct server *s)
     memcpy(s->stepping, s->watched, n * sizeof *s->watched);
     for (uint32_t i = 0; i < n; i++)
         sweep_group(s, s->stepping[i]);
-    clocks_on_iteration(s);
+    clock_sync_on_iteration(s);
     store_room_on_iteration(s);
     scrub_on_sweep(s);
     evict_balance_on_sweep(s, &s->lifecycle->evict_balance);
     evict_memory_on_sweep(s, &s->lifecycle->evict_memory);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
-    blocked_sweep(s);
+    blocked_run_periodic(s);
     feed_sweep(s);
     pubsub_sweep(s);
     outage_on_iteration(s);
-    if (s->wal_full) wal_allow_retry(s->wal);
+    if (s->wal_errno) wal_allow_retry(s->wal);
     engine_care_on_sweep(s, &s->lifecycle->engine_care);
 }
 
@@ -774,11 +779,11 @@ static void sweep_on_iteration(struct server *s)
  * total size. The limit shrinks as free memory shrinks. */
 static uint64_t log_growth_max(const struct server *s)
 {
-    const uint64_t most = checkpoint_log_limit_bytes(s->config.limits.log_bytes_checkpoint,
-                                                     s->kept.bytes + s->kept.dirty_bytes);
+    const uint64_t most = checkpoint_log_limit_bytes(
+        s->config.limits.log_bytes_checkpoint, s->read_cache.bytes + s->read_cache.dirty_bytes);
     const uint64_t share = mem_available_bytes(s->mem) / TABLES_PART;
 
-    if (s->wal_full || share == 0) return 1;
+    if (s->wal_errno || share == 0) return 1;
     return share < most ? share : most;
 }
 
@@ -789,14 +794,14 @@ static void checkpoints_on_iteration(struct server *s)
     const uint64_t grown = s->durable.v - s->checkpoint_lsn.v;
     if (grown < log_growth_max(s)) return;
     s->checkpoint_lsn = s->durable;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         if (shard_applied_index(gs->shard).v ==
             store_checkpoint_base(shard_store(gs->shard)).index.v)
             continue;
         shard_request_checkpoint(gs->shard);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
 }
 
@@ -812,11 +817,11 @@ static struct instant wake_of(struct server *s, bool more)
     const struct heap_node *node = heap_min(&s->route->timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->next_sweep);
-    sooner(&wake, s->route->ask_at);
-    sooner(&wake, s->route->tasks.wake);
-    sooner(&wake, blocked_wake(s));
-    sooner(&wake, feed_wake(s));
-    sooner(&wake, reshard_senders_wake(s));
+    sooner(&wake, s->route->retry_at);
+    sooner(&wake, s->route->tasks.wake_at);
+    sooner(&wake, blocked_next_wakeup(s));
+    sooner(&wake, feed_wake_at(s));
+    sooner(&wake, reshard_senders_next_wakeup(s));
     if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * NS_PER_MS / 4});
     if (expiry_goes_on(s))
@@ -824,10 +829,10 @@ static struct instant wake_of(struct server *s, bool more)
     node = heap_min(&s->group_state_timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->wal_wake);
-    sooner(&wake, peers_wake(s));
+    sooner(&wake, peers_wake_at(s));
     sooner(&wake, http_wake(s));
     const bool asks = s->phase == PHASE_JOINING && s->identity.server.v == 0;
-    if (asks) sooner(&wake, peers_join_wake(s));
+    if (asks) sooner(&wake, peers_join_wake_at(s));
     return wake;
 }
 
@@ -839,21 +844,22 @@ static void scripts_resume(struct server *s)
     struct script_cache *scripts = s->scripts;
 
     if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
-    for (uint32_t i = 0; scripts->has_yielded && i < s->n_slots; i++)
-        if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);
+    for (uint32_t i = 0; scripts->has_yielded && i < s->n_groups; i++)
+        if (s->all_groups[i]->route->request_queues != NULL)
+            group_state_schedule_retry(s, s->all_groups[i]);
     scripts->spent_ns = 0;
 }
 
 void server_end_iteration(struct server *s, struct server_actions *out)
 {
-    s->stats.turns++;
+    s->stats.iterations++;
     s->work.apply_left = s->work.scan_left = s->work.apply_max;
     scripts_resume(s);
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool more = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
         syncing_on_iteration(s);
-        vouch_on_iteration(s);
+        idle_heartbeat_check_timeouts(s);
         timers_on_iteration(s);
         asks_on_iteration(s);
         expiry_on_iteration(s);
@@ -861,23 +867,23 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         /* Run the blocked commands (such as BLPOP) that now have data, and the commands
          * pipelined after them. Running them now lets them share one log write with the
          * commands (such as LPUSH) that supplied the data in this iteration. */
-        if (blocked_turn(s)) clients_go_on(s);
+        if (blocked_on_iteration(s)) clients_go_on(s);
         multi_budget_on_iteration(s);
         more = step_dirty_groups(s);
         /* Stepping the groups may have made the writes of blocked commands (such as
          * BLPOP) ready to be acknowledged. Reply to those clients. */
-        (void)blocked_turn(s);
+        (void)blocked_on_iteration(s);
         /* Apply changes of the cluster metadata before any new command is routed. If keys
          * have moved to another shard, the requests that are already waiting then reach
          * that shard before newer requests do. */
-        reconcile_follow(s);
+        reconcile_apply_meta_changes(s);
         start_follow_level(s);
-        if (s->removed) retire_all(s);
+        if (s->removed) retire_all_replicas(s);
         feed_on_iteration(s);
         reshard_cleanups_on_iteration(s);
         reshard_senders_on_iteration(s);
         reshard_reports_on_iteration(s);
-        more = closings_on_iteration(s) || s->n_dirty > 0 || more;
+        more = keyspace_close_on_iteration(s) || s->n_dirty > 0 || more;
         checkpoints_on_iteration(s);
         sweep_on_iteration(s);
         update_read_cache_limit(s);
@@ -887,14 +893,14 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         server_take_wal(s, &wal);
         throttle_on_iteration(s);
         more = multi_budget_end_iteration(s) || more;
-        more = more || s->n_dirty > 0 || s->route->throttle.retries;
+        more = more || s->n_dirty > 0 || s->route->throttle.should_retry;
     }
-    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NOT) start_on_iteration(s);
+    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NONE) start_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) stop_on_iteration(s);
     if (s->phase == PHASE_RUNNING) stop_before_removal(s);
     if (s->phase != PHASE_ENDED) {
-        if (UNLIKELY(s->route->awaits_subscriptions)) sync_on_starting(s);
+        if (UNLIKELY(s->route->awaits_subscriptions)) pubsub_sync_on_startup(s);
         more = more || (s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0);
         more = status_on_iteration(s) || more;
         more = clients_end_iteration(s) || more;
@@ -903,15 +909,15 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         pubsub_end_iteration(s);
         /* Run another iteration if a client has new output, which pubsub_end_iteration()
          * may have just produced for MONITOR clients. */
-        more = s->route->dirty != NULL || more;
+        more = s->route->clients_to_flush != NULL || more;
         peers_end_iteration(s);
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
     if (s->phase != PHASE_ENDED) engine_care_end_iteration(s);
     temporary_free_abandoned(s->mem->temporary);
-    context_hand_out(s, out);
-    out->wake = wake;
+    context_take_actions(s, out);
+    out->wake_at = wake;
 }
 
 /* ---- inspection ---- */
@@ -933,7 +939,7 @@ struct server_id server_self(const struct server *s)
 
 struct shard *server_shard(const struct server *s, uint32_t *at)
 {
-    while (*at < s->n_slots) {
+    while (*at < s->n_groups) {
         struct shard *shard = s->all_groups[(*at)++]->shard;
         if (shard != NULL) return shard;
     }
@@ -954,12 +960,12 @@ bool server_unsettled(const struct server *s)
 
 void server_verify(const struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
         if (gs->shard != NULL) shard_check_invariants(gs->shard);
-        if (gs->shard != NULL) vouch_verify(s, gs);
+        if (gs->shard != NULL) idle_heartbeat_verify(s, gs);
         request_queues_verify(gs);
-        for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)
+        for (const struct request *r = gs->route->replica_waits; r != NULL; r = r->next)
             /* Every waiting request has a timeout (invariant R1 in route/request.h). */
             check(r->timer.position != 0);
     }

@@ -80,21 +80,21 @@ void identity_save(struct server *s)
     buf_put_u32(&value, s->identity.server.v);
     buf_put_blob(&value, bytes_of_str(s->identity.name));
     buf_put_u8(&value, (uint8_t)s->identity.state);
-    buf_put_u64(&value, s->identity.was.v);
-    if (s->identity.join[0] != 0 && s->identity.state != IDENTITY_SOUND)
-        buf_put_blob(&value, bytes_of_str(s->identity.join));
+    buf_put_u64(&value, s->identity.previous_cluster.v);
+    if (s->identity.rejoin_address[0] != 0 && s->identity.state != IDENTITY_VALID)
+        buf_put_blob(&value, bytes_of_str(s->identity.rejoin_address));
 
     struct identity_job *j = mem_alloc_zeroed(s->mem, sizeof *j);
     check(value.len <= sizeof j->value);
     memcpy(j->value, value.at, value.len);
     j->len = value.len;
     j->engine = s->config.kv.engine;
-    j->alone = s->identity.state == IDENTITY_JOINS;
+    j->alone = s->identity.state == IDENTITY_MUST_REJOIN;
     buf_free(&value);
     j->job = (struct kv_job){
         .run = identity_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
     s->lifecycle->identity_job = j;
-    server_act(s, SERVER_JOB)->job = &j->job;
+    server_add_action(s, SERVER_JOB)->job = &j->job;
     s->n_jobs++;
 }
 
@@ -139,11 +139,11 @@ static bool identity_load(struct server *s, bool *found)
         return false;
     if (!get_u64(&in, &s->identity.cluster.v) || !get_u32(&in, &s->identity.server.v) ||
         !get_blob(&in, &name) || name.len > META_NAME_MAX || !get_u8(&in, &state) ||
-        state > IDENTITY_JOINS || !get_u64(&in, &s->identity.was.v))
+        state > IDENTITY_MUST_REJOIN || !get_u64(&in, &s->identity.previous_cluster.v))
         return false;
     if (cursor_remaining(&in) > 0 && (!get_blob(&in, &join) || join.len > META_ADDRESS_MAX))
         return false;
-    if (join.len > 0) memcpy(s->identity.join, join.at, join.len);
+    if (join.len > 0) memcpy(s->identity.rejoin_address, join.at, join.len);
     s->identity.state = (enum identity_state)state;
     memcpy(s->identity.name, name.at, name.len);
     s->identity.name[name.len] = 0;
@@ -183,7 +183,7 @@ static bool level_is_known(struct server *s)
     if (gs == NULL || gs->shard == NULL) return true;
     if (!store_find(shard_store(gs->shard), BYTES_OF("c"), &item)) return true;
     return record_cluster_decode(item.value, &cluster) &&
-           cluster.feature_level <= s->config.feature;
+           cluster.feature_level <= s->config.feature_level;
 }
 
 /* Implements wal_time_fn. Only the entries of MODE raft and primary record their time. Recovery
@@ -201,7 +201,7 @@ static int64_t time_of_entry(void *ctx, const struct wal_record *record)
 static void wal_start(struct server *s)
 {
     if (!level_is_known(s)) {
-        reconcile_refuse_newer(s);
+        reconcile_exit_on_newer_meta(s);
         return;
     }
     const struct server_limits *l = &s->config.limits;
@@ -229,11 +229,11 @@ static void wal_start(struct server *s)
 
 static struct group_state *group_state_with_shard(struct server *s, struct group_id group)
 {
-    struct group_state *gs = server_group_state(s, group);
+    struct group_state *gs = server_group_state_ensure(s, group);
     if (gs->shard != NULL) return gs;
     const struct shard_config config = reconcile_shard_config(s, group);
     gs->shard = shard_new(&config, s->now);
-    if (shard_applied_index(gs->shard).v == 0) (void)retire_return(s, gs);
+    if (shard_applied_index(gs->shard).v == 0) (void)retire_restore_from_tombstone(s, gs);
     return gs;
 }
 
@@ -286,7 +286,7 @@ static bool log_is_gone(struct server *s)
 {
     bool gone = false;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || !shard_is_log_missing(gs->shard)) continue;
         server_log(s, LOG_ERROR,
@@ -328,21 +328,21 @@ static void opened(struct server *s, const struct wal_out *out)
                    out->corrupt_ranges[i].file, (unsigned long long)out->corrupt_ranges[i].offset);
     const bool gone = log_is_gone(s);
     const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         /* The log of a replica without a checkpoint may continue one that was lost. */
         if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
         if (gone || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
-        if (s->config.recover != RECOVER_NOT) continue;
+        if (s->config.recover != RECOVER_NONE) continue;
         shard_start(gs->shard, s->now);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
-    if (s->config.recover != RECOVER_NOT)
+    if (s->config.recover != RECOVER_NONE)
         recover_begin(s);
     else
-        reconcile_begin(s);
+        reconcile_load_meta(s);
 }
 
 void start_wal_out(struct server *s, const struct wal_out *out)
@@ -360,10 +360,11 @@ void start_wal_out(struct server *s, const struct wal_out *out)
 
 static void found(struct server *s)
 {
-    s->identity.state = IDENTITY_SOUND;
+    s->identity.state = IDENTITY_VALID;
     s->identity.cluster.v = prng_next(&s->prng) | 1;
     s->identity.server.v = 1;
-    if (s->config.claim_ns > 0) s->keys_at.ns = s->now.ns + s->config.claim_ns;
+    if (s->config.new_cluster_wait_ns > 0)
+        s->serve_keys_at.ns = s->now.ns + s->config.new_cluster_wait_ns;
     /* Startup continues in start_job_done() once the identity is saved. */
     identity_save(s);
 }
@@ -373,10 +374,10 @@ static void found(struct server *s)
  * must not continue. */
 static bool is_unsound(struct server *s)
 {
-    const bool recovers = s->config.recover != RECOVER_NOT;
-    if (s->identity.state == IDENTITY_SOUND) return false;
-    if (s->identity.state == IDENTITY_BEGUN && recovers) return false;
-    if (s->identity.state == IDENTITY_JOINS && recovers) {
+    const bool recovers = s->config.recover != RECOVER_NONE;
+    if (s->identity.state == IDENTITY_VALID) return false;
+    if (s->identity.state == IDENTITY_RECOVERING && recovers) return false;
+    if (s->identity.state == IDENTITY_MUST_REJOIN && recovers) {
         server_exit(s, 2, "this directory contains no sennit data");
         return true;
     }
@@ -385,7 +386,7 @@ static bool is_unsound(struct server *s)
         if (!recovers) claimed_refuse(s);
         return !recovers;
     }
-    if (s->identity.state == IDENTITY_BEGUN || (s->config.n_wal_files > 0 && !recovers)) {
+    if (s->identity.state == IDENTITY_RECOVERING || (s->config.n_wal_files > 0 && !recovers)) {
         server_exit(s, 1,
                     "a recovery of this data directory was interrupted: run sennit "
                     "recover --data DIR --yes again");
@@ -398,7 +399,7 @@ static bool is_unsound(struct server *s)
         return true;
     }
     load_shards(s);
-    s->identity.state = IDENTITY_SOUND;
+    s->identity.state = IDENTITY_VALID;
     identity_save(s);
     return true;
 }
@@ -412,7 +413,7 @@ static void begin_to_join(struct server *s)
         return;
     }
     s->phase = PHASE_JOINING;
-    bootstrap_wait(s);
+    bootstrap_wait_for_cluster(s);
 }
 
 void start_begin(struct server *s)
@@ -445,7 +446,7 @@ void start_begin(struct server *s)
         wal_start(s);
         return;
     }
-    if (s->config.recover != RECOVER_NOT) {
+    if (s->config.recover != RECOVER_NONE) {
         server_exit(s, 2, "this directory contains no sennit data");
         return;
     }
@@ -479,7 +480,7 @@ static void not_joined(struct server *s, struct bytes why)
                     (const char *)why.at + 4);
         return;
     }
-    bootstrap_join_refused(s, why);
+    bootstrap_on_join_refused(s, why);
     if (hash == s->lifecycle->join_why) return;
     s->lifecycle->join_why = hash;
     server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", (int)why.len,
@@ -496,7 +497,7 @@ void start_joined(struct server *s, const struct join_reply *j)
     }
     s->identity.cluster = j->cluster;
     s->identity.server = j->server;
-    s->identity.state = IDENTITY_SOUND;
+    s->identity.state = IDENTITY_VALID;
     server_log(s, LOG_INFO, "joined the cluster as server '%s' (id %u)", s->identity.name,
                j->server.v);
     identity_save(s);
@@ -511,7 +512,7 @@ void start_job_done(struct server *s, int error)
 {
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
-    if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_SOUND &&
+    if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_VALID &&
         /* Startup has already finished, so this job only rewrote the identity record in a
          * newer format (start_follow_level()). A transient error of that job is not
          * fatal. */
@@ -522,7 +523,7 @@ void start_job_done(struct server *s, int error)
     if (error != 0) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1, "this server's identity can't be written to %s: %s; %s",
-                    out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
+                    out_of_space_format_path(s, "store", path, sizeof path), file_error_text(error),
                     file_error_remedy(error));
         return;
     }
@@ -531,7 +532,7 @@ void start_job_done(struct server *s, int error)
         return;
     }
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
-    if (s->identity.state == IDENTITY_JOINS) {
+    if (s->identity.state == IDENTITY_MUST_REJOIN) {
         claimed_join(s);
         begin_to_join(s);
         return;

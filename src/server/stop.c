@@ -21,7 +21,7 @@ static void end(struct server *s, const char *text)
     const char *reason = engine_care_restart_reason(s);
 
     if (reason != NULL && s->client->stop != STOP_SIGNAL && s->client->stop != STOP_COMMAND)
-        server_exit(s, SERVER_AGAIN, "%s", reason);
+        server_exit(s, SERVER_RESTART_CODE, "%s", reason);
     else
         server_exit(s, 0, "%s", text);
 }
@@ -61,7 +61,7 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
     if (before.transferring) return true;
     shard_transfer_leadership(gs->shard, (struct server_id){0}, s->now);
     after = shard_raft_status(gs->shard);
-    if (after.transferring || before.is_idle) group_state_touch(s, gs);
+    if (after.transferring || before.is_idle) group_state_mark_dirty(s, gs);
     return true;
 }
 
@@ -82,8 +82,8 @@ static bool has_lagging_site(struct server *s, struct group_state *gs, struct in
 static bool is_idle(const struct server *s)
 {
     if (!departure_is_drained(s) || departure_has_unfinished_requests(s)) return false;
-    if (s->channel->queue.first != NULL) return false;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    if (s->channel->match_queue.first != NULL) return false;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct shard *shard = s->all_groups[i]->shard;
         if (shard != NULL && shard_has_pending_events(shard)) return false;
     }
@@ -107,7 +107,7 @@ static bool depart(struct server *s)
         pubsub_sync_begin(s);
     }
     if (!pubsub_sync_is_done(s)) return false;
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         if (has_lagging_site(s, s->all_groups[i], *idle_since)) return false;
     return true;
 }
@@ -135,11 +135,11 @@ void stop_before_removal(struct server *s)
 static void note_commits(struct server *s)
 {
     s->lifecycle->stop_noted = true;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         shard_log_commit_index(gs->shard);
-        group_state_touch(s, gs);
+        group_state_mark_dirty(s, gs);
     }
 }
 
@@ -149,7 +149,7 @@ static bool owes_reply(const struct group_state *gs)
 {
     for (const struct pending_reply *reply = gs->route->awaiting; reply != NULL;
          reply = reply->condition_next)
-        if (reply->request != NULL && reply->request->origin == FROM_PEER) return true;
+        if (reply->owner_request != NULL && reply->owner_request->origin == FROM_PEER) return true;
     return false;
 }
 
@@ -162,8 +162,8 @@ static bool is_still_needed(const struct server *s)
     const struct lifecycle *life = s->lifecycle;
     const uint64_t quiet_ns = server_timeout_ns(s, STOP_QUIET_MS, 2) + life->stop_led.ns -
                               life->stop_began.ns;
-    const uint64_t last_ns = s->route->forwarded_at.ns > life->stop_owed.ns
-                                 ? s->route->forwarded_at.ns
+    const uint64_t last_ns = s->route->last_peer_request_at.ns > life->stop_owed.ns
+                                 ? s->route->last_peer_request_at.ns
                                  : life->stop_owed.ns;
 
     return s->meta.cluster.feature_level < META_FEATURE_DEPARTURE && last_ns != 0 &&
@@ -176,7 +176,7 @@ void stop_on_iteration(struct server *s)
     const uint64_t deadline_ns = s->lifecycle->stop_began.ns + limit_ns;
     bool waits = false;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         if (transfer_leadership(s, gs)) {

@@ -7,21 +7,22 @@
 #include "route/outage.h"
 #include "txn/move.h"
 
-enum { OUT_OF_ORDER_MS = 30 };
+enum { OUT_OF_ORDER_WAIT_MS = 30 };
 /* A plan that is still incomplete after this many attempts counts as a conflict. */
 enum { FETCHES_MAX = 3 };
 
 /* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
  * deadlocks by locking shards in group id order. If a shard with a higher id was prepared
  * first, that order is broken, so the wait is short. */
-static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x, uint32_t group)
+static uint64_t lock_wait_ms(const struct server *s, const struct txn_coordinator *x,
+                             uint32_t group)
 {
     if (!x->is_sequential || x->reserver != NULL) return 0;
-    if (group >= x->round->first.v) return ms_until(s, x->ends.ns);
-    return server_timeout_ns(s, OUT_OF_ORDER_MS, 2) / NS_PER_MS;
+    if (group >= x->round->first_group.v) return ms_until(s, x->deadline.ns);
+    return server_timeout_ns(s, OUT_OF_ORDER_WAIT_MS, 2) / NS_PER_MS;
 }
 
-static void put_watches(struct request *r, const struct transaction *x, uint32_t i)
+static void encode_watches(struct request *r, const struct txn_coordinator *x, uint32_t i)
 {
     const struct plan_part *part = &x->plan->parts[i];
 
@@ -32,13 +33,13 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     if (r->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
-        struct cursor changes = cursor_of(buf_bytes(&x->round->of[i].reply));
-        changes.at += TXN_LOOK_HEAD;
+        struct cursor changes = cursor_of(buf_bytes(&x->round->participants[i].reply));
+        changes.at += TXN_READ_HEADER_BYTES;
         for (uint32_t k = 0; k < part->n_keys; k++) {
             struct forward_watch w;
             forward_next_watch(&f, &w);
             const bool there = get_u64(&changes, &w.last_change.v);
-            /* look_done() has checked that the reply has a log index for every key. */
+            /* on_first_read_done() has checked that the reply has a log index for every key. */
             check(there);
             forward_put_watch(&r->body, &w);
         }
@@ -46,15 +47,15 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     if (r->kind == FORWARD_TXN_READ) buf_put(&r->body, part->keys.at, part->keys.len);
 }
 
-int64_t attempt_time_limit_ms(const struct transaction *x)
+int64_t attempt_latest_eval_time_ms(const struct txn_coordinator *x)
 {
-    const struct plan *p = x->plan;
-    const bool fixed = p->unknown || x->unstable || p->first_expiry.ms != 0;
+    const struct txn_plan *p = x->plan;
+    const bool fixed = p->has_unknown_reply || x->has_unstable_reply || p->first_expiry.ms != 0;
 
-    return fixed ? move_latest_time(p, x->wall).ms : 0;
+    return fixed ? move_latest_eval_time(p, x->start_time).ms : 0;
 }
 
-static int by_id(const void *a, const void *b)
+static int compare_group_ids(const void *a, const void *b)
 {
     const uint32_t x = load_u32le(a), y = load_u32le(b);
 
@@ -63,43 +64,47 @@ static int by_id(const void *a, const void *b)
 
 /* Appends the shards that shard i must know. The first shard is the hub
  * (shard/txn/txn.h). */
-static void put_groups(struct buf *out, const struct transaction *x, uint32_t i)
+static void encode_participants(struct buf *out, const struct txn_coordinator *x, uint32_t i)
 {
-    const struct round *c = x->round;
-    const uint32_t n = x->plan->level_4 && c->n > 2 && i > 0 ? 1 : c->n;
+    const struct txn_round *c = x->round;
+    const uint32_t n = x->plan->supports_reservations && c->n > 2 && i > 0 ? 1 : c->n;
 
     for (uint32_t k = 0; k < n; k++)
-        buf_put_u32(out, c->of[k].group.v);
-    if (n > TXN_LEVEL_3_GROUPS) qsort(out->at, n, sizeof(uint32_t), by_id);
+        buf_put_u32(out, c->participants[k].group.v);
+    if (n > TXN_LEVEL_3_GROUPS) qsort(out->at, n, sizeof(uint32_t), compare_group_ids);
 }
 
-static void put_head(struct server *s, struct request *r, const struct transaction *x, uint32_t i)
+static void encode_prepare_header(struct server *s, struct request *r,
+                                  const struct txn_coordinator *x, uint32_t i)
 {
     uint8_t number[sizeof(uint64_t)];
     struct buf groups = buf_new(s->mem), expects = buf_new(s->mem);
     const struct group_id group = x->plan->parts[i].group;
-    const uint64_t reservation = x->reserver != NULL ? reserver_number(x->reserver, group) : 0;
+    const uint64_t reservation = x->reserver != NULL
+                                     ? reserver_reservation_number(x->reserver, group)
+                                     : 0;
 
-    put_groups(&groups, x, i);
-    if (group.v != x->round->first.v || x->plan->unknown) plan_expects(x->plan, i, &expects);
+    encode_participants(&groups, x, i);
+    if (group.v != x->round->first_group.v || x->plan->has_unknown_reply)
+        txn_plan_encode_expected(x->plan, i, &expects);
     store_u64le(number, reservation);
-    const struct prepare_head head = {
+    const struct prepare_header head = {
         .txn = {x->round->id, buf_bytes(&groups)},
-        .wait_ms = claim_wait_ms(s, x, group.v),
-        .asked = x->plan->hash,
-        .time_ms = attempt_time_limit_ms(x),
+        .wait_ms = lock_wait_ms(s, x, group.v),
+        .fingerprint = x->plan->hash,
+        .time_ms = attempt_latest_eval_time_ms(x),
         .expects = buf_bytes(&expects),
         .origins = buf_bytes(&x->plan->parts[i].origins),
         .reservation = {number, reservation != 0 ? sizeof number : 0},
     };
-    prepare_head_encode(&r->body, &head);
+    prepare_header_encode(&r->body, &head);
     buf_free(&groups);
     buf_free(&expects);
 }
 
-void attempt_ask(struct server *s, struct transaction *x, uint32_t i)
+void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t i)
 {
-    struct round *c = x->round;
+    struct txn_round *c = x->round;
     const struct plan_part *part = &x->plan->parts[i];
     const bool prepares = c->kind == FORWARD_PREPARE;
     const bool late = prepares && s->config.mutant == MUTANT_txn_late_term;
@@ -112,130 +117,137 @@ void attempt_ask(struct server *s, struct transaction *x, uint32_t i)
         .caller = buf_bytes(&x->plan->caller),
         .is_import = x->plan->imports,
         .no_touch = x->plan->no_touch,
-        .dedup_id = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
-                                                        : (struct bytes){NULL, 0},
+        .dedup_id = x->plan->writes || x->plan->has_unknown_reply ? buf_bytes(&x->plan->request_id)
+                                                                  : (struct bytes){NULL, 0},
     };
 
-    check(!x->plan->stale);
+    check(!x->plan->is_stale);
     forward_encode(&r->body, &f);
-    put_watches(r, x, i);
-    if (prepares) put_head(s, r, x, i);
+    encode_watches(r, x, i);
+    if (prepares) encode_prepare_header(s, r, x, i);
     buf_put(&r->body, part->commands.at, part->commands.len);
-    c->of[i].reply.len = 0;
+    c->participants[i].reply.len = 0;
     r->origin = FROM_SERVER;
     r->database = part->database;
-    r->routed = x->plan->made;
-    r->done = round_call_done;
-    r->ctx = &c->of[i];
-    if (!late || !request_term(s, part->group, &r->only)) r->only = c->of[i].term;
+    r->routed_meta_version = x->plan->meta_version;
+    r->on_done = round_on_reply;
+    r->ctx = &c->participants[i];
+    if (!late || !request_get_leader_term(s, part->group, &r->required_term))
+        r->required_term = c->participants[i].term;
     r->writes = prepares;
     r->reads_only = !prepares;
-    r->by_sha = true;
-    r->routed = x->plan->made;
+    r->may_use_script_sha = true;
+    r->routed_meta_version = x->plan->meta_version;
     r->read = READ_LINEARIZABLE;
     /* The second read of a read-only transaction compares log indexes from the first
      * read. They are valid only if no failover has discarded those entries, so pass the
      * first read's log position for the shard to check. */
-    r->position = c->kind == FORWARD_EXEC ? c->of[i].position : part->position;
-    c->of[i].request = r;
-    c->of[i].sent = true;
-    c->n_out++;
+    r->position = c->kind == FORWARD_EXEC ? c->participants[i].position : part->position;
+    c->participants[i].request = r;
+    c->participants[i].is_sent = true;
+    c->n_in_flight++;
     request_submit(s, r);
 }
 
 /* Records the current leader term of each shard. Every PREPARE must name a term that was
  * known before the attempt's first PREPARE was sent (X1 in transact.h). Returns false if
  * a leader is unknown. */
-static bool know_terms(struct server *s, struct transaction *x, struct round *c)
+static bool record_leader_terms(struct server *s, struct txn_coordinator *x, struct txn_round *c)
 {
     bool known = true;
 
     for (uint32_t i = 0; i < c->n; i++) {
-        if (request_term(s, c->of[i].group, &c->of[i].term)) continue;
-        request_ask_leader(s, c->of[i].group);
-        if (outage_lasts(s, server_group_state(s, c->of[i].group))) x->ends.ns = 0;
+        if (request_get_leader_term(s, c->participants[i].group, &c->participants[i].term))
+            continue;
+        request_discover_leader(s, c->participants[i].group);
+        if (outage_is_ongoing(s, server_group_state_ensure(s, c->participants[i].group)))
+            x->deadline.ns = 0;
         known = false;
     }
     return known;
 }
 
-void attempt_ask_next(struct server *s, struct transaction *x)
+void attempt_send_next(struct server *s, struct txn_coordinator *x)
 {
-    struct round *c = x->round;
-    const bool all = x->reserver != NULL && (c->first.v == 0 || c->fitted);
+    struct txn_round *c = x->round;
+    const bool all = x->reserver != NULL && (c->first_group.v == 0 || c->is_replanned);
 
-    if (!all) attempt_ask(s, x, (uint32_t)(round_next_call(c) - c->of));
+    if (!all) attempt_send_request(s, x, (uint32_t)(round_next_participant(c) - c->participants));
     for (uint32_t i = 0; all && i < c->n; i++)
-        if (!c->of[i].sent) attempt_ask(s, x, i);
+        if (!c->participants[i].is_sent) attempt_send_request(s, x, i);
 }
 
 /* Returns the shard to ask first: one whose reply is still unknown, or else the last one
  * that returned an unexpected reply. Returns 0 if there is none. */
-static struct group_id first_group(const struct transaction *x)
+static struct group_id group_to_prepare_first(const struct txn_coordinator *x)
 {
-    const struct plan *p = x->plan;
+    const struct txn_plan *p = x->plan;
 
     for (uint32_t i = 0; p->n_parts > 1 && i < p->n_parts; i++)
-        if (p->unknown ? p->parts[i].unknown : p->parts[i].group.v == x->mismatched.v)
+        if (p->has_unknown_reply ? p->parts[i].has_unknown_reply
+                                 : p->parts[i].group.v == x->mismatched_group.v)
             return p->parts[i].group;
     return (struct group_id){0};
 }
 
-bool attempt_reads_without_locks(const struct transaction *x)
+bool attempt_reads_without_locks(const struct txn_coordinator *x)
 {
-    return !x->plan->writes && !x->plan->unknown && x->plan->n_watches == 0 &&
-           x->reads < READS_MAX && x->reserver == NULL;
+    return !x->plan->writes && !x->plan->has_unknown_reply && x->plan->n_watches == 0 &&
+           x->n_lock_free_reads < LOCK_FREE_READS_MAX && x->reserver == NULL;
 }
 
-static void end_reservations(struct transaction *x)
+static void end_reservations(struct txn_coordinator *x)
 {
     if (x->reserver != NULL) reserver_end(x->reserver);
     x->reserver = NULL;
 }
 
-void attempt_end(struct server *s, struct transaction *x, enum txn_decision end)
+void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision end)
 {
-    struct round *c = x->round;
+    struct txn_round *c = x->round;
 
     x->round = NULL;
     for (uint32_t i = 0; c != NULL && x->reserver != NULL && i < c->n; i++)
-        if (call_said_yes(&c->of[i])) reserver_prepared(x->reserver, c->of[i].group);
-    if (c != NULL) round_leave(s, c, end);
+        if (participant_voted_yes(&c->participants[i]))
+            reserver_on_prepared(x->reserver, c->participants[i].group);
+    if (c != NULL) round_detach(s, c, end);
     end_reservations(x);
 }
 
-void attempt_note_conflict(struct transaction *x)
+void attempt_on_conflict(struct txn_coordinator *x)
 {
-    x->reserves = x->plan->level_4 && x->plan->server->config.mutant != MUTANT_txn_unreserved;
-    x->is_sequential |= !x->reserves;
-    x->renews |= x->reserves && !x->conflicted;
-    x->conflicted = true;
+    x->must_reserve = x->plan->supports_reservations &&
+                      x->plan->server->config.mutant != MUTANT_txn_unreserved;
+    x->is_sequential |= !x->must_reserve;
+    x->restarts_deadline |= x->must_reserve && !x->has_conflicted;
+    x->has_conflicted = true;
 }
 
-void attempt_note_fetch(struct transaction *x)
+void attempt_count_fetch(struct txn_coordinator *x)
 {
-    if (!x->plan->level_4) return;
-    x->renews |= !x->conflicted;
-    if (++x->fetches <= FETCHES_MAX) return;
-    x->reads = READS_MAX;
-    attempt_note_conflict(x);
+    if (!x->plan->supports_reservations) return;
+    x->restarts_deadline |= !x->has_conflicted;
+    if (++x->n_fetches <= FETCHES_MAX) return;
+    x->n_lock_free_reads = LOCK_FREE_READS_MAX;
+    attempt_on_conflict(x);
 }
 
-void attempt_begin(struct server *s, struct transaction *x)
+void attempt_begin(struct server *s, struct txn_coordinator *x)
 {
     const bool reads = attempt_reads_without_locks(x);
-    struct round *c = round_new(s, x->plan, reads ? FORWARD_TXN_READ : FORWARD_PREPARE);
+    struct txn_round *c = round_new(s, x->plan, reads ? FORWARD_TXN_READ : FORWARD_PREPARE);
 
-    if (!reads && !know_terms(s, x, c)) {
+    if (!reads && !record_leader_terms(s, x, c)) {
         round_free(s, c);
         end_reservations(x);
         return;
     }
     x->round = c;
     c->task = &x->task;
-    c->begun = s->now;
-    if (!reads && x->is_sequential) c->first = first_group(x);
+    c->started_at = s->now;
+    if (!reads && x->is_sequential) c->first_group = group_to_prepare_first(x);
     for (uint32_t i = 0; i < c->n && !x->is_sequential; i++)
-        if (x->plan->parts[i].unknown == x->plan->unknown) attempt_ask(s, x, i);
-    if (x->is_sequential) attempt_ask_next(s, x);
+        if (x->plan->parts[i].has_unknown_reply == x->plan->has_unknown_reply)
+            attempt_send_request(s, x, i);
+    if (x->is_sequential) attempt_send_next(s, x);
 }

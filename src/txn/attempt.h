@@ -5,46 +5,46 @@
 #include "txn/reserve.h"
 #include "txn/round.h"
 
-enum { READS_MAX = 2 }; /* The number of attempts to read without locking keys. */
+enum { LOCK_FREE_READS_MAX = 2 }; /* The number of attempts to read without locking keys. */
 
-struct transaction {
-    /* Must be the first member, because transaction_of() casts a pointer to it. */
+struct txn_coordinator {
+    /* Must be the first member, because coordinator_of_task() casts a pointer to it. */
     struct task task;
-    struct plan *plan;
-    struct round *round; /* The current attempt; NULL between attempts. */
+    struct txn_plan *plan;
+    struct txn_round *round; /* The current attempt; NULL between attempts. */
     /* The reservations of the current attempt, or NULL. */
     struct reserver *reserver;
-    bool reserves;      /* The next attempt starts by reserving the keys. */
+    bool must_reserve;  /* The next attempt starts by reserving the keys. */
     bool is_sequential; /* Ask the shards one at a time, and wait for locked keys. */
     /* The shard that first refused because another transaction had locked a key, or
      * NULL. */
-    struct group_state *busy;
+    struct group_state *contended_group;
     /* The last shard whose reply differed from the reply that the plan expected, or 0.
      * The next attempt prepares this shard first. */
-    struct group_id mismatched;
-    uint32_t reads;   /* Number of failed attempts to read without locking keys. */
-    uint32_t fetches; /* Number of attempts that only learned replies for the plan. */
-    bool conflicted;  /* An attempt has met a conflict. */
-    bool has_queued;  /* An attempt has started to reserve the keys. */
-    /* `ends` starts again with the next attempt. The time limit is for conflicts, and
+    struct group_id mismatched_group;
+    uint32_t n_lock_free_reads; /* Number of failed attempts to read without locking keys. */
+    uint32_t n_fetches;         /* Number of attempts that only learned replies for the plan. */
+    bool has_conflicted;        /* An attempt has met a conflict. */
+    bool has_started_reserving; /* An attempt has started to reserve the keys. */
+    /* `deadline` starts again with the next attempt. The time limit is for conflicts, and
      * moving a large value must not use it up. */
-    bool renews;
+    bool restarts_deadline;
     /* The sum of the shards' terms at the last NOLEADER, and how often that sum has changed. */
-    uint64_t terms;
-    uint32_t leader_changes;
+    uint64_t term_sum;
+    uint32_t n_leader_changes;
     /* When the first backup that has delayed this transaction must end its hold, or 0. */
-    struct instant hold_ends;
+    struct instant backup_hold_until;
     /* Number of times that the delay between attempts has been doubled. */
-    uint32_t doubled;
-    enum error_code last; /* The reason why the last attempt failed. */
-    struct instant begins, ends;
-    uint64_t cutover; /* The result of last_cutover() when `ends` was last checked. */
+    uint32_t n_backoff_doublings;
+    enum error_code last_error; /* The reason why the last attempt failed. */
+    struct instant next_attempt_at, deadline;
+    uint64_t cutover; /* The result of last_cutover() when `deadline` was last checked. */
     /* Start time of the transaction, so that each attempt computes the same expiry
      * times. */
-    struct wall_time wall;
+    struct wall_time start_time;
     /* In an earlier attempt, a shard's reply from which the plan derives other commands
      * differed from the reply that the plan expected. */
-    bool unstable;
+    bool has_unstable_reply;
 };
 
 /* Returns the milliseconds until the time `ns`, or 0 if that time has passed. */
@@ -54,23 +54,23 @@ static inline uint64_t ms_until(const struct server *s, uint64_t ns)
 }
 
 /* Starts an attempt. Leaves x->round NULL if a shard's leader is unknown. */
-void attempt_begin(struct server *s, struct transaction *x);
+void attempt_begin(struct server *s, struct txn_coordinator *x);
 /* Sends the round's request to shard i. */
-void attempt_ask(struct server *s, struct transaction *x, uint32_t i);
+void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t i);
 /* Asks the next shard. Reserved shards need no order, so after the first they are all
  * asked concurrently. */
-void attempt_ask_next(struct server *s, struct transaction *x);
+void attempt_send_next(struct server *s, struct txn_coordinator *x);
 /* Ends the current attempt: sends the decision `end`, and releases the reservations. */
-void attempt_end(struct server *s, struct transaction *x, enum txn_decision end);
+void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision end);
 /* Makes the following attempts wait for locked keys. */
-void attempt_note_conflict(struct transaction *x);
+void attempt_on_conflict(struct txn_coordinator *x);
 /* Counts an attempt from which the plan has learned a reply that it did not know yet. */
-void attempt_note_fetch(struct transaction *x);
+void attempt_count_fetch(struct txn_coordinator *x);
 /* Returns the latest wall-clock time that the shards may use to evaluate this attempt; 0
  * lets each leader use its own clock. A fixed time has two benefits: replies are the same
  * in each attempt, and a key that moves between shards cannot expire on the way. The time
  * is sent only if the plan needs one of these benefits, because it shortens the TTLs that
  * the transaction sets if this server's clock is behind. */
-int64_t attempt_time_limit_ms(const struct transaction *x);
+int64_t attempt_latest_eval_time_ms(const struct txn_coordinator *x);
 /* Returns whether the next attempt only reads, and therefore needs no key locks. */
-bool attempt_reads_without_locks(const struct transaction *x);
+bool attempt_reads_without_locks(const struct txn_coordinator *x);

@@ -10,14 +10,14 @@
 #include "txn/move.h"
 
 /* Returns whether the command's destination is also a source and keeps its TTL. */
-static bool merges(const struct command *c)
+static bool merges_into_destination(const struct command *c)
 {
     return c->id == COMMAND_PFMERGE;
 }
 
-bool compute_is(const struct command *c)
+bool compute_handles_command(const struct command *c)
 {
-    if (merges(c)) return true;
+    if (merges_into_destination(c)) return true;
     return (c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c);
 }
 
@@ -33,10 +33,11 @@ struct sources { /* The keys that a command reads, in the order of its arguments
     } * at;
 };
 
-static struct sources sources_of(const struct plan *p, const struct plan_call *call)
+static struct sources collect_sources(const struct txn_plan *p,
+                                      const struct plan_client_command *call)
 {
     const struct command *c = call->command;
-    const bool stores = (c->flags & CF_WRITE) != 0 && !merges(c);
+    const bool stores = (c->flags & CF_WRITE) != 0 && !merges_into_destination(c);
     const uint32_t to = stores ? txresult_destination_arg(c, call->args, call->n_args) : 0;
     struct sources s = {p->server->mem, .cap = call->n_args};
 
@@ -51,10 +52,10 @@ static void sources_free(const struct sources *s)
     mem_free(s->mem, s->at, s->cap * sizeof *s->at);
 }
 
-enum base { BASE_NONE = 0, BASE_SMALLEST, BASE_FIRST };
+enum base_rule { BASE_NONE = 0, BASE_SMALLEST, BASE_FIRST };
 
 /* Returns which source contains all members of the command's result. */
-static enum base base_of(const struct command *c)
+static enum base_rule command_base_rule(const struct command *c)
 {
     switch ((int)c->id) {
     case COMMAND_SINTER:
@@ -73,65 +74,72 @@ static enum base base_of(const struct command *c)
 
 /* Fetches the size class of each source, and returns the index of the base. Sets `filters`
  * if some source is larger than the base. */
-static uint32_t choose_base(struct plan *p, struct sources *s, enum base how, bool *filters)
+static uint32_t choose_base_source(struct txn_plan *p, struct sources *s, enum base_rule how,
+                                   bool *filters)
 {
     uint32_t base = 0;
 
-    p->selects = true;
+    p->uses_selective_fetch = true;
     for (uint32_t i = 0; i < s->n; i++) {
-        struct source *one = &s->at[i];
-        const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("TXSIZE"), one->key));
-        if (!reply_read_int(reply, &one->size_class)) one->size_class = 0;
-        if (how == BASE_SMALLEST && one->size_class < s->at[base].size_class) base = i;
+        struct source *source = &s->at[i];
+        const struct bytes reply = txn_plan_add_read(p, ":0\r\n",
+                                                     PLAN_ARGS(BYTES_OF("TXSIZE"), source->key));
+        if (!reply_read_int(reply, &source->size_class)) source->size_class = 0;
+        if (how == BASE_SMALLEST && source->size_class < s->at[base].size_class) base = i;
     }
     for (uint32_t i = 0; i < s->n; i++)
         *filters |= s->at[i].size_class > s->at[base].size_class;
     return base;
 }
 
-/* Fetches those members of `one` that are also in the payload `members`. */
-static void fetch_part(struct plan *p, struct source *one, struct bytes members, bool asks)
+/* Fetches those members of `source` that are also in the payload `members`. */
+static void fetch_common_members(struct txn_plan *p, struct source *source, struct bytes members,
+                                 bool needs_reply)
 {
-    if (asks)
-        one->dump = plan_ask(p, "", PLAN_ARGS(BYTES_OF("TXFILTER"), one->key, members));
+    if (needs_reply)
+        source->dump = txn_plan_add_read(p, "",
+                                         PLAN_ARGS(BYTES_OF("TXFILTER"), source->key, members));
     else
-        plan_put(p, PLAN_ARGS(BYTES_OF("TXFILTER"), one->key, members));
+        txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("TXFILTER"), source->key, members));
 }
 
 /* Fetches a source whose size class is known or guessed. The limit keeps a wrong guess
  * from moving a large value. A value of the wrong type need not move at all. */
-static void fetch_whole(struct plan *p, struct source *one, bool asks)
+static void fetch_entire_source(struct txn_plan *p, struct source *source, bool needs_reply)
 {
-    if (one->size_class == TXSIZE_OTHER_TYPE)
-        fetch_part(p, one, BYTES_OF(""), asks);
+    if (source->size_class == TXSIZE_OTHER_TYPE)
+        fetch_common_members(p, source, BYTES_OF(""), needs_reply);
     else
-        one->dump = plan_dump(p, one->key,
-                              one->size_class == 0 ? TXSIZE_SMALL : p->limits->combined, asks);
+        source->dump = txn_plan_add_dump(
+            p, source->key,
+            source->size_class == 0 ? TXSIZE_SMALL : p->limits->fetched_elements_max, needs_reply);
 }
 
-/* Adds one command per source that fetches it. If `asks`, the plan depends on the replies,
+/* Adds one command per source that fetches it. If `needs_reply`, the plan depends on the replies,
  * which are stored in `s`. The command for the base comes first, and the others follow in
  * order. Returns the index of the base. */
-static uint32_t fetch(struct plan *p, const struct command *c, struct sources *s, bool asks)
+static uint32_t fetch_sources(struct txn_plan *p, const struct command *c, struct sources *s,
+                              bool needs_reply)
 {
     struct bytes members = BYTES_OF("");
     bool filters = false;
 
-    if (!p->level_4 || base_of(c) == BASE_NONE) {
+    if (!p->supports_reservations || command_base_rule(c) == BASE_NONE) {
         for (uint32_t i = 0; i < s->n; i++)
-            s->at[i].dump = plan_dump(p, s->at[i].key, p->limits->combined, asks);
+            s->at[i].dump = txn_plan_add_dump(p, s->at[i].key, p->limits->fetched_elements_max,
+                                              needs_reply);
         return 0;
     }
-    const uint32_t base = choose_base(p, s, base_of(c), &filters);
-    fetch_whole(p, &s->at[base], asks || filters);
+    const uint32_t base = choose_base_source(p, s, command_base_rule(c), &filters);
+    fetch_entire_source(p, &s->at[base], needs_reply || filters);
     if (filters && s->at[base].dump.len == 0) return base;
     struct cursor in = cursor_of(s->at[base].dump);
     if (!reply_read_bulk(&in, &members)) members = BYTES_OF("");
     for (uint32_t i = 0; i < s->n; i++) {
         if (s->at[i].size_class > s->at[base].size_class)
-            fetch_part(p, &s->at[i], members, asks);
+            fetch_common_members(p, &s->at[i], members, needs_reply);
         else if (i != base)
-            fetch_whole(p, &s->at[i], asks);
+            fetch_entire_source(p, &s->at[i], needs_reply);
     }
     return base;
 }
@@ -139,7 +147,7 @@ static uint32_t fetch(struct plan *p, const struct command *c, struct sources *s
 /* ---- running the command on the copies ---- */
 
 /* Returns the number of elements in the payload of a list, set or sorted set, or 0. */
-static uint64_t elements_in(struct bytes payload)
+static uint64_t count_payload_elements(struct bytes payload)
 {
     struct cursor in = cursor_of(payload);
     uint64_t n;
@@ -152,7 +160,8 @@ static uint64_t elements_in(struct bytes payload)
 
 /* Returns whether the sources were fetched, and together are within the limits. If not,
  * writes the error to `out`. */
-static bool may_copy(const struct plan *p, const struct sources *s, struct reply *out)
+static bool check_source_limits(const struct txn_plan *p, const struct sources *s,
+                                struct reply *out)
 {
     /* Estimated memory per element of the temporary store, besides the element's bytes. */
     enum { ELEMENT_BYTES = 32 };
@@ -162,14 +171,14 @@ static bool may_copy(const struct plan *p, const struct sources *s, struct reply
     for (uint32_t i = 0; i < s->n; i++) {
         struct cursor in = cursor_of(s->at[i].dump);
         struct bytes value;
-        if (plan_tells_error(out, s->at[i].dump)) return false;
+        if (txn_plan_forward_error(out, s->at[i].dump)) return false;
         if (!reply_read_bulk(&in, &value)) continue;
         bytes += value.len;
-        elements += elements_in(value);
+        elements += count_payload_elements(value);
     }
     const uint64_t memory = 2 * bytes + elements * ELEMENT_BYTES;
-    if (bytes > p->limits->bytes || elements > p->limits->combined)
-        o = p->limits->moves_much;
+    if (bytes > p->limits->bytes_max || elements > p->limits->fetched_elements_max)
+        o = p->limits->move_size_error;
     else if (memory > TXN_LEVEL_3_BYTES && !mem_has_space(s->mem, memory))
         o = ERROR_FULL_MEMORY;
     if (o != ERROR_NONE) reply_error(out, error_by_code(o)->text);
@@ -178,16 +187,17 @@ static bool may_copy(const struct plan *p, const struct sources *s, struct reply
 
 /* Restores a source in the temporary store `w`. On failure, writes the error to `out` and
  * returns false. */
-static bool copy_in(struct scratch_store *w, const struct source *one, struct reply *out)
+static bool restore_source(struct scratch_store *w, const struct source *source, struct reply *out)
 {
     const size_t start = out->out->len;
-    struct cursor in = cursor_of(one->dump);
+    struct cursor in = cursor_of(source->dump);
     struct bytes value;
 
     if (!reply_read_bulk(&in, &value)) return true;
     scratch_store_run_command(
         w, command_by_id(COMMAND_RESTORE),
-        PLAN_ARGS(BYTES_OF("RESTORE"), one->key, BYTES_OF("0"), value, BYTES_OF("REPLACE")), out);
+        PLAN_ARGS(BYTES_OF("RESTORE"), source->key, BYTES_OF("0"), value, BYTES_OF("REPLACE")),
+        out);
     if (out->out->at[start] == '-') return false;
     out->out->len = start;
     return true;
@@ -195,7 +205,8 @@ static bool copy_in(struct scratch_store *w, const struct source *one, struct re
 
 /* Runs the command in a new temporary store (workbench) and returns that store, which the
  * caller must free. */
-static struct scratch_store *run_on_copies(const struct plan *p, const struct plan_call *call,
+static struct scratch_store *run_on_copies(const struct txn_plan *p,
+                                           const struct plan_client_command *call,
                                            const struct sources *s, struct reply *out)
 {
     /* The leaders that sent the source values have already left out expired data. Give
@@ -203,27 +214,28 @@ static struct scratch_store *run_on_copies(const struct plan *p, const struct pl
      * hash field expires here. */
     struct scratch_store *w = scratch_store_new(p->server->mem, (struct wall_time){1});
 
-    if (!may_copy(p, s, out)) return w;
+    if (!check_source_limits(p, s, out)) return w;
     for (uint32_t i = 0; i < s->n; i++)
-        if (!copy_in(w, &s->at[i], out)) return w;
+        if (!restore_source(w, &s->at[i], out)) return w;
     scratch_store_run_command(w, call->command, call->args, call->n_args, out);
     return w;
 }
 
 /* ---- read-only commands ---- */
 
-void compute_plan_read(struct plan *p, const struct plan_call *call, struct reply *told)
+void compute_plan_read(struct txn_plan *p, const struct plan_client_command *call,
+                       struct reply *client_reply)
 {
-    struct sources s = sources_of(p, call);
+    struct sources s = collect_sources(p, call);
 
-    buf_put_u32(told->out, fetch(p, call->command, &s, false));
+    buf_put_u32(client_reply->out, fetch_sources(p, call->command, &s, false));
     sources_free(&s);
 }
 
-void compute_reply(const struct plan *p, const struct plan_call *call, struct bytes note,
-                   const struct bytes *replies, uint32_t n, struct reply *out)
+void compute_reply(const struct txn_plan *p, const struct plan_client_command *call,
+                   struct bytes note, const struct bytes *replies, uint32_t n, struct reply *out)
 {
-    const struct sources s = sources_of(p, call);
+    const struct sources s = collect_sources(p, call);
     const uint32_t base = load_u32le(note.at);
 
     check(n >= s.n);
@@ -238,44 +250,46 @@ void compute_reply(const struct plan *p, const struct plan_call *call, struct by
 
 /* Writes the value in a DUMP reply to `key`, or deletes the key if the reply is null.
  * Returns the value. */
-static struct bytes put_result(struct plan *p, struct bytes key, struct bytes dump,
-                               struct bytes until)
+static struct bytes plan_result_write(struct txn_plan *p, struct bytes key, struct bytes dump,
+                                      struct bytes expiry_reply)
 {
     struct cursor in = cursor_of(dump);
     struct bytes value;
 
     if (!reply_read_bulk(&in, &value)) {
-        plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
+        txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("DEL"), key));
         return BYTES_OF("");
     }
-    if (value.len > p->limits->bytes || elements_in(value) > p->limits->moved)
-        p->failure = p->limits->writes_much;
-    move_put(p, key, value, until);
+    if (value.len > p->limits->bytes_max ||
+        count_payload_elements(value) > p->limits->moved_elements_max)
+        p->failure = p->limits->write_size_error;
+    move_plan_restore(p, key, value, expiry_reply);
     return value;
 }
 
-static void store_from_copies(struct plan *p, const struct plan_call *call, struct sources *s,
-                              struct bytes to, struct reply *told)
+static void store_from_copies(struct txn_plan *p, const struct plan_client_command *call,
+                              struct sources *s, struct bytes to, struct reply *client_reply)
 {
     struct buf dump = buf_new(p->server->mem);
-    struct bytes until = BYTES_OF(":-1\r\n");
+    struct bytes expiry_reply = BYTES_OF(":-1\r\n");
 
-    (void)fetch(p, call->command, s, true);
-    if (merges(call->command)) until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
-    if (p->unknown || p->failure != ERROR_NONE) return;
-    struct scratch_store *w = run_on_copies(p, call, s, told);
-    if (told->out->at[0] != '-')
+    (void)fetch_sources(p, call->command, s, true);
+    if (merges_into_destination(call->command))
+        expiry_reply = txn_plan_add_read(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
+    if (p->has_unknown_reply || p->failure != ERROR_NONE) return;
+    struct scratch_store *w = run_on_copies(p, call, s, client_reply);
+    if (client_reply->out->at[0] != '-')
         scratch_store_run_command(w, command_by_id(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), to),
                                   &(struct reply){&dump, 2});
     scratch_store_free(w);
     if (dump.len > 0 && dump.at[0] == '-')
         p->failure = ERROR_FULL_MEMORY;
     else if (dump.len > 0)
-        (void)put_result(p, to, buf_bytes(&dump), until);
+        (void)plan_result_write(p, to, buf_bytes(&dump), expiry_reply);
     buf_free(&dump);
 }
 
-static bool are_in_one_shard(const struct plan *p, const struct sources *s)
+static bool are_in_one_shard(const struct txn_plan *p, const struct sources *s)
 {
     const struct meta *m = &p->server->meta;
 
@@ -287,43 +301,45 @@ static bool are_in_one_shard(const struct plan *p, const struct sources *s)
 }
 
 /* Lets the shard of the sources compute the result. */
-static void store_from_shard(struct plan *p, const struct plan_call *call, const struct sources *s,
-                             struct bytes to, struct reply *told)
+static void store_from_shard(struct txn_plan *p, const struct plan_client_command *call,
+                             const struct sources *s, struct bytes to, struct reply *client_reply)
 {
     const uint32_t n = 2 + s->n + call->n_args;
     struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
     char count[I64_TEXT_MAX];
 
-    p->selects = true;
+    p->uses_selective_fetch = true;
     args[0] = BYTES_OF("TXRESULT");
     args[1] = (struct bytes){(const uint8_t *)count, format_i64(count, s->n)};
     for (uint32_t i = 0; i < s->n; i++)
         args[2 + i] = s->at[i].key;
     memcpy(args + 2 + s->n, call->args, call->n_args * sizeof *args);
-    const struct bytes dump = plan_ask(p, "", args, n);
+    const struct bytes dump = txn_plan_add_read(p, "", args, n);
     mem_free(s->mem, args, n * sizeof *args);
-    if (dump.len == 0 || plan_tells_error(told, dump)) return;
-    reply_int(told, (int64_t)elements_in(put_result(p, to, dump, BYTES_OF(":-1\r\n"))));
+    if (dump.len == 0 || txn_plan_forward_error(client_reply, dump)) return;
+    reply_int(client_reply,
+              (int64_t)count_payload_elements(plan_result_write(p, to, dump, BYTES_OF(":-1\r\n"))));
 }
 
-void compute_plan_store(struct plan *p, const struct plan_call *call, struct reply *told)
+void compute_plan_store(struct txn_plan *p, const struct plan_client_command *call,
+                        struct reply *client_reply)
 {
     const struct command *c = call->command;
     const struct bytes to = call->args[txresult_destination_arg(c, call->args, call->n_args)];
-    struct sources s = sources_of(p, call);
+    struct sources s = collect_sources(p, call);
 
-    plan_claim(p, to, true);
-    if (p->level_4 && txresult_supports(c) && are_in_one_shard(p, &s) &&
+    txn_plan_claim_key(p, to, true);
+    if (p->supports_reservations && txresult_supports(c) && are_in_one_shard(p, &s) &&
         2 + s.n + call->n_args <= FORWARD_ARGS_MAX)
-        store_from_shard(p, call, &s, to, told);
+        store_from_shard(p, call, &s, to, client_reply);
     else
-        store_from_copies(p, call, &s, to, told);
+        store_from_copies(p, call, &s, to, client_reply);
     sources_free(&s);
     /* If the values are too large to combine across shards, fail the whole transaction,
      * not just this command: Redis would have stored the result, and later commands of
      * the EXEC may rely on that. */
-    if (error_matches_reply(p->limits->moves_much, buf_bytes(told->out)))
-        p->failure = p->limits->moves_much;
-    if (error_matches_reply(ERROR_FULL_MEMORY, buf_bytes(told->out)))
+    if (error_matches_reply(p->limits->move_size_error, buf_bytes(client_reply->out)))
+        p->failure = p->limits->move_size_error;
+    if (error_matches_reply(ERROR_FULL_MEMORY, buf_bytes(client_reply->out)))
         p->failure = ERROR_FULL_MEMORY;
 }

@@ -20,13 +20,13 @@
 
 /* Returns whether the command computes a result from whole values, like SINTER or
  * BITOP. */
-bool compute_is(const struct command *command);
+bool compute_handles_command(const struct command *command);
 /* Adds to the plan a command that stores its result, such as SINTERSTORE. */
-plan_fn compute_plan_store;
+txn_planner_fn compute_plan_store;
 /* Adds to the plan a read-only command such as SINTER. Instead of a reply, the function
  * writes a note for compute_reply() to `told`. */
-plan_fn compute_plan_read;
+txn_planner_fn compute_plan_read;
 /* Runs a read-only command on the fetched values and writes its reply. `replies` are the
  * `n` replies to the commands that compute_plan_read() has added. */
-void compute_reply(const struct plan *p, const struct plan_call *call, struct bytes note,
-                   const struct bytes *replies, uint32_t n, struct reply *out);
+void compute_reply(const struct txn_plan *p, const struct plan_client_command *call,
+                   struct bytes note, const struct bytes *replies, uint32_t n, struct reply *out);

@@ -7,7 +7,7 @@
 #include "data/keys/database.h"
 #include "data/rdb/undump.h"
 
-bool move_is(const struct command *c)
+bool move_handles_command(const struct command *c)
 {
     return c->id == COMMAND_MSETNX || c->id == COMMAND_RENAME || c->id == COMMAND_RENAMENX ||
            c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
@@ -16,26 +16,26 @@ bool move_is(const struct command *c)
 /* Adds an EXISTS of `key` to the plan, and returns whether the plan expects the key to
  * exist. The first attempt guesses that the key is absent, which is usually right and
  * saves a round trip. */
-static bool is_taken(struct plan *p, struct bytes key)
+static bool plan_exists_check(struct txn_plan *p, struct bytes key)
 {
-    const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), key));
+    const struct bytes reply = txn_plan_add_read(p, ":0\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), key));
 
     return !bytes_equal(reply, BYTES_OF(":0\r\n"));
 }
 
-static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_args,
-                        struct reply *told)
+static void plan_msetnx(struct txn_plan *p, const struct bytes *args, uint32_t n_args,
+                        struct reply *client_reply)
 {
-    bool taken = false;
+    bool any_exists = false;
 
     for (uint32_t i = 1; i < n_args; i += 2)
-        taken |= is_taken(p, args[i]);
-    for (uint32_t i = 1; !taken && i < n_args; i += 2)
-        plan_put(p, PLAN_ARGS(BYTES_OF("MSET"), args[i], args[i + 1]));
-    reply_int(told, !taken);
+        any_exists |= plan_exists_check(p, args[i]);
+    for (uint32_t i = 1; !any_exists && i < n_args; i += 2)
+        txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("MSET"), args[i], args[i + 1]));
+    reply_int(client_reply, !any_exists);
 }
 
-static void note_expiry(struct plan *p, int64_t ms)
+static void update_first_expiry(struct txn_plan *p, int64_t ms)
 {
     if (ms > 0 && (p->first_expiry.ms == 0 || ms < p->first_expiry.ms)) p->first_expiry.ms = ms;
 }
@@ -43,7 +43,7 @@ static void note_expiry(struct plan *p, int64_t ms)
 /* Updates p->first_expiry with the expiry time of each field of a dumped hash. The
  * minimum time in the dump's header is not used, because it may belong to an expired
  * field that the dump omits. */
-static void note_field_expiries(struct plan *p, struct bytes dump)
+static void scan_field_expiries(struct txn_plan *p, struct bytes dump)
 {
     struct cursor in = cursor_of(dump);
     struct buf unpacked = buf_new(p->server->mem);
@@ -55,86 +55,91 @@ static void note_field_expiries(struct plan *p, struct bytes dump)
     if (!get_u64(&in, &base_ms) || !rdb_parse_length(&in, &n)) return;
     while (n-- > 0 && rdb_parse_length(&in, &offset) && dump_read_string(&in, &unpacked, &name) &&
            dump_read_string(&in, &unpacked, &value))
-        if (offset > 0) note_expiry(p, (int64_t)(base_ms + offset - 1));
+        if (offset > 0) update_first_expiry(p, (int64_t)(base_ms + offset - 1));
     buf_free(&unpacked);
 }
 
-struct wall_time move_latest_time(const struct plan *p, struct wall_time begun)
+struct wall_time move_latest_eval_time(const struct txn_plan *p, struct wall_time start_time)
 {
     const bool ignored = p->server->config.mutant == MUTANT_txn_move_expires;
 
-    if (p->first_expiry.ms == 0 || ignored) return begun;
-    return p->first_expiry.ms < begun.ms ? p->first_expiry : begun;
+    if (p->first_expiry.ms == 0 || ignored) return start_time;
+    return p->first_expiry.ms < start_time.ms ? p->first_expiry : start_time;
 }
 
-void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until)
+void move_plan_restore(struct txn_plan *p, struct bytes key, struct bytes value,
+                       struct bytes expiry_reply)
 {
     char text[I64_TEXT_MAX];
     int64_t ms;
 
-    if (!reply_read_int(until, &ms) || ms < 0) ms = 0;
-    note_expiry(p, ms);
-    note_field_expiries(p, value);
-    const struct bytes deadline = {(const uint8_t *)text, format_i64(text, ms)};
-    plan_require(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, deadline, value, BYTES_OF("REPLACE"),
-                              BYTES_OF("ABSTTL")));
+    if (!reply_read_int(expiry_reply, &ms) || ms < 0) ms = 0;
+    update_first_expiry(p, ms);
+    scan_field_expiries(p, value);
+    const struct bytes expiry_text = {(const uint8_t *)text, format_i64(text, ms)};
+    txn_plan_add_required(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, expiry_text, value,
+                                       BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
 }
 
 /* Handles a value that is too large to move between shards. Fails the whole transaction,
  * not just this command: Redis would have moved the value, and later commands of the EXEC
  * may rely on that. But nothing has to move if the destination must be absent and exists.
  * A guess is not enough to decide that. */
-static void refuse_large(struct plan *p, const struct copy_target *to, struct reply *told)
+static void refuse_large_value(struct txn_plan *p, const struct copy_target *to,
+                               struct reply *client_reply)
 {
     const struct bytes absent = BYTES_OF("+none\r\n");
 
-    if (to->replace || bytes_equal(plan_ask(p, "", PLAN_ARGS(BYTES_OF("TYPE"), to->key)), absent))
-        p->failure = p->limits->moves_much;
-    reply_int(told, 0);
+    if (to->replace ||
+        bytes_equal(txn_plan_add_read(p, "", PLAN_ARGS(BYTES_OF("TYPE"), to->key)), absent))
+        p->failure = p->limits->move_size_error;
+    reply_int(client_reply, 0);
 }
 
-static void move(struct plan *p, enum command_id id, struct bytes key, const struct copy_target *to,
-                 struct reply *told)
+static void plan_key_move(struct txn_plan *p, enum command_id id, struct bytes key,
+                          const struct copy_target *to, struct reply *client_reply)
 {
-    const struct bytes dump = plan_dump(p, key, p->limits->moved, true);
-    const struct bytes until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), key));
+    const struct bytes dump = txn_plan_add_dump(p, key, p->limits->moved_elements_max, true);
+    const struct bytes expiry_reply = txn_plan_add_read(p, "",
+                                                        PLAN_ARGS(BYTES_OF("PEXPIRETIME"), key));
     const uint8_t from = p->database;
     struct cursor in = cursor_of(dump);
     struct bytes value;
     const bool found = reply_read_bulk(&in, &value);
-    const bool large = error_matches_reply(p->limits->moves_much, dump);
+    const bool large = error_matches_reply(p->limits->move_size_error, dump);
 
-    plan_claim(p, key, id != COMMAND_COPY);
+    txn_plan_claim_key(p, key, id != COMMAND_COPY);
     p->database = to->database;
-    plan_claim(p, to->key, true);
-    const bool moves = (to->replace || !is_taken(p, to->key)) && found;
-    if (moves) move_put(p, to->key, value, until);
-    if (large) refuse_large(p, to, told);
+    txn_plan_claim_key(p, to->key, true);
+    const bool moves = (to->replace || !plan_exists_check(p, to->key)) && found;
+    if (moves) move_plan_restore(p, to->key, value, expiry_reply);
+    if (large) refuse_large_value(p, to, client_reply);
     p->database = from;
-    if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
+    if (moves && id != COMMAND_COPY) txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("DEL"), key));
 
-    if (large || plan_tells_error(told, dump)) return;
+    if (large || txn_plan_forward_error(client_reply, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))
-        reply_error(told, error_by_code(ERROR_NO_SUCH_KEY)->text);
+        reply_error(client_reply, error_by_code(ERROR_NO_SUCH_KEY)->text);
     else if (id == COMMAND_RENAME)
-        reply_ok(told);
+        reply_ok(client_reply);
     else
-        reply_int(told, moves);
+        reply_int(client_reply, moves);
 }
 
-void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
+void move_plan(struct txn_plan *p, const struct plan_client_command *call,
+               struct reply *client_reply)
 {
     const enum command_id id = call->command->id;
     struct copy_target to = {p->database, call->args[2], id == COMMAND_RENAME};
-    enum error_code wrong = ERROR_NONE;
+    enum error_code error = ERROR_NONE;
 
-    if (id == COMMAND_MSETNX) plan_claim_all(p, call);
+    if (id == COMMAND_MSETNX) txn_plan_claim_all_keys(p, call);
     if (id == COMMAND_COPY || id == COMMAND_MOVE)
-        wrong = copy_target_parse(call->command, call->args, call->n_args, p->database, &to);
-    if (wrong != ERROR_NONE)
-        reply_error(told, error_by_code(wrong)->text);
+        error = copy_target_parse(call->command, call->args, call->n_args, p->database, &to);
+    if (error != ERROR_NONE)
+        reply_error(client_reply, error_by_code(error)->text);
     else if (id == COMMAND_MSETNX)
-        set_all_new(p, call->args, call->n_args, told);
+        plan_msetnx(p, call->args, call->n_args, client_reply);
     else
-        move(p, id, call->args[1], &to, told);
+        plan_key_move(p, id, call->args[1], &to, client_reply);
 }

@@ -14,79 +14,81 @@
 #include "txn/streams.h"
 #include "txn/take.h"
 
-struct expected {     /* A reply that the plan expects from a shard. */
-    uint32_t call;    /* The index of the client command that depends on the reply. */
-    uint32_t number;  /* The index of the command in the shard's part. */
-    uint32_t next;    /* The shard's next entry, as an index plus 1; or 0. */
-    uint64_t hash;    /* Hash of the encoded command. */
-    bool required;    /* The command must reply OK (plan_require()). */
-    struct buf reply; /* Empty if the reply has not been fetched yet. */
+struct expected_reply {            /* A reply that the plan expects from a shard. */
+    uint32_t client_command_index; /* The index of the client command that depends on the reply. */
+    uint32_t part_command_index;   /* The index of the command in the shard's part. */
+    uint32_t next;                 /* The shard's next entry, as an index plus 1; or 0. */
+    uint64_t hash;                 /* Hash of the encoded command. */
+    bool required;                 /* The command must reply OK (txn_plan_add_required()). */
+    struct buf reply;              /* Empty if the reply has not been fetched yet. */
 };
 
 static const struct plan_limits limits_3 = {
-    .shards = TXN_LEVEL_3_GROUPS,
-    .bytes = TXDUMP_LEVEL_3_BYTES,
-    .moved = TXDUMP_LEVEL_3_BYTES,
-    .combined = 100000,
-    .moves_much = ERROR_TXN_LARGE,
-    .writes_much = ERROR_TXN_LONG,
+    .shards_max = TXN_LEVEL_3_GROUPS,
+    .bytes_max = TXDUMP_LEVEL_3_BYTES,
+    .moved_elements_max = TXDUMP_LEVEL_3_BYTES,
+    .fetched_elements_max = 100000,
+    .move_size_error = ERROR_TXN_LARGE,
+    .write_size_error = ERROR_TXN_LONG,
 };
 static const struct plan_limits limits_4 = {
-    .shards = UINT32_MAX,
-    .bytes = TXN_BYTES_MAX,
-    .moved = PLAN_ELEMENTS_MAX,
-    .combined = PLAN_ELEMENTS_MAX,
-    .moves_much = ERROR_TXN_SIZE,
-    .writes_much = ERROR_TXN_SIZE,
+    .shards_max = UINT32_MAX,
+    .bytes_max = TXN_BYTES_MAX,
+    .moved_elements_max = PLAN_ELEMENTS_MAX,
+    .fetched_elements_max = PLAN_ELEMENTS_MAX,
+    .move_size_error = ERROR_TXN_SIZE,
+    .write_size_error = ERROR_TXN_SIZE,
 };
 
 /* How the shards' replies are joined into the reply to one client command. */
-enum joining {
-    JOIN_NOT = 0,
+enum join_method {
+    JOIN_NONE = 0,
     JOIN_ONE, /* The command runs in one shard, whose reply is passed on unchanged. */
     JOIN_OK,
     JOIN_SUM,
     /* Each key's reply is a one-element array; concatenate them, as for MGET. */
     JOIN_LIST,
-    /* The client gets the reply that the command's planning function (plan_fn) wrote. If
+    /* The client gets the reply that the command's planning function (txn_planner_fn) wrote. If
      * that function wrote none, the client gets the reply to the last of the single-shard
      * commands into which the client's command was split. */
-    JOIN_TOLD,
+    JOIN_PLANNER_REPLY,
     JOIN_STREAMS,
     /* The shards' replies are serialized values (TXDUMP). The coordinator runs the
      * command, such as SINTER, on those values. */
     JOIN_COMPUTED,
 };
 
-struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
+struct txn_plan *txn_plan_new(struct server *s, const struct client_ctx *c, bool exec)
 {
-    struct plan *p = mem_alloc_zeroed(s->mem, sizeof *p);
-    const struct bytes dedup = client_ctx_dedup(c);
+    struct txn_plan *p = mem_alloc_zeroed(s->mem, sizeof *p);
+    const struct bytes dedup = client_request_id(c);
 
     p->server = s;
-    p->level_4 = s->meta.cluster.feature_level >= META_FEATURE_TXN_RESERVATIONS;
-    p->limits = p->level_4 ? &limits_4 : &limits_3;
+    p->supports_reservations = s->meta.cluster.feature_level >= META_FEATURE_TXN_RESERVATIONS;
+    p->limits = p->supports_reservations ? &limits_4 : &limits_3;
     p->resp = c->resp;
-    p->exec = exec;
-    p->imports = c->imports;
-    p->no_touch = client_ctx_no_touch(c);
+    p->is_exec = exec;
+    p->imports = c->is_importing;
+    p->no_touch = client_is_no_touch(c);
     p->database = p->first_database = c->database;
     p->watches = buf_new(s->mem);
-    p->watched_in = buf_new(s->mem);
+    p->watch_databases = buf_new(s->mem);
     p->commands = buf_new(s->mem);
-    p->dedup = buf_new(s->mem);
+    p->request_id = buf_new(s->mem);
     p->caller = buf_new(s->mem);
     p->joins = buf_new(s->mem);
     p->claims = buf_new(s->mem);
     p->expected = buf_new(s->mem);
     p->by_group = hmap_new(s->mem);
-    buf_put(&p->dedup, dedup.at, dedup.len);
+    buf_put(&p->request_id, dedup.at, dedup.len);
     return p;
 }
 
-static struct expected *expected_at(const struct buf *all, size_t i)
+static struct expected_reply *expected_at(const struct buf *all, size_t i)
 {
-    return i < all->len / sizeof(struct expected) ? (struct expected *)(void *)all->at + i : NULL;
+    return i < all->len / sizeof(struct expected_reply)
+               ? (struct expected_reply *)(void *)all->at + i
+               : NULL;
 }
 
 static void expected_free(struct buf *all)
@@ -96,7 +98,7 @@ static void expected_free(struct buf *all)
     buf_free(all);
 }
 
-static void unmake(struct plan *p)
+static void reset_plan(struct txn_plan *p)
 {
     for (uint32_t i = 0; i < p->n_parts; i++) {
         buf_free(&p->parts[i].watches);
@@ -110,16 +112,17 @@ static void unmake(struct plan *p)
     expected_free(&p->expected);
     hmap_free(&p->by_group);
     p->n_parts = 0;
-    p->stale = p->selects = p->writes = p->locks = p->unknown = false;
+    p->is_stale = p->uses_selective_fetch = p->writes = p->has_lock_command = p->has_unknown_reply =
+        false;
 }
 
-void plan_free(struct plan *p)
+void txn_plan_free(struct txn_plan *p)
 {
-    unmake(p);
+    reset_plan(p);
     buf_free(&p->watches);
-    buf_free(&p->watched_in);
+    buf_free(&p->watch_databases);
     buf_free(&p->commands);
-    buf_free(&p->dedup);
+    buf_free(&p->request_id);
     buf_free(&p->caller);
     mem_free(p->server->mem, p->parts, p->parts_cap * sizeof *p->parts);
     mem_free(p->server->mem, p, sizeof *p);
@@ -127,14 +130,14 @@ void plan_free(struct plan *p)
 
 /* ---- routing ---- */
 
-struct plan_part *plan_part_of(const struct plan *p, struct group_id group)
+struct plan_part *txn_plan_find_part(const struct txn_plan *p, struct group_id group)
 {
     const uintptr_t nth = (uintptr_t)hmap_find(&p->by_group, group.v);
 
     return nth == 0 ? NULL : &p->parts[nth - 1];
 }
 
-void plan_claim(struct plan *p, struct bytes key, bool writes)
+void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes)
 {
     const struct meta *m = &p->server->meta;
     const struct meta_shard *shard = p->lists_claims ? meta_shard_for_key(m, p->database, key)
@@ -145,23 +148,23 @@ void plan_claim(struct plan *p, struct bytes key, bool writes)
     buf_put(&p->claims, &claim, sizeof claim);
 }
 
-static void claim_keys(struct plan *p, const struct plan_call *call, bool writes)
+static void claim_keys(struct txn_plan *p, const struct plan_client_command *call, bool writes)
 {
     uint32_t at = 0;
 
     while (p->lists_claims &&
            (at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
-        plan_claim(p, call->args[at], writes);
+        txn_plan_claim_key(p, call->args[at], writes);
 }
 
-void plan_claim_all(struct plan *p, const struct plan_call *call)
+void txn_plan_claim_all_keys(struct txn_plan *p, const struct plan_client_command *call)
 {
     claim_keys(p, call, true);
 }
 
 /* Returns the plan's list of commands for the key's shard (struct plan_part), and adds it
  * if necessary. Returns NULL if the plan has failed. */
-static struct plan_part *part_of(struct plan *p, struct bytes key)
+static struct plan_part *get_or_add_part(struct txn_plan *p, struct bytes key)
 {
     const struct meta_shard *shard = meta_shard_for_key(&p->server->meta, p->database, key);
 
@@ -170,9 +173,9 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
     if (shard == NULL) p->failure = ERROR_NOLEADER;
     if (key.len > KEY_MAX) p->failure = ERROR_KEY_LONG;
     if (p->failure != ERROR_NONE) return NULL;
-    struct plan_part *known = plan_part_of(p, shard->group);
+    struct plan_part *known = txn_plan_find_part(p, shard->group);
     if (known != NULL) return known;
-    if (p->n_parts == p->limits->shards) {
+    if (p->n_parts == p->limits->shards_max) {
         p->failure = ERROR_TXN_SHARDS;
         return NULL;
     }
@@ -195,17 +198,18 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
 
 /* ---- commands ---- */
 
-static void put_command(struct plan *p, struct plan_part *part, const struct command *c,
-                        const struct bytes *args, uint32_t n_args)
+static void add_command_to_part(struct txn_plan *p, struct plan_part *part, const struct command *c,
+                                const struct bytes *args, uint32_t n_args)
 {
     uint32_t at = 0;
 
     if (part == NULL) return;
     forward_put_command(&part->commands, args, n_args);
     part->n_commands++;
-    buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
+    buf_put_blob(&part->origins,
+                 bytes_of_str(c != p->current_command ? p->current_command->name : ""));
     buf_put_u32(&p->joins, (uint32_t)(part - p->parts));
-    claim_keys(p, &(struct plan_call){c, args, n_args}, (c->flags & CF_WRITE) != 0);
+    claim_keys(p, &(struct plan_client_command){c, args, n_args}, (c->flags & CF_WRITE) != 0);
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
      * that. */
@@ -214,7 +218,7 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
      * make the whole transaction fail, and only the reply to a PREPARE can report
      * that. */
     p->writes |= c->id == COMMAND_FENCE;
-    p->locks |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
+    p->has_lock_command |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
         const struct forward_watch key = {.key = args[at]};
         forward_put_watch(&part->keys, &key);
@@ -222,7 +226,7 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     }
 }
 
-static void put_join(struct plan *p, enum joining how, uint32_t n)
+static void record_join_method(struct txn_plan *p, enum join_method how, uint32_t n)
 {
     buf_put_u8(&p->joins, (uint8_t)how);
     buf_put_u32(&p->joins, n);
@@ -230,30 +234,31 @@ static void put_join(struct plan *p, enum joining how, uint32_t n)
 
 /* Returns the plan's entry for the shard that executes a single-shard command. A command
  * without keys goes to the plan's first shard. */
-static struct plan_part *part_of_all(struct plan *p, const struct command *c,
-                                     const struct bytes *args, uint32_t n_args)
+static struct plan_part *part_for_command(struct txn_plan *p, const struct command *c,
+                                          const struct bytes *args, uint32_t n_args)
 {
     const uint32_t at = command_next_key(c, 0, args, n_args);
 
     if (at == 0 && p->n_parts > 0) return &p->parts[0];
-    return part_of(p, at == 0 ? BYTES_OF("") : args[at]);
+    return get_or_add_part(p, at == 0 ? BYTES_OF("") : args[at]);
 }
 
-static struct plan_part *put_args(struct plan *p, const struct bytes *args, uint32_t n_args)
+static struct plan_part *route_and_add_command(struct txn_plan *p, const struct bytes *args,
+                                               uint32_t n_args)
 {
     const struct command *container, *c = command_find(args, n_args, &container);
-    struct plan_part *part = part_of_all(p, c, args, n_args);
+    struct plan_part *part = part_for_command(p, c, args, n_args);
 
-    put_command(p, part, c, args, n_args);
+    add_command_to_part(p, part, c, args, n_args);
     return part;
 }
 
 /* Records that the last command added to `part` must return e.reply, which the plan now
  * owns. If the shard returns anything else, the plan must be made again. */
-static void put_expected(struct plan *p, struct plan_part *part, struct expected e)
+static void add_expected_reply(struct txn_plan *p, struct plan_part *part, struct expected_reply e)
 {
-    e.call = p->call;
-    e.number = part->n_commands - 1;
+    e.client_command_index = p->command_index;
+    e.part_command_index = part->n_commands - 1;
     buf_put(&p->expected, &e, sizeof e);
     const uint32_t nth = (uint32_t)(p->expected.len / sizeof e);
     if (part->last_expected == 0)
@@ -262,116 +267,122 @@ static void put_expected(struct plan *p, struct plan_part *part, struct expected
         expected_at(&p->expected, part->last_expected - 1)->next = nth;
     part->last_expected = nth;
     part->expected_bytes += e.reply.len;
-    part->unknown |= e.reply.len == 0;
-    p->unknown |= e.reply.len == 0;
+    part->has_unknown_reply |= e.reply.len == 0;
+    p->has_unknown_reply |= e.reply.len == 0;
 }
 
-void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args)
+void txn_plan_add_command(struct txn_plan *p, const struct bytes *args, uint32_t n_args)
 {
-    (void)put_args(p, args, n_args);
+    (void)route_and_add_command(p, args, n_args);
 }
 
-void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args)
+void txn_plan_add_required(struct txn_plan *p, const struct bytes *args, uint32_t n_args)
 {
-    struct plan_part *part = put_args(p, args, n_args);
-    struct expected e = {.required = true, .reply = buf_new(p->server->mem)};
+    struct plan_part *part = route_and_add_command(p, args, n_args);
+    struct expected_reply e = {.required = true, .reply = buf_new(p->server->mem)};
 
     if (part == NULL) return;
     reply_ok(&(struct reply){&e.reply, 2});
-    put_expected(p, part, e);
+    add_expected_reply(p, part, e);
 }
 
-/* Returns the previous plan's entry for the current client command's next plan_ask(), or
+/* Returns the previous plan's entry for the current client command's next txn_plan_add_read(), or
  * NULL. */
-static struct expected *next_learned(struct plan *p)
+static struct expected_reply *next_learned_reply(struct txn_plan *p)
 {
-    struct expected *e;
+    struct expected_reply *e;
 
-    while ((e = expected_at(&p->learned, p->next_learned)) != NULL && e->call <= p->call) {
+    while ((e = expected_at(&p->learned, p->next_learned)) != NULL &&
+           e->client_command_index <= p->command_index) {
         p->next_learned++;
-        if (e->call == p->call && !e->required) return e;
+        if (e->client_command_index == p->command_index && !e->required) return e;
     }
     return NULL;
 }
 
-struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args, uint32_t n_args)
+struct bytes txn_plan_add_read(struct txn_plan *p, const char *guess, const struct bytes *args,
+                               uint32_t n_args)
 {
-    struct plan_part *part = put_args(p, args, n_args);
-    struct expected *learned = next_learned(p), e = {.reply = buf_new(p->server->mem)};
+    struct plan_part *part = route_and_add_command(p, args, n_args);
+    struct expected_reply *learned = next_learned_reply(p), e = {.reply = buf_new(p->server->mem)};
 
-    if (part == NULL) return bytes_of_str(first);
+    if (part == NULL) return bytes_of_str(guess);
     for (uint32_t i = 0; i < n_args; i++)
         e.hash = hash64_seed(args[i], e.hash);
     if (learned != NULL && learned->hash == e.hash) {
         e.reply = learned->reply;
         learned->reply = buf_new(p->server->mem);
     } else {
-        buf_put(&e.reply, first, strlen(first));
+        buf_put(&e.reply, guess, strlen(guess));
     }
-    put_expected(p, part, e);
-    part->n_asked = part->n_commands;
-    part->asked_len = part->commands.len;
+    add_expected_reply(p, part, e);
+    part->n_read_commands = part->n_commands;
+    part->read_commands_len = part->commands.len;
     return buf_bytes(&e.reply);
 }
 
-struct bytes plan_dump(struct plan *p, struct bytes key, uint64_t elements, bool asks)
+struct bytes txn_plan_add_dump(struct txn_plan *p, struct bytes key, uint64_t elements_max,
+                               bool needs_reply)
 {
-    char most_bytes[I64_TEXT_MAX], most[I64_TEXT_MAX];
+    char bytes_text[I64_TEXT_MAX], elements_text[I64_TEXT_MAX];
     const struct bytes args[] = {
         BYTES_OF("TXDUMP"),
         key,
-        {(const uint8_t *)most_bytes, format_i64(most_bytes, (int64_t)p->limits->bytes)},
-        {(const uint8_t *)most, format_i64(most, (int64_t)elements)},
+        {(const uint8_t *)bytes_text, format_i64(bytes_text, (int64_t)p->limits->bytes_max)},
+        {(const uint8_t *)elements_text, format_i64(elements_text, (int64_t)elements_max)},
     };
 
-    if (asks) return plan_ask(p, "", args, 4);
-    plan_put(p, args, 4);
+    if (needs_reply) return txn_plan_add_read(p, "", args, 4);
+    txn_plan_add_command(p, args, 4);
     return BYTES_OF("");
 }
 
-bool plan_tells_error(struct reply *told, struct bytes reply)
+bool txn_plan_forward_error(struct reply *client_reply, struct bytes reply)
 {
     if (reply.len == 0 || reply.at[0] != '-') return false;
-    buf_put(told->out, reply.at, reply.len);
+    buf_put(client_reply->out, reply.at, reply.len);
     return true;
 }
 
-static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
-                        const struct plan_call *call)
+static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn *planner,
+                        const struct plan_client_command *call)
 {
-    struct buf told = buf_new(p->server->mem);
+    struct buf client_reply = buf_new(p->server->mem);
 
-    put_join(p, how, 0);
-    const size_t begun = p->joins.len;
-    planner(p, call, &(struct reply){&told, p->resp});
-    store_u32le(p->joins.at + begun - sizeof(uint32_t),
-                (uint32_t)((p->joins.len - begun) / sizeof(uint32_t)));
+    record_join_method(p, how, 0);
+    const size_t start = p->joins.len;
+    planner(p, call, &(struct reply){&client_reply, p->resp});
+    store_u32le(p->joins.at + start - sizeof(uint32_t),
+                (uint32_t)((p->joins.len - start) / sizeof(uint32_t)));
     /* An import's transaction must not commit with a failed command (shard/mirror.h). */
-    if (p->imports && p->exec && !p->unknown && told.len > 0 && told.at[0] == '-')
+    if (p->imports && p->is_exec && !p->has_unknown_reply && client_reply.len > 0 &&
+        client_reply.at[0] == '-')
         p->failure = ERROR_IMPORT_FAILED;
-    if (how != JOIN_STREAMS) buf_put_blob(&p->joins, buf_bytes(&told));
-    buf_free(&told);
+    if (how != JOIN_STREAMS) buf_put_blob(&p->joins, buf_bytes(&client_reply));
+    buf_free(&client_reply);
 }
 
-static void plan_select(struct plan *p, const struct plan_call *call, struct reply *told)
+static void plan_select(struct txn_plan *p, const struct plan_client_command *call,
+                        struct reply *client_reply)
 {
     const enum error_code o = database_parse_number(call->args[1], &p->database);
 
     if (o == ERROR_NONE)
-        reply_ok(told);
+        reply_ok(client_reply);
     else
-        reply_error(told, error_by_code(o)->text);
+        reply_error(client_reply, error_by_code(o)->text);
 }
 
-static void plan_odd(struct plan *p, const struct plan_call *call, struct reply *told)
+static void plan_arity_error(struct txn_plan *p, const struct plan_client_command *call,
+                             struct reply *client_reply)
 {
     (void)p;
-    reply_errorf(told, error_by_code(ERROR_ARITY)->text, call->command->name);
+    reply_errorf(client_reply, error_by_code(ERROR_ARITY)->text, call->command->name);
 }
 
-/* Returns how to join the replies if the command is split key by key, or JOIN_NOT if
+/* Returns how to join the replies if the command is split key by key, or JOIN_NONE if
  * splitting would change its meaning. */
-static enum joining join_of(const struct command *c)
+static enum join_method per_key_join_method(const struct command *c)
 {
     switch ((int)c->id) {
     case COMMAND_MGET: return JOIN_LIST;
@@ -381,107 +392,108 @@ static enum joining join_of(const struct command *c)
     case COMMAND_EXISTS:
     case COMMAND_TOUCH: return JOIN_SUM;
     }
-    return JOIN_NOT;
+    return JOIN_NONE;
 }
 
-bool plan_splits(const struct command *c)
+bool txn_plan_can_split(const struct command *c)
 {
-    return join_of(c) != JOIN_NOT || move_is(c) || take_is(c) || streams_is(c) || compute_is(c);
+    return per_key_join_method(c) != JOIN_NONE || move_handles_command(c) ||
+           pop_handles_command(c) || streams_handles_command(c) || compute_handles_command(c);
 }
 
-static void key_by_key(struct plan *p, const struct command *c, const struct bytes *args,
-                       uint32_t n_args)
+static void split_by_key(struct txn_plan *p, const struct command *c, const struct bytes *args,
+                         uint32_t n_args)
 {
     const uint32_t step = (uint8_t)c->key_step;
 
-    put_join(p, join_of(c), (n_args - 1) / step);
+    record_join_method(p, per_key_join_method(c), (n_args - 1) / step);
     for (uint32_t at = 1; at + step <= n_args; at += step) {
         struct bytes one[3] = {args[0], args[at], args[at + step - 1]};
-        put_command(p, part_of(p, args[at]), c, one, 1 + step);
+        add_command_to_part(p, get_or_add_part(p, args[at]), c, one, 1 + step);
     }
 }
 
-static void plan_command(struct plan *p, const struct plan_call *call)
+static void plan_command(struct txn_plan *p, const struct plan_client_command *call)
 {
     const struct command *c = call->command;
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
     enum error_code o;
 
-    p->origin = c;
+    p->current_command = c;
     if (c->id == COMMAND_SELECT) {
-        put_planned(p, JOIN_TOLD, plan_select, call);
-    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &gs, &keyspace,
-                             &o)) {
-        put_join(p, JOIN_ONE, 1);
-        plan_put(p, call->args, call->n_args);
-    } else if (o != ERROR_CROSSSLOT || !plan_splits(c)) {
+        run_planner(p, JOIN_PLANNER_REPLY, plan_select, call);
+    } else if (request_find_shard(p->server, p->database, c, call->args, call->n_args, &gs,
+                                  &keyspace, &o)) {
+        record_join_method(p, JOIN_ONE, 1);
+        txn_plan_add_command(p, call->args, call->n_args);
+    } else if (o != ERROR_CROSSSLOT || !txn_plan_can_split(c)) {
         p->failure = o;
     } else if (c->key_step == 2 && call->n_args % 2 == 0) {
-        put_planned(p, JOIN_TOLD, plan_odd, call);
-    } else if (join_of(c) != JOIN_NOT) {
-        key_by_key(p, c, call->args, call->n_args);
-    } else if (move_is(c)) {
-        put_planned(p, JOIN_TOLD, move_plan, call);
-    } else if (take_is(c)) {
-        put_planned(p, JOIN_TOLD, take_plan, call);
-    } else if (streams_is(c)) {
-        put_planned(p, JOIN_STREAMS, streams_plan, call);
+        run_planner(p, JOIN_PLANNER_REPLY, plan_arity_error, call);
+    } else if (per_key_join_method(c) != JOIN_NONE) {
+        split_by_key(p, c, call->args, call->n_args);
+    } else if (move_handles_command(c)) {
+        run_planner(p, JOIN_PLANNER_REPLY, move_plan, call);
+    } else if (pop_handles_command(c)) {
+        run_planner(p, JOIN_PLANNER_REPLY, pop_plan, call);
+    } else if (streams_handles_command(c)) {
+        run_planner(p, JOIN_STREAMS, streams_plan, call);
     } else if (c->flags & CF_WRITE) {
-        put_planned(p, JOIN_TOLD, compute_plan_store, call);
+        run_planner(p, JOIN_PLANNER_REPLY, compute_plan_store, call);
     } else {
-        put_planned(p, JOIN_COMPUTED, compute_plan_read, call);
+        run_planner(p, JOIN_COMPUTED, compute_plan_read, call);
     }
 }
 
-/* Decodes the client's next command. The argument array is stored in `room`. */
-static struct plan_call next_call(struct forward *f, struct buf *room)
+/* Decodes the client's next command. The argument array is stored in `scratch`. */
+static struct plan_client_command decode_next_command(struct forward *f, struct buf *scratch)
 {
     const uint32_t n = forward_peek_n_args(f);
     const struct command *container;
 
-    room->len = 0;
-    struct bytes *args = (void *)buf_extend(room, n * sizeof *args);
+    scratch->len = 0;
+    struct bytes *args = (void *)buf_extend(scratch, n * sizeof *args);
     forward_next_command(f, args);
-    return (struct plan_call){command_find(args, n, &container), args, n};
+    return (struct plan_client_command){command_find(args, n, &container), args, n};
 }
 
-enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
+enum error_code txn_plan_add_watch(struct txn_plan *p, const struct forward_watch *watch)
 {
-    struct plan_part *part = part_of(p, watch->key);
+    struct plan_part *part = get_or_add_part(p, watch->key);
 
     if (part == NULL) return p->failure;
     forward_put_watch(&part->watches, watch);
     part->n_watches++;
-    plan_claim(p, watch->key, false);
+    txn_plan_claim_key(p, watch->key, false);
     return ERROR_NONE;
 }
 
 /* Checks the plan's limits, and sets the log position that each shard must have reached
- * for this client. That is normally client_ctx_must_see(). A shard with watched keys must
- * have reached everything that the client has seen, but client_ctx_must_see() no longer
+ * for this client. That is normally client_required_position(). A shard with watched keys must
+ * have reached everything that the client has seen, but client_required_position() no longer
  * reports that, because EXEC has already cleared the client's watches. So
- * client_ctx_position() is used for such a shard. */
-static enum error_code look_over(struct plan *p, const struct client_ctx *c)
+ * client_seen_position() is used for such a shard. */
+static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
     uint64_t expected = 0;
 
     if (p->failure != ERROR_NONE) return p->failure;
-    if (p->locks) return ERROR_TXN_LOCK;
+    if (p->has_lock_command) return ERROR_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
         if (meta_shard_is_leaderless(m, meta_shard(m, part->group))) {
-            p->wrong_mode = part->group;
+            p->wrong_mode_group = part->group;
             return ERROR_TXN_MODE;
         }
         /* A message between servers has at most 2 * VALUE_MAX bytes. */
         if (part->n_commands >= FORWARD_COMMANDS_MAX ||
             part->commands.len + part->expected_bytes > VALUE_MAX + TXN_BYTES_MAX)
-            return p->limits->writes_much;
+            return p->limits->write_size_error;
         expected += part->expected_bytes;
-        part->position = part->n_watches > 0 ? client_ctx_position(c, part->group)
-                                             : client_ctx_must_see(c, part->group);
+        part->position = part->n_watches > 0 ? client_seen_position(c, part->group)
+                                             : client_required_position(c, part->group);
     }
     /* A moved value is copied into two requests, and returns in a reply. */
     if (expected > REPLY_UNCHECKED_BYTES && !mem_has_space(p->server->mem, 3 * expected))
@@ -489,83 +501,86 @@ static enum error_code look_over(struct plan *p, const struct client_ctx *c)
     return ERROR_NONE;
 }
 
-enum error_code plan_make(struct plan *p, const struct client_ctx *c)
+enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
 {
     struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
                         .commands = cursor_of(buf_bytes(&p->commands))};
-    struct buf room = buf_new(p->server->mem);
+    struct buf scratch = buf_new(p->server->mem);
 
     p->learned = p->expected;
     p->next_learned = 0;
     p->expected = buf_new(p->server->mem);
-    unmake(p);
+    reset_plan(p);
     for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
-        p->database = p->watched_in.at[i];
-        p->failure = plan_watch(p, &w);
+        p->database = p->watch_databases.at[i];
+        p->failure = txn_plan_add_watch(p, &w);
     }
     p->database = p->first_database;
-    for (p->call = 0; p->failure == ERROR_NONE && p->call < p->n_commands; p->call++) {
-        const struct plan_call call = next_call(&f, &room);
+    for (p->command_index = 0; p->failure == ERROR_NONE && p->command_index < p->n_commands;
+         p->command_index++) {
+        const struct plan_client_command call = decode_next_command(&f, &scratch);
         plan_command(p, &call);
         if (p->caller.len == 0 && command_needs_caller_permissions(call.command)) {
-            const struct bytes caller = caller_encode(p->server, c);
+            const struct bytes caller = caller_encode_permissions(p->server, c);
             buf_put(&p->caller, caller.at, caller.len);
         }
     }
-    buf_free(&room);
+    buf_free(&scratch);
     expected_free(&p->learned);
-    p->made = p->server->meta.version;
-    /* The stored replies of a request id fit only a plan with the same `selects`. */
-    const uint64_t how = (uint64_t)p->selects << 8 | (uint64_t)p->resp << 1 | p->exec;
-    p->hash = p->dedup.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
-    return look_over(p, c);
+    p->meta_version = p->server->meta.version;
+    /* The stored replies of a request id fit only a plan with the same `uses_selective_fetch`. */
+    const uint64_t how = (uint64_t)p->uses_selective_fetch << 8 | (uint64_t)p->resp << 1 |
+                         p->is_exec;
+    p->hash = p->request_id.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
+    return finalize_plan(p, c);
 }
 
 /* ---- replies that the plan depends on ---- */
 
-void plan_expects(const struct plan *p, uint32_t part, struct buf *out)
+void txn_plan_encode_expected(const struct txn_plan *p, uint32_t part, struct buf *out)
 {
     for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
-        const struct expected *e = expected_at(&p->expected, nth - 1);
-        buf_put_u32(out, e->number);
+        const struct expected_reply *e = expected_at(&p->expected, nth - 1);
+        buf_put_u32(out, e->part_command_index);
         buf_put_blob(out, buf_bytes(&e->reply));
         nth = e->next;
     }
 }
 
-bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
+bool txn_plan_learn_replies(struct txn_plan *p, uint32_t part, struct bytes replies)
 {
     struct cursor in = cursor_of(replies);
     struct bytes found = {NULL, 0};
     uint32_t next = 0;
-    bool news = false;
+    bool has_changed = false;
 
     for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
-        struct expected *e = expected_at(&p->expected, nth - 1);
+        struct expected_reply *e = expected_at(&p->expected, nth - 1);
         nth = e->next;
-        while (next <= e->number && reply_read_any(&in, &found))
+        while (next <= e->part_command_index && reply_read_any(&in, &found))
             next++;
-        if (next != e->number + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
+        if (next != e->part_command_index + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
         if (e->required && found.at[0] == '-') p->failure = ERROR_TXN_TARGET;
-        news = p->stale = true;
+        has_changed = p->is_stale = true;
         e->reply.len = 0;
         buf_put(&e->reply, found.at, found.len);
     }
-    return news;
+    return has_changed;
 }
 
 /* ---- joining replies ---- */
 
 /* Joins the replies of a command that was split key by key. If any reply is an error,
  * that error is the whole reply. */
-static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n, struct reply *out)
+static bool join_key_replies(enum join_method how, const struct bytes *replies, uint32_t n,
+                             struct reply *out)
 {
     int64_t sum = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        if (plan_tells_error(out, replies[i])) return true;
+        if (txn_plan_forward_error(out, replies[i])) return true;
     if (how == JOIN_LIST) reply_array(out, n);
     for (uint32_t i = 0; i < n; i++) {
         struct cursor in = cursor_of(replies[i]);
@@ -580,51 +595,51 @@ static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
     return true;
 }
 
-static bool join_one(const struct plan *p, const struct plan_call *call, struct cursor *joins,
-                     struct cursor *parts, struct reply *out)
+static bool join_command_replies(const struct txn_plan *p, const struct plan_client_command *call,
+                                 struct cursor *joins, struct cursor *parts, struct reply *out)
 {
-    struct bytes told = {NULL, 0};
+    struct bytes client_reply = {NULL, 0};
     uint8_t how;
     uint32_t n, part;
-    bool good = true;
+    bool ok = true;
 
     if (!get_u8(joins, &how) || !get_u32(joins, &n)) return false;
     struct bytes *replies = mem_alloc_zeroed(p->server->mem, n * sizeof *replies);
-    for (uint32_t i = 0; good && i < n; i++)
-        good = get_u32(joins, &part) && reply_read_any(&parts[part], &replies[i]);
-    if (good && how == JOIN_TOLD) {
-        good = get_blob(joins, &told);
-        if (told.len == 0 && n > 0) told = replies[n - 1];
-        buf_put(out->out, told.at, told.len);
-    } else if (good && how == JOIN_COMPUTED) {
-        good = get_blob(joins, &told);
-        if (good) compute_reply(p, call, told, replies, n, out);
-    } else if (good && how == JOIN_STREAMS) {
-        streams_reply(replies, n, out);
-    } else if (good) {
-        good = join_keys((enum joining)how, replies, n, out);
+    for (uint32_t i = 0; ok && i < n; i++)
+        ok = get_u32(joins, &part) && reply_read_any(&parts[part], &replies[i]);
+    if (ok && how == JOIN_PLANNER_REPLY) {
+        ok = get_blob(joins, &client_reply);
+        if (client_reply.len == 0 && n > 0) client_reply = replies[n - 1];
+        buf_put(out->out, client_reply.at, client_reply.len);
+    } else if (ok && how == JOIN_COMPUTED) {
+        ok = get_blob(joins, &client_reply);
+        if (ok) compute_reply(p, call, client_reply, replies, n, out);
+    } else if (ok && how == JOIN_STREAMS) {
+        streams_join_replies(replies, n, out);
+    } else if (ok) {
+        ok = join_key_replies((enum join_method)how, replies, n, out);
     }
     mem_free(p->server->mem, replies, n * sizeof *replies);
-    return good;
+    return ok;
 }
 
-bool plan_join(const struct plan *p, const struct bytes *replies, struct buf *out)
+bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes *replies, struct buf *out)
 {
     struct cursor *parts = mem_alloc(p->server->mem, p->n_parts * sizeof *parts);
     struct cursor joins = cursor_of(buf_bytes(&p->joins));
     struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
-    struct buf room = buf_new(p->server->mem);
+    struct buf scratch = buf_new(p->server->mem);
     struct reply reply = {out, p->resp};
-    bool good = true;
+    bool ok = true;
 
     for (uint32_t i = 0; i < p->n_parts; i++)
         parts[i] = cursor_of(replies[i]);
-    if (p->exec) reply_array(&reply, p->n_commands);
-    for (uint32_t i = 0; good && i < p->n_commands; i++) {
-        const struct plan_call call = next_call(&f, &room);
-        good = join_one(p, &call, &joins, parts, &reply);
+    if (p->is_exec) reply_array(&reply, p->n_commands);
+    for (uint32_t i = 0; ok && i < p->n_commands; i++) {
+        const struct plan_client_command call = decode_next_command(&f, &scratch);
+        ok = join_command_replies(p, &call, &joins, parts, &reply);
     }
-    buf_free(&room);
+    buf_free(&scratch);
     mem_free(p->server->mem, parts, p->n_parts * sizeof *parts);
-    return good;
+    return ok;
 }

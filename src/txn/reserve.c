@@ -15,15 +15,15 @@ enum {
     READS_MIN = 4,
 };
 
-struct target { /* One shard in which keys are reserved. */
+struct reserve_target { /* One shard in which keys are reserved. */
     struct reserver *reserver;
     struct group_id group;
     /* The sixth argument of the request: the reservation's number and the claims. */
     struct buf argument;
-    uint64_t number; /* The reservation that the shard may hold, or 0. */
-    uint64_t read;   /* Hash of the commands that the shard has last evaluated, or 0. */
-    bool asked;      /* A request is in flight. */
-    bool replied;    /* `reply` has not been handled yet. It is empty after an error. */
+    uint64_t reservation_number; /* The reservation that the shard may hold, or 0. */
+    uint64_t read_commands_hash; /* Hash of the commands that the shard has last evaluated, or 0. */
+    bool is_in_flight;           /* A request is in flight. */
+    bool has_unhandled_reply;    /* `reply` has not been handled yet. It is empty after an error. */
     struct buf reply;
 };
 
@@ -31,21 +31,21 @@ struct reserver {
     struct server *server;
     /* Both are NULL after reserver_end(). */
     struct task *task;
-    struct plan *plan;
-    struct buf targets; /* An array of struct target, sorted by group id. */
-    uint32_t n, n_out;
-    uint32_t next;  /* The targets before this index are reserved or being asked. */
-    uint32_t batch; /* The number of targets to ask next. */
-    uint32_t reads;
+    struct txn_plan *plan;
+    struct buf targets; /* An array of struct reserve_target, sorted by group id. */
+    uint32_t n, n_in_flight;
+    uint32_t next;       /* The targets before this index are reserved or being asked. */
+    uint32_t batch_size; /* The number of targets to ask next. */
+    uint32_t n_reads;
     bool waited; /* The last request was allowed to wait. */
 };
 
-static struct target *target_at(const struct reserver *r, uint32_t i)
+static struct reserve_target *target_at(const struct reserver *r, uint32_t i)
 {
-    return (struct target *)(void *)r->targets.at + i;
+    return (struct reserve_target *)(void *)r->targets.at + i;
 }
 
-static int by_group(const void *a, const void *b)
+static int compare_claims_by_group(const void *a, const void *b)
 {
     const struct plan_claim *x = a, *y = b;
 
@@ -53,17 +53,18 @@ static int by_group(const void *a, const void *b)
     return (x->claim > y->claim) - (x->claim < y->claim);
 }
 
-struct reserver *reserver_new(struct server *s, struct task *task, struct plan *plan)
+struct reserver *reserver_new(struct server *s, struct task *task, struct txn_plan *plan)
 {
     struct reserver *r = mem_alloc(s->mem, sizeof *r);
     struct plan_claim *claims = (void *)plan->claims.at;
     const size_t n = plan->claims.len / sizeof *claims;
 
-    *r = (struct reserver){s, task, plan, buf_new(s->mem), .batch = 1};
-    if (n > 0) qsort(claims, n, sizeof *claims, by_group);
+    *r = (struct reserver){s, task, plan, buf_new(s->mem), .batch_size = 1};
+    if (n > 0) qsort(claims, n, sizeof *claims, compare_claims_by_group);
     for (size_t i = 0; i < n; i++) {
         if (i == 0 || claims[i].group.v != claims[i - 1].group.v) {
-            struct target t = {r, claims[i].group, buf_new(s->mem), .reply = buf_new(s->mem)};
+            struct reserve_target t = {r, claims[i].group, buf_new(s->mem),
+                                       .reply = buf_new(s->mem)};
             buf_put_u64(&t.argument, 0);
             buf_put(&r->targets, &t, sizeof t);
             r->n++;
@@ -75,13 +76,13 @@ struct reserver *reserver_new(struct server *s, struct task *task, struct plan *
     return r;
 }
 
-static struct target *target_of(const struct reserver *r, struct group_id group)
+static struct reserve_target *find_target(const struct reserver *r, struct group_id group)
 {
     uint32_t from = 0, to = r->n;
 
     while (from < to) {
         const uint32_t middle = from + (to - from) / 2;
-        struct target *t = target_at(r, middle);
+        struct reserve_target *t = target_at(r, middle);
         if (t->group.v == group.v) return t;
         if (t->group.v < group.v)
             from = middle + 1;
@@ -91,36 +92,37 @@ static struct target *target_of(const struct reserver *r, struct group_id group)
     return NULL;
 }
 
-uint64_t reserver_number(const struct reserver *r, struct group_id group)
+uint64_t reserver_reservation_number(const struct reserver *r, struct group_id group)
 {
-    const struct target *t = target_of(r, group);
+    const struct reserve_target *t = find_target(r, group);
 
-    return t != NULL ? t->number : 0;
+    return t != NULL ? t->reservation_number : 0;
 }
 
-void reserver_prepared(struct reserver *r, struct group_id group)
+void reserver_on_prepared(struct reserver *r, struct group_id group)
 {
-    struct target *t = target_of(r, group);
+    struct reserve_target *t = find_target(r, group);
 
-    if (t != NULL) t->number = 0;
+    if (t != NULL) t->reservation_number = 0;
 }
 
 /* ---- releasing ---- */
 
-static struct txn_id id_of(const struct target *t)
+static struct txn_id reservation_id(const struct reserve_target *t)
 {
     const struct server *s = t->reserver->server;
 
-    return (struct txn_id){s->identity.server, s->incarnation, t->number};
+    return (struct txn_id){s->identity.server, s->incarnation, t->reservation_number};
 }
 
 /* The next reservation in the shard gets a new number, so a late release cannot end it. */
-static void release(struct target *t)
+static void release_reservation(struct reserve_target *t)
 {
-    const struct txn_id id = id_of(t);
+    const struct txn_id id = reservation_id(t);
 
-    if (t->number != 0) txn_settle(t->reserver->server, t->group, &id, TXN_ABORT);
-    t->number = t->read = 0;
+    if (t->reservation_number != 0)
+        txn_send_decision(t->reserver->server, t->group, &id, TXN_ABORT);
+    t->reservation_number = t->read_commands_hash = 0;
 }
 
 static void reserver_free(struct reserver *r)
@@ -138,86 +140,87 @@ void reserver_end(struct reserver *r)
     r->task = NULL;
     r->plan = NULL;
     for (uint32_t i = 0; i < r->n; i++)
-        if (!target_at(r, i)->asked) release(target_at(r, i));
-    if (r->n_out == 0) reserver_free(r);
+        if (!target_at(r, i)->is_in_flight) release_reservation(target_at(r, i));
+    if (r->n_in_flight == 0) reserver_free(r);
 }
 
 /* ---- requests ---- */
 
-static void on_reply(struct server *s, struct request *request, const struct forward_reply *reply,
-                     enum error_code o)
+static void on_reserve_reply(struct server *s, struct request *request,
+                             const struct forward_reply *reply, enum error_code o)
 {
-    struct target *t = request->ctx;
+    struct reserve_target *t = request->ctx;
     struct reserver *r = t->reserver;
 
-    t->asked = false;
-    t->replied = true;
+    t->is_in_flight = false;
+    t->has_unhandled_reply = true;
     if (o == ERROR_NONE) buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
-    r->n_out--;
+    r->n_in_flight--;
     if (r->task != NULL) {
-        if (r->n_out == 0) task_wake(s, r->task);
+        if (r->n_in_flight == 0) task_wake(s, r->task);
         return;
     }
     /* After NOLEADER the shard has no reservation, or this server is shutting down. */
-    if (o != ERROR_NOLEADER) release(t);
-    if (r->n_out == 0) reserver_free(r);
+    if (o != ERROR_NOLEADER) release_reservation(t);
+    if (r->n_in_flight == 0) reserver_free(r);
 }
 
 /* Returns a shard's commands up to the last one whose reply the plan depends on. */
 static struct bytes commands_to_read(const struct plan_part *part)
 {
-    return part == NULL ? BYTES_OF("") : (struct bytes){part->commands.at, part->asked_len};
+    return part == NULL ? BYTES_OF("") : (struct bytes){part->commands.at, part->read_commands_len};
 }
 
-static uint64_t hash_of(struct bytes commands)
+static uint64_t hash_commands(struct bytes commands)
 {
     return commands.len == 0 ? 0 : hash64(commands) | 1;
 }
 
 /* Sends a request that reserves the target's keys, unless they are reserved already, and
  * reads them. */
-static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t time_ms)
+static void send_reserve_request(struct reserver *r, struct reserve_target *t, uint64_t wait_ms,
+                                 int64_t time_ms)
 {
     struct server *s = r->server;
-    const struct plan *p = r->plan;
-    const struct plan_part *part = plan_part_of(p, t->group);
+    const struct txn_plan *p = r->plan;
+    const struct plan_part *part = txn_plan_find_part(p, t->group);
     const struct bytes commands = commands_to_read(part);
     struct request *request = request_new(s, FORWARD_PREPARE, t->group, p->resp);
     const struct forward f = {
         .kind = FORWARD_PREPARE,
         .resp_version = p->resp,
-        .n_commands = 1 + (part != NULL ? part->n_asked : 0),
-        .dedup_id = buf_bytes(&p->dedup),
+        .n_commands = 1 + (part != NULL ? part->n_read_commands : 0),
+        .dedup_id = buf_bytes(&p->request_id),
         .caller = buf_bytes(&p->caller),
         .is_import = p->imports,
         .no_touch = p->no_touch,
     };
 
-    if (t->number == 0) t->number = ++s->route->next_serial;
-    store_u64le(t->argument.at, t->number);
+    if (t->reservation_number == 0) t->reservation_number = ++s->route->next_serial;
+    store_u64le(t->argument.at, t->reservation_number);
     forward_encode(&request->body, &f);
-    prepare_head_encode(&request->body, &(struct prepare_head){
-                                            .txn.id = id_of(t),
-                                            .wait_ms = wait_ms,
-                                            .asked = p->hash,
-                                            .time_ms = time_ms,
-                                            .reservation = buf_bytes(&t->argument),
-                                        });
+    prepare_header_encode(&request->body, &(struct prepare_header){
+                                              .txn.id = reservation_id(t),
+                                              .wait_ms = wait_ms,
+                                              .fingerprint = p->hash,
+                                              .time_ms = time_ms,
+                                              .reservation = buf_bytes(&t->argument),
+                                          });
     buf_put(&request->body, commands.at, commands.len);
     request->origin = FROM_SERVER;
-    request->routed = p->made;
-    request->done = on_reply;
+    request->routed_meta_version = p->meta_version;
+    request->on_done = on_reserve_reply;
     request->ctx = t;
-    request->writes = request->by_sha = true;
-    request->routed = p->made;
+    request->writes = request->may_use_script_sha = true;
+    request->routed_meta_version = p->meta_version;
     /* Leave time for the shard's reply after the wait. */
     if (wait_ms > 0) request->deadline.ns += server_timeout_ns(s, 1000, 4);
     request->read = READ_LINEARIZABLE;
     if (part != NULL) request->database = part->database;
-    t->read = hash_of(commands);
-    t->asked = true;
-    r->n_out++;
-    if (request_term(s, t->group, &request->only)) {
+    t->read_commands_hash = hash_commands(commands);
+    t->is_in_flight = true;
+    r->n_in_flight++;
+    if (request_get_leader_term(s, t->group, &request->required_term)) {
         request_submit(s, request);
         return;
     }
@@ -226,26 +229,27 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
 
 static void reserve_batch(struct reserver *r, uint64_t wait_ms, int64_t time_ms)
 {
-    const uint32_t n = r->n - r->next < r->batch ? r->n - r->next : r->batch;
+    const uint32_t n = r->n - r->next < r->batch_size ? r->n - r->next : r->batch_size;
 
     r->waited = n == 1;
-    r->batch = n * BATCH_GROWTH;
+    r->batch_size = n * BATCH_GROWTH;
     for (uint32_t i = 0; i < n; i++)
-        ask(r, target_at(r, r->next++), r->waited ? wait_ms : 0, time_ms);
+        send_reserve_request(r, target_at(r, r->next++), r->waited ? wait_ms : 0, time_ms);
 }
 
 /* Reads the shards whose commands have changed since they were last read. Returns false
  * if there are none. */
-static bool read_again(struct reserver *r, int64_t time_ms)
+static bool reread_changed_shards(struct reserver *r, int64_t time_ms)
 {
     bool any = false;
 
     r->waited = false;
     for (uint32_t i = 0; i < r->n; i++) {
-        struct target *t = target_at(r, i);
-        const uint64_t hash = hash_of(commands_to_read(plan_part_of(r->plan, t->group)));
-        if (hash == 0 || hash == t->read) continue;
-        ask(r, t, 0, time_ms);
+        struct reserve_target *t = target_at(r, i);
+        const uint64_t hash = hash_commands(
+            commands_to_read(txn_plan_find_part(r->plan, t->group)));
+        if (hash == 0 || hash == t->read_commands_hash) continue;
+        send_reserve_request(r, t, 0, time_ms);
         any = true;
     }
     return any;
@@ -254,55 +258,56 @@ static bool read_again(struct reserver *r, int64_t time_ms)
 /* ---- replies ---- */
 
 /* Handles a target's reply, and returns its vote or 0 for an error. */
-static uint8_t take_reply(struct reserver *r, struct target *t)
+static uint8_t handle_target_reply(struct reserver *r, struct reserve_target *t)
 {
     const uint8_t vote = t->reply.len > 0 ? t->reply.at[0] : 0;
-    const struct plan_part *part = plan_part_of(r->plan, t->group);
+    const struct plan_part *part = txn_plan_find_part(r->plan, t->group);
 
     if (vote == TXN_VOTE_RESERVED && part != NULL)
-        (void)plan_learn(r->plan, (uint32_t)(part - r->plan->parts),
-                         (struct bytes){t->reply.at + 1, t->reply.len - 1});
-    t->replied = false;
+        (void)txn_plan_learn_replies(r->plan, (uint32_t)(part - r->plan->parts),
+                                     (struct bytes){t->reply.at + 1, t->reply.len - 1});
+    t->has_unhandled_reply = false;
     buf_free(&t->reply);
     return vote;
 }
 
 /* Handles the replies to the last batch. Returns 0 if reserving can continue. */
-static enum reserve_result take_replies(struct reserver *r)
+static enum reserve_result handle_batch_replies(struct reserver *r)
 {
     uint32_t refused = r->next;
 
     for (uint32_t i = r->next; i-- > 0;) {
-        if (!target_at(r, i)->replied) continue;
-        const uint8_t vote = take_reply(r, target_at(r, i));
+        if (!target_at(r, i)->has_unhandled_reply) continue;
+        const uint8_t vote = handle_target_reply(r, target_at(r, i));
         if (vote == TXN_VOTE_RESERVED) continue;
-        if (vote == TXN_VOTE_BACKUP_HOLD) return RESERVE_HELD;
+        if (vote == TXN_VOTE_BACKUP_HOLD) return RESERVE_BACKUP_HOLD;
         if (vote != TXN_VOTE_KEYS_LOCKED) return RESERVE_FAILED;
-        if (r->waited) return RESERVE_CLAIMED;
+        if (r->waited) return RESERVE_KEYS_LOCKED;
         refused = i;
-        r->batch = 1;
+        r->batch_size = 1;
     }
     while (r->next > refused)
-        release(target_at(r, --r->next));
+        release_reservation(target_at(r, --r->next));
     return 0;
 }
 
 enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms, int64_t time_ms)
 {
-    if (r->n_out == 0) {
-        const enum reserve_result failure = take_replies(r);
+    if (r->n_in_flight == 0) {
+        const enum reserve_result failure = handle_batch_replies(r);
         if (failure != 0) return failure;
         if (r->next < r->n) {
             reserve_batch(r, wait_ms, time_ms);
-        } else if (r->plan->stale) {
+        } else if (r->plan->is_stale) {
             return RESERVE_REPLAN;
-        } else if ((++r->reads > READS_MIN && wait_ms == 0) || !read_again(r, time_ms)) {
+        } else if ((++r->n_reads > READS_MIN && wait_ms == 0) ||
+                   !reread_changed_shards(r, time_ms)) {
             return RESERVE_DONE;
         }
     }
-    if (r->n_out > 0)
+    if (r->n_in_flight > 0)
         task_sleep(r->server, r->task);
     else
-        task_pause(r->server, r->server->now);
-    return RESERVE_WAITS;
+        task_schedule_wakeup(r->server, r->server->now);
+    return RESERVE_PENDING;
 }

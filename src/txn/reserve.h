@@ -20,22 +20,22 @@
 struct reserver;
 
 enum reserve_result {
-    RESERVE_WAITS = 1, /* The task will be stepped again, and must repeat the call. */
+    RESERVE_PENDING = 1, /* The task will be stepped again, and must repeat the call. */
     RESERVE_DONE,
-    RESERVE_REPLAN,  /* The caller must call plan_make(), and then repeat the call. */
-    RESERVE_CLAIMED, /* Other transactions held a key for too long. */
-    RESERVE_HELD,    /* A backup has paused new transactions in a shard. */
-    RESERVE_FAILED,  /* A shard has no leader, or has returned an error. */
+    RESERVE_REPLAN,      /* The caller must call txn_plan_build(), and then repeat the call. */
+    RESERVE_KEYS_LOCKED, /* Other transactions held a key for too long. */
+    RESERVE_BACKUP_HOLD, /* A backup has paused new transactions in a shard. */
+    RESERVE_FAILED,      /* A shard has no leader, or has returned an error. */
 };
 
 /* Returns the state for reserving plan->claims. `task` is woken by the replies. */
-struct reserver *reserver_new(struct server *s, struct task *task, struct plan *plan);
+struct reserver *reserver_new(struct server *s, struct task *task, struct txn_plan *plan);
 /* Handles the replies that have arrived and sends the next requests. A request waits for
  * locked keys at most `wait_ms`. `time_ms` is the evaluation time, as in a PREPARE. */
 MUST_USE enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms, int64_t time_ms);
 /* Returns the number of the reservation in a shard, or 0 if there is none. */
-uint64_t reserver_number(const struct reserver *r, struct group_id group);
+uint64_t reserver_reservation_number(const struct reserver *r, struct group_id group);
 /* Records that a shard has voted yes, which has ended its reservation. */
-void reserver_prepared(struct reserver *r, struct group_id group);
+void reserver_on_prepared(struct reserver *r, struct group_id group);
 /* Releases the remaining reservations. Frees `r`, perhaps only after the last reply. */
 void reserver_end(struct reserver *r);

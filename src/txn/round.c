@@ -4,45 +4,46 @@
 
 #include "route/request_wait.h"
 
-static size_t round_size(const struct round *c)
+static size_t round_size(const struct txn_round *c)
 {
-    return sizeof *c + c->n * sizeof *c->of;
+    return sizeof *c + c->n * sizeof *c->participants;
 }
 
-struct round *round_new(struct server *s, const struct plan *plan, enum forward_kind kind)
+struct txn_round *round_new(struct server *s, const struct txn_plan *plan, enum forward_kind kind)
 {
-    struct round *c = mem_alloc_zeroed(s->mem, sizeof *c + plan->n_parts * sizeof *c->of);
+    struct txn_round *c = mem_alloc_zeroed(s->mem,
+                                           sizeof *c + plan->n_parts * sizeof *c->participants);
 
     c->kind = kind;
     c->id = (struct txn_id){s->identity.server, s->incarnation, ++s->route->next_serial};
     c->n = plan->n_parts;
     for (uint32_t i = 0; i < plan->n_parts; i++) {
-        c->of[i].group = plan->parts[i].group;
-        c->of[i].round = c;
-        c->of[i].reply = buf_new(s->mem);
+        c->participants[i].group = plan->parts[i].group;
+        c->participants[i].round = c;
+        c->participants[i].reply = buf_new(s->mem);
     }
     return c;
 }
 
-void round_free(struct server *s, struct round *c)
+void round_free(struct server *s, struct txn_round *c)
 {
     for (uint32_t i = 0; i < c->n; i++)
-        buf_free(&c->of[i].reply);
+        buf_free(&c->participants[i].reply);
     mem_free(s->mem, c, round_size(c));
 }
 
-bool call_said_yes(const struct call *c)
+bool participant_voted_yes(const struct txn_participant *c)
 {
     return c->request == NULL && c->outcome == ERROR_NONE && c->reply.len > 0 &&
            c->reply.at[0] == TXN_VOTE_YES;
 }
 
-bool call_said_known(const struct call *c)
+bool participant_saw_duplicate(const struct txn_participant *c)
 {
     return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_VOTE_DUPLICATE;
 }
 
-static bool is_uncertain(const struct call *c)
+static bool is_vote_uncertain(const struct txn_participant *c)
 {
     const struct bytes reply = buf_bytes(&c->reply);
 
@@ -55,90 +56,96 @@ static bool is_uncertain(const struct call *c)
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
  * shard whose vote is unknown may have prepared. It gets TXN_IN_DOUBT, which makes it ask the
  * other shards for the outcome (X2 in transact.h). */
-static void send_decision(struct server *s, const struct round *c, const struct call *call)
+static void send_decision(struct server *s, const struct txn_round *c,
+                          const struct txn_participant *participant)
 {
-    const struct group_id group = call->group;
+    const struct group_id group = participant->group;
 
-    if (c->end == TXN_COMMIT || !call->sent || call->request != NULL) return;
-    if (call_said_yes(call))
-        txn_settle(s, group, &c->id, c->end);
-    else if (is_uncertain(call))
-        txn_settle(s, group, &c->id, TXN_IN_DOUBT);
+    if (c->decision == TXN_COMMIT || !participant->is_sent || participant->request != NULL) return;
+    if (participant_voted_yes(participant))
+        txn_send_decision(s, group, &c->id, c->decision);
+    else if (is_vote_uncertain(participant))
+        txn_send_decision(s, group, &c->id, TXN_IN_DOUBT);
 }
 
-void round_call_done(struct server *s, struct request *r, const struct forward_reply *reply,
-                     enum error_code o)
+void round_on_reply(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code o)
 {
-    struct call *call = r->ctx;
-    struct round *c = call->round;
+    struct txn_participant *participant = r->ctx;
+    struct txn_round *c = participant->round;
 
-    call->request = NULL;
-    call->outcome = o;
+    participant->request = NULL;
+    participant->outcome = o;
     if (o == ERROR_NONE) {
-        buf_put(&call->reply, reply->bytes.at, reply->bytes.len);
-        call->position = position_in(&reply->position);
+        buf_put(&participant->reply, reply->bytes.at, reply->bytes.len);
+        participant->position = position_from_wire(&reply->position);
     }
-    c->n_out--;
+    c->n_in_flight--;
     if (!c->is_detached) {
         task_wake(s, c->task);
         return;
     }
-    send_decision(s, c, call);
-    if (c->n_out == 0) round_free(s, c);
+    send_decision(s, c, participant);
+    if (c->n_in_flight == 0) round_free(s, c);
 }
 
-void round_leave(struct server *s, struct round *c, enum txn_decision end)
+void round_detach(struct server *s, struct txn_round *c, enum txn_decision end)
 {
     c->is_detached = true;
-    c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMIT;
+    c->decision = c->kind == FORWARD_PREPARE ? end : TXN_COMMIT;
     for (uint32_t i = 0; i < c->n; i++)
-        send_decision(s, c, &c->of[i]);
-    if (c->n_out == 0) round_free(s, c);
+        send_decision(s, c, &c->participants[i]);
+    if (c->n_in_flight == 0) round_free(s, c);
 }
 
-const struct call *round_next_call(const struct round *c)
+const struct txn_participant *round_next_participant(const struct txn_round *c)
 {
-    const struct call *next = NULL;
+    const struct txn_participant *next = NULL;
     uint32_t group = UINT32_MAX;
 
     for (uint32_t i = 0; i < c->n; i++) {
-        if (!c->of[i].sent && c->of[i].group.v == c->first.v) return &c->of[i];
-        if (c->of[i].sent || c->of[i].group.v > group) continue;
-        group = c->of[i].group.v;
-        next = &c->of[i];
+        if (!c->participants[i].is_sent && c->participants[i].group.v == c->first_group.v)
+            return &c->participants[i];
+        if (c->participants[i].is_sent || c->participants[i].group.v > group) continue;
+        group = c->participants[i].group.v;
+        next = &c->participants[i];
     }
     return next;
 }
 
-static bool is_good(const struct round *c, const struct call *call)
+static bool is_successful_reply(const struct txn_round *c,
+                                const struct txn_participant *participant)
 {
-    const struct buf *reply = &call->reply;
+    const struct buf *reply = &participant->reply;
 
-    if (call->outcome != ERROR_NONE) return false;
-    if (c->kind == FORWARD_PREPARE) return call_said_yes(call) || call_said_known(call);
+    if (participant->outcome != ERROR_NONE) return false;
+    if (c->kind == FORWARD_PREPARE)
+        return participant_voted_yes(participant) || participant_saw_duplicate(participant);
     if (c->kind == FORWARD_EXEC)
         return reply->len > 1 && reply->at[0] == '*' && reply->at[1] != '-';
-    return reply->len > TXN_LOOK_HEAD && reply->at[0] == TXN_VOTE_YES;
+    return reply->len > TXN_READ_HEADER_BYTES && reply->at[0] == TXN_VOTE_YES;
 }
 
-enum verdict round_verdict(const struct round *c, const struct call **no)
+enum round_result round_tally_votes(const struct txn_round *c,
+                                    const struct txn_participant **refuser)
 {
-    bool silent = false;
+    bool has_uncertain = false;
 
     for (uint32_t i = 0; i < c->n; i++) {
-        *no = &c->of[i];
-        if (!(*no)->sent || (*no)->request != NULL || is_good(c, *no)) continue;
-        if (!is_uncertain(*no)) return VERDICT_NO;
-        silent = true;
+        *refuser = &c->participants[i];
+        if (!(*refuser)->is_sent || (*refuser)->request != NULL || is_successful_reply(c, *refuser))
+            continue;
+        if (!is_vote_uncertain(*refuser)) return ROUND_NO;
+        has_uncertain = true;
     }
-    if (silent) return VERDICT_UNCERTAIN;
-    return c->n_out > 0 || round_next_call(c) != NULL ? VERDICT_OPEN : VERDICT_YES;
+    if (has_uncertain) return ROUND_UNCERTAIN;
+    return c->n_in_flight > 0 || round_next_participant(c) != NULL ? ROUND_PENDING : ROUND_YES;
 }
 
 /* If the message is lost, the shards resolve the transaction among themselves
  * (in_doubt.c). */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
-                enum txn_decision end)
+void txn_send_decision(struct server *s, struct group_id group, const struct txn_id *id,
+                       enum txn_decision end)
 {
     struct request *r = request_new(s, FORWARD_RESOLVE, group, 2);
     const struct forward f = {.kind = FORWARD_RESOLVE, .resp_version = 2, .n_commands = 1};

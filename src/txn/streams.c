@@ -4,14 +4,14 @@
 
 #include "store/workbench.h"
 
-bool streams_is(const struct command *c)
+bool streams_handles_command(const struct command *c)
 {
     return c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP;
 }
 
 /* Returns the argument index of the option's last value, or 0 if the option is absent.
  * `keys` is the index of the first key. */
-static uint32_t value_of(const struct bytes *args, uint32_t keys, const char *option)
+static uint32_t find_option_value(const struct bytes *args, uint32_t keys, const char *option)
 {
     uint32_t found = 0;
 
@@ -25,7 +25,7 @@ static uint32_t value_of(const struct bytes *args, uint32_t keys, const char *op
 
 /* Returns whether `id` is valid for XREADGROUP, which accepts the same ids as XREAD but
  * with ">" instead of "$". */
-static bool is_id(const struct plan *p, struct bytes id)
+static bool is_valid_group_read_id(const struct txn_plan *p, struct bytes id)
 {
     if (bytes_equal(id, BYTES_OF(">"))) return true;
     if (bytes_equal(id, BYTES_OF("$"))) return false;
@@ -44,17 +44,19 @@ static bool is_id(const struct plan *p, struct bytes id)
 /* Returns the index of the first of the `n` streams for which XREADGROUP will return an
  * error, such as for a missing consumer group or an invalid id. Returns `n` if there is
  * none. */
-static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys, uint32_t n)
+static uint32_t first_failing_stream(struct txn_plan *p, const struct bytes *args, uint32_t keys,
+                                     uint32_t n)
 {
-    const uint32_t group = value_of(args, keys, "group");
+    const uint32_t group = find_option_value(args, keys, "group");
     uint32_t first = n;
 
     for (uint32_t i = 0; group != 0 && i < n; i++) {
-        const struct bytes reply = plan_ask(p, "*0\r\n",
-                                            PLAN_ARGS(BYTES_OF("XPENDING"), args[keys + i],
-                                                      args[group], BYTES_OF("-"), BYTES_OF("+"),
-                                                      BYTES_OF("0")));
-        if (first == n && (reply.at[0] == '-' || !is_id(p, args[keys + n + i]))) first = i;
+        const struct bytes reply = txn_plan_add_read(p, "*0\r\n",
+                                                     PLAN_ARGS(BYTES_OF("XPENDING"), args[keys + i],
+                                                               args[group], BYTES_OF("-"),
+                                                               BYTES_OF("+"), BYTES_OF("0")));
+        if (first == n && (reply.at[0] == '-' || !is_valid_group_read_id(p, args[keys + n + i])))
+            first = i;
     }
     return first;
 }
@@ -62,29 +64,30 @@ static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t
 /* If reading one stream will return an error, only that stream is read. The client gets
  * only the error, so XREADGROUP on the other streams would mark entries as delivered that
  * the client never sees. */
-void streams_plan(struct plan *p, const struct plan_call *call, struct reply *told)
+void streams_plan(struct txn_plan *p, const struct plan_client_command *call,
+                  struct reply *client_reply)
 {
     const uint32_t keys = command_next_key(call->command, 0, call->args, call->n_args);
     const uint32_t n = (call->n_args - keys) / 2;
-    const uint32_t refused = first_refused(p, call->args, keys, n);
+    const uint32_t refused = first_failing_stream(p, call->args, keys, n);
     struct bytes *one = mem_alloc(p->server->mem, (keys + 2) * sizeof *one);
 
-    (void)told;
-    if (call->command->id == COMMAND_XREADGROUP) plan_claim_all(p, call);
-    if (!p->exec && value_of(call->args, keys, "block") != 0)
+    (void)client_reply;
+    if (call->command->id == COMMAND_XREADGROUP) txn_plan_claim_all_keys(p, call);
+    if (!p->is_exec && find_option_value(call->args, keys, "block") != 0)
         p->failure = ERROR_CROSSSLOT; /* A cross-shard transaction cannot block. */
     memcpy(one, call->args, keys * sizeof *one);
     for (uint32_t i = 0; i < n; i++) {
         one[keys] = call->args[keys + i];
         one[keys + 1] = call->args[keys + n + i];
-        if (refused == n || refused == i) plan_put(p, one, keys + 2);
+        if (refused == n || refused == i) txn_plan_add_command(p, one, keys + 2);
     }
     mem_free(p->server->mem, one, (keys + 2) * sizeof *one);
 }
 
 /* Returns the stream's name and entries from a single-stream reply, or an empty string if
  * the reply has none. */
-static struct bytes stream_of(struct bytes reply, uint8_t resp)
+static struct bytes extract_stream_reply(struct bytes reply, uint8_t resp)
 {
     struct cursor in = cursor_of(reply);
     int64_t n;
@@ -93,23 +96,23 @@ static struct bytes stream_of(struct bytes reply, uint8_t resp)
     return (struct bytes){in.at, cursor_remaining(&in)};
 }
 
-void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)
+void streams_join_replies(const struct bytes *replies, uint32_t n, struct reply *out)
 {
     uint32_t found = 0;
 
     /* Look for an error reply. For XREADGROUP, `replies` starts with those of the
-     * XPENDING checks that first_refused() added. Search backwards, so that an error of
+     * XPENDING checks that first_failing_stream() added. Search backwards, so that an error of
      * the read itself takes precedence over an error of a check. */
     for (uint32_t i = n; i-- > 0;) {
-        if (plan_tells_error(out, replies[i])) return;
-        found += stream_of(replies[i], out->version).len > 0;
+        if (txn_plan_forward_error(out, replies[i])) return;
+        found += extract_stream_reply(replies[i], out->version).len > 0;
     }
     if (found == 0)
         reply_null_array(out);
     else
         (out->version == 2 ? reply_array : reply_map)(out, found);
     for (uint32_t i = 0; i < n; i++) {
-        const struct bytes stream = stream_of(replies[i], out->version);
+        const struct bytes stream = extract_stream_reply(replies[i], out->version);
         buf_put(out->out, stream.at, stream.len);
     }
 }

@@ -6,9 +6,9 @@
 #include "txn/plan.h"
 
 /* Returns whether the command is XREAD or XREADGROUP. */
-bool streams_is(const struct command *command);
-/* Adds one read per stream to the plan. This function writes no reply; streams_reply()
+bool streams_handles_command(const struct command *command);
+/* Adds one read per stream to the plan. This function writes no reply; streams_join_replies()
  * does that. */
-plan_fn streams_plan;
+txn_planner_fn streams_plan;
 /* Joins the `n` replies of the planned commands into the client's reply. */
-void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out);
+void streams_join_replies(const struct bytes *replies, uint32_t n, struct reply *out);

@@ -10,7 +10,7 @@
 #include "txn/plan.h"
 
 /* Returns whether the command is SMOVE, a list move such as LMOVE, or a multi-key pop. */
-bool take_is(const struct command *command);
+bool pop_handles_command(const struct command *command);
 /* Adds to the plan the single-shard commands that implement SMOVE, a list move or a
  * multi-key pop. */
-plan_fn take_plan;
+txn_planner_fn pop_plan;

@@ -27,33 +27,34 @@
 #include "txn/plan.h"
 
 /* Returns whether the settings and all servers allow transactions over several shards. */
-bool transact_is_allowed(const struct server *s);
+bool txn_cross_shard_is_allowed(const struct server *s);
 /* Runs the plan and replies to the client once the outcome is known. Takes ownership of
  * `plan`. */
-void transact(struct server *s, struct client_ctx *c, struct plan *plan);
+void txn_coordinate(struct server *s, struct client_ctx *c, struct txn_plan *plan);
 /* Runs a rerouted request whose keys are now in several shards (route/reroute.h). */
-transact_fn transact_request;
-/* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
-const char *txn_error_text(const struct plan *p, enum error_code o, char out[ERROR_FORMAT_MAX]);
+start_transaction_fn txn_coordinate_rerouted;
+/* Writes the text of the error `o` from txn_plan_build() to `out`, and returns `out`. */
+const char *txn_error_text(const struct txn_plan *p, enum error_code o, char out[ERROR_FORMAT_MAX]);
 /* Resolves the in-doubt transactions of a shard that this server leads, and removes
  * finished ones (in_doubt.c). Call this periodically. */
-void doubt_sweep(struct server *s, struct group_state *gs);
+void txn_resolve_in_doubt(struct server *s, struct group_state *gs);
 
 /* Statistics on prepared transactions in the shards that this server leads. */
-struct doubts {
-    uint32_t prepared; /* Prepared transactions, which hold locks on keys. */
+struct in_doubt_stats {
+    uint32_t n_prepared; /* Prepared transactions, which hold locks on keys. */
     /* Number of prepared transactions that have awaited their outcome for a second or
      * more. */
-    uint32_t late;
+    uint32_t n_late;
     uint32_t n_groups;
     /* Up to 8 of the other participating shards that have not reported their state of a
-     * transaction counted in `late`. */
+     * transaction counted in `n_late`. */
     struct group_id groups[8];
 };
 /* Adds the prepared transactions of one group to the statistics `d`. */
-void doubts_add(const struct server *s, const struct group_state *gs, struct doubts *d);
+void txn_add_in_doubt_stats(const struct server *s, const struct group_state *gs,
+                            struct in_doubt_stats *d);
 
 /* ---- internal to src/txn ---- */
 /* Sends a transaction's outcome to a shard. */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
-                enum txn_decision end);
+void txn_send_decision(struct server *s, struct group_id group, const struct txn_id *id,
+                       enum txn_decision end);

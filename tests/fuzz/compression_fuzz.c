@@ -17,9 +17,9 @@ static void check_round_trip(struct mem *mem, const struct frame *original)
     struct decompressor *receiver = decompressor_new(mem);
     struct buf body = buf_new(mem), space = buf_new(mem);
 
-    compressor_put(sender, original->kind, BYTES_OF(""), original->body, &body);
+    compressor_compress(sender, original->kind, BYTES_OF(""), original->body, &body);
     struct frame f = {.kind = FRAME_COMPRESSED, .body = buf_bytes(&body)};
-    check(decompressor_take(receiver, &f, &space) == NULL);
+    check(decompressor_decompress(receiver, &f, &space) == NULL);
     check(f.kind == original->kind && bytes_equal(f.body, original->body));
     buf_free(&space);
     buf_free(&body);
@@ -36,7 +36,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct frame f = {.kind = FRAME_COMPRESSED};
 
     for (uint32_t i = 0; i < FRAMES_MAX && get_blob(&in, &f.body); i++) {
-        if (decompressor_take(z, &f, &space) != NULL) break;
+        if (decompressor_decompress(z, &f, &space) != NULL) break;
         check(f.kind == FRAME_BATCH || f.kind == FRAME_PIECE);
         check(f.body.len > 0 && f.body.len <= COMPRESSION_BODY_MAX);
         check_round_trip(&mem, &f);

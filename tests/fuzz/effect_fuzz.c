@@ -71,7 +71,7 @@ static void check_rollback_lines(struct mem *mem, struct bytes payload)
     buf_put_u32(&entry, (uint32_t)payload.len);
     buf_put(&entry, payload.at, payload.len);
     struct cursor in = cursor_of(buf_bytes(&entry));
-    check(server_rollback_lines(&in, 1, &lines) && cursor_remaining(&in) == 0);
+    check(rollback_format_next_entry(&in, 1, &lines) && cursor_remaining(&in) == 0);
     for (size_t at = 0; at < lines.len;) {
         char *line = (char *)lines.at + at, *end = memchr(line, '\n', lines.len - at);
         check(end != NULL);

@@ -110,13 +110,13 @@ static void dial(uint32_t from, const struct server_action *a)
 static void report_input(struct server *server, struct socket *s)
 {
     size_t space;
-    uint8_t *to = s->is_peer ? server_peer_space(server, s->conn, &space)
+    uint8_t *to = s->is_peer ? server_peer_read_buffer(server, s->conn, &space)
                              : server_client_space(server, s->conn, &space);
     const size_t len = s->unread.len < space ? s->unread.len : space;
 
     memcpy(to, s->unread.at, len);
     buf_remove_prefix(&s->unread, len);
-    (s->is_peer ? server_peer_data : server_client_data)(server, s->conn, len);
+    (s->is_peer ? server_peer_received : server_client_data)(server, s->conn, len);
     wake_owner(s);
 }
 
@@ -169,7 +169,7 @@ static void complete_pending(struct machine *m)
     for (size_t i = 0; i < m->pending.len / sizeof *list; i++) {
         const struct server_action *a = &list[i];
         if (a->kind == SERVER_WAL) complete_wal_op(m, &a->wal_op);
-        if (a->kind == SERVER_ROLLBACK) server_rollback_done(m->server, a->group);
+        if (a->kind == SERVER_ROLLBACK) rollback_on_file_written(m->server, a->group);
         if (a->kind == SERVER_JOB)
             server_job_done(m->server, a->job, kv_memory_run_job(m->engine, a->job, 0));
     }
@@ -218,7 +218,7 @@ static void perform(uint32_t server, const struct server_action *a)
         if (s != NULL) s->is_paused = a->kind == SERVER_PAUSE;
         m->has_input = true;
         break;
-    case SERVER_DIAL: dial(server, a); break;
+    case SERVER_CONNECT: dial(server, a); break;
     case SERVER_WAL:
     case SERVER_JOB:
     case SERVER_ROLLBACK:
@@ -254,7 +254,7 @@ void memory_cluster_iterate(uint32_t server)
         if (s->is_open && s->owner == server) report_socket(m->server, s);
     server_end_iteration(m->server, &actions);
     check(m->mem.temporary->used == 0);
-    m->wake = actions.wake;
+    m->wake = actions.wake_at;
     for (uint32_t i = 0; i < actions.n; i++)
         perform(server, &actions.at[i]);
     for (struct socket *s = cluster.sockets; s < end && !m->has_exited; s++) {
@@ -323,11 +323,11 @@ static void start_server(uint32_t i)
         .version = "0.0.0",
         .client_port = 6379,
         .seed = i + 1,
-        .boot = 1,
+        .boot_id = 1,
         .limits = small_limits(),
         .kv = kv_memory_as_kv(m->engine),
         .mem = &m->mem,
-        .mac = mac,
+        .hmac = mac,
     };
     m->server = server_new(&config, cluster.now, wall_now());
     m->has_input = true;

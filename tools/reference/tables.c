@@ -86,12 +86,12 @@ static void print_settings(void)
 {
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         const struct setting *at = &settings[id];
-        char values[SETTING_WANTED_MAX] = "", value[CONFIG_PATH_MAX + 1] = "";
+        char values[SETTING_DESCRIPTION_MAX] = "", value[CONFIG_PATH_MAX + 1] = "";
 
-        if (setting_is_number(at)) setting_wanted(at, values);
+        if (setting_is_number(at)) setting_describe_valid_values(at, values);
         if (at->is_flag) config_default_text(id, value);
-        ROW("setting", at->name, or_empty(at->redis), yes_no(at->is_flag), yes_no(at->may_set),
-            or_empty(at->wants), values, value, at->help);
+        ROW("setting", at->name, or_empty(at->redis_name), yes_no(at->is_flag), yes_no(at->may_set),
+            or_empty(at->placeholder), values, value, at->help);
     }
 }
 

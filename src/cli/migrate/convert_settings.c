@@ -47,10 +47,10 @@ static void set_closest(struct conversion *c, const struct redis_line *line, con
                         uint64_t v)
 {
     const struct setting *at = setting_find(bytes_of_str(name));
-    const uint64_t closest = v < at->least ? at->least : v > at->most ? at->most : v;
+    const uint64_t closest = v < at->min ? at->min : v > at->max ? at->max : v;
     char text[SETTING_TEXT_MAX];
 
-    setting_plain(at, closest, text);
+    setting_format_with_unit(at, closest, text);
     if (closest != v)
         convert_warn(c, line, "the value is outside sennit's range, so `%s` is %s", name, text);
     convert_set(c, line->name, name, text);
@@ -158,7 +158,7 @@ static void read_output_limits(struct conversion *c, const struct redis_line *li
             at += word.len;
         }
     }
-    if (n == 0 || output_limits_read(buf_bytes(&text), limits) != NULL)
+    if (n == 0 || output_limits_parse(buf_bytes(&text), limits) != NULL)
         convert_fail(c, line, "expected groups of CLASS HARD SOFT SECONDS");
     buf_free(&text);
 }
@@ -172,7 +172,7 @@ static void set_output_limits(struct conversion *c)
     if (convert_next(c, NULL, name) == NULL) return;
     for (const struct redis_line *l = NULL; (l = convert_next(c, l, name)) != NULL;)
         read_output_limits(c, l, &limits);
-    output_limits_text(&limits, text);
+    output_limits_format(&limits, text);
     convert_set(c, name, name, text);
 }
 

@@ -18,19 +18,19 @@
 #include "shard/txn/txn.h"
 
 enum {
-    LOOK_MS = 100,
-    FORMER_LOOK_MS = 1000,
-    EXPIRED_REPORTS_MAX = 8, /* For each FORMER_LOOK_MS. */
+    CHECK_INTERVAL_MS = 100,
+    FORMER_CHECK_INTERVAL_MS = 1000,
+    EXPIRED_REPORTS_MAX = 8, /* For each FORMER_CHECK_INTERVAL_MS. */
 };
 
 /* The former sources that this server leads and that have not finished their cleanup. */
 struct reshard_cleanup {
     struct buf groups; /* An array of struct group_id. */
     uint64_t meta_version;
-    struct instant look_at, former_look_at;
+    struct instant next_check_at, next_former_check_at;
 };
 
-static bool is_cleaning(const struct meta *m, enum reshard_kind kind)
+static bool is_in_cleanup_phase(const struct meta *m, enum reshard_kind kind)
 {
     return m->reshard.phase == RESHARD_CLEANING && m->reshard.kind == kind;
 }
@@ -43,8 +43,8 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(gs->shard, &seal))
-        return is_cleaning(&s->meta, RESHARD_ADOPT) ? meta_reshard_adopted_prefix(&s->meta)
-                                                    : (struct bytes){NULL, 0};
+        return is_in_cleanup_phase(&s->meta, RESHARD_ADOPT) ? meta_reshard_adopted_prefix(&s->meta)
+                                                            : (struct bytes){NULL, 0};
     if (meta_reshard_round_state(&s->meta, gs->group, seal.round, seal.prefix) !=
         RESHARD_ROUND_CUT_OVER)
         return (struct bytes){NULL, 0};
@@ -53,8 +53,8 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
 
 /* Takes the next step of the cleanup after an ADOPT. Returns true when all is done. Sets
  * `*has_advanced` unless the cleanup is waiting, for example for a commit. */
-static bool step_adopted(struct server *s, struct group_state *gs, struct bytes prefix,
-                         bool *has_advanced)
+static bool clean_up_after_adopt(struct server *s, struct group_state *gs, struct bytes prefix,
+                                 bool *has_advanced)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, prefix);
     const bool keeps_copies = s->config.mutant == MUTANT_reshard_reopens_adopted;
@@ -77,7 +77,7 @@ static bool step_adopted(struct server *s, struct group_state *gs, struct bytes 
 }
 
 /* Takes the next step of the cleanup after ALTER ... SHARDS. Returns true when all is done. */
-static bool step_replaced(struct server *s, struct group_state *gs)
+static bool clean_up_replaced_shard(struct server *s, struct group_state *gs)
 {
     bool has_advanced = shard_reshard_log_final(gs->shard);
     const struct log_index final = shard_reshard_final_index(gs->shard);
@@ -86,33 +86,33 @@ static bool step_replaced(struct server *s, struct group_state *gs)
                            shard_reshard_delete_moved(gs->shard, &has_advanced));
     uint32_t prepared;
 
-    if (has_advanced) group_state_touch(s, gs);
+    if (has_advanced) group_state_mark_dirty(s, gs);
     return is_empty && shard_txn_count(gs->shard, &prepared) == 0;
 }
 
 /* Advances the cleanup of one shard. Returns true if the shard needs no further steps. */
-static bool step(struct server *s, struct group_id group)
+static bool advance_shard_cleanup(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
     const struct meta_shard *record = meta_shard(&s->meta, group);
     enum reshard_kind kind = RESHARD_SHARDS;
 
-    if (record == NULL || meta_is_former_shard(record) || !group_state_leads(gs)) return true;
+    if (record == NULL || meta_is_former_shard(record) || !group_state_is_leader(gs)) return true;
     if (meta_reshard_is_staged(&s->meta, record)) {
         /* `sennit recover` replaces a lost source with an empty shard, which is dropped. */
         const bool is_source = meta_reshard_cutover_of_source(&s->meta, group) != NULL;
-        if (is_source && !step_replaced(s, gs)) return false;
+        if (is_source && !clean_up_replaced_shard(s, gs)) return false;
     } else {
-        if (shard_reshard_restore_seal(gs->shard)) group_state_touch(s, gs);
+        if (shard_reshard_restore_seal(gs->shard)) group_state_mark_dirty(s, gs);
         const struct bytes prefix = adopted_prefix(s, gs);
         bool has_advanced = false;
         if (prefix.len == 0) return true;
         kind = RESHARD_ADOPT;
-        const bool is_done = step_adopted(s, gs, prefix, &has_advanced);
-        if (has_advanced) group_state_touch(s, gs);
+        const bool is_done = clean_up_after_adopt(s, gs, prefix, &has_advanced);
+        if (has_advanced) group_state_mark_dirty(s, gs);
         if (!is_done) return false;
     }
-    if (is_cleaning(&s->meta, kind))
+    if (is_in_cleanup_phase(&s->meta, kind))
         reshard_report_send(s, &(struct reshard_report){.group = group,
                                                         .staging = s->meta.reshard.staging,
                                                         .term = shard_term(gs->shard),
@@ -125,7 +125,7 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++)
-        if (group_state_leads(server_group_state_find(s, shard->group)))
+        if (group_state_is_leader(server_group_state_find(s, shard->group)))
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
@@ -148,7 +148,7 @@ static bool has_lost_majority(const struct server *s, const struct group_state *
 
 /* Reports the former shards that no reader of the change feed can finish any more. Also
  * completes a cleanup that the resharding did not wait for. */
-static void visit_former_shards(struct server *s)
+static void report_expired_former_shards(struct server *s)
 {
     const struct meta_shard *shard;
     uint32_t n_reports = 0;
@@ -158,11 +158,11 @@ static void visit_former_shards(struct server *s)
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (!has_lost_majority(s, gs)) {
-            if (!group_state_leads(gs) || !step_replaced(s, gs)) continue;
+            if (!group_state_is_leader(gs) || !clean_up_replaced_shard(s, gs)) continue;
             const struct log_index first = wal_first_index(s->wal, gs->group);
             if (first.v != 0 && first.v <= shard_reshard_final_index(gs->shard).v) continue;
         }
-        reshard_report_expired(s, gs->group);
+        reshard_report_expired_shard(s, gs->group);
         n_reports++;
     }
 }
@@ -170,29 +170,29 @@ static void visit_former_shards(struct server *s)
 void reshard_cleanups_on_iteration(struct server *s)
 {
     struct reshard_cleanup *c = s->controller->reshard_cleanups;
-    size_t kept = 0;
+    size_t n_remaining = 0;
 
     if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return;
     if (c == NULL) {
         c = s->controller->reshard_cleanups = mem_alloc_zeroed(s->mem, sizeof *c);
         c->groups = buf_new(s->mem);
     }
-    if (s->now.ns >= c->former_look_at.ns) {
-        c->former_look_at.ns = s->now.ns + FORMER_LOOK_MS * NS_PER_MS;
-        visit_former_shards(s);
+    if (s->now.ns >= c->next_former_check_at.ns) {
+        c->next_former_check_at.ns = s->now.ns + FORMER_CHECK_INTERVAL_MS * NS_PER_MS;
+        report_expired_former_shards(s);
     }
-    if (c->meta_version != s->meta.version || s->now.ns >= c->look_at.ns) {
+    if (c->meta_version != s->meta.version || s->now.ns >= c->next_check_at.ns) {
         c->meta_version = s->meta.version;
-        c->look_at.ns = s->now.ns + LOOK_MS * NS_PER_MS;
+        c->next_check_at.ns = s->now.ns + CHECK_INTERVAL_MS * NS_PER_MS;
         c->groups.len = 0;
         list_led_shards(s, KEYSPACE_DEFAULT, &c->groups);
-        if (is_cleaning(&s->meta, RESHARD_SHARDS))
+        if (is_in_cleanup_phase(&s->meta, RESHARD_SHARDS))
             list_led_shards(s, s->meta.staging.id, &c->groups);
     }
     struct group_id *groups = (struct group_id *)(void *)c->groups.at;
     for (size_t i = 0; i < c->groups.len / sizeof *groups; i++)
-        if (!step(s, groups[i])) groups[kept++] = groups[i];
-    c->groups.len = kept * sizeof *groups;
+        if (!advance_shard_cleanup(s, groups[i])) groups[n_remaining++] = groups[i];
+    c->groups.len = n_remaining * sizeof *groups;
 }
 
 void reshard_cleanups_free(struct server *s)

@@ -10,23 +10,23 @@
 /* Sends the reports that are due, and asks the meta leader for the progress. */
 void reshard_reports_on_iteration(struct server *s);
 /* Asks the meta leader to drop a former shard. The caller must repeat the request. */
-void reshard_report_expired(struct server *s, struct group_id group);
+void reshard_report_expired_shard(struct server *s, struct group_id group);
 /* Reads the next report of a RESHARD_REPORT command. Returns false at the end of the
  * input, or if the report is malformed. */
 MUST_USE bool reshard_report_decode(struct cursor *in, struct reshard_report *out);
 /* Writes the meta leader's reply to RESHARD_REPORT for the attempt `staging`. */
-void reshard_progress_reply(struct reply *reply, uint32_t staging,
-                            const struct reshard_progress *progress);
+void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
+                                  const struct reshard_progress *progress);
 void reshard_reporter_free(struct server *s);
 
 /* ---- leader.c: on the meta leader ---- */
 /* Evaluates RESHARD_REPORT. A report that completes a step leads to the next step in
  * `change` immediately, because clients wait during a round. */
-void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_change *change,
-                            struct reply *reply);
+void reshard_leader_receive_reports(struct server *s, struct bytes reports,
+                                    struct meta_change *change, struct reply *reply);
 /* Takes the next step of the resharding, if one is due. Returns true if effects were
  * written to `change`. */
-bool reshard_leader_plan(struct server *s, struct meta_change *change);
+bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change);
 /* Discards the reports and timers, for example because this server no longer leads. */
 void reshard_leader_free(struct server *s);
 
@@ -37,7 +37,7 @@ void reshard_cleanups_free(struct server *s);
 
 /* ---- info.c: on every server ---- */
 /* Logs the step and adds an event, after the metadata has changed from `before`. */
-void reshard_log_step(struct server *s, const struct meta_reshard *before);
+void reshard_log_phase_change(struct server *s, const struct meta_reshard *before);
 /* Writes the reply to KEYSPACE INFO. The map has space for `more_pairs` pairs, which the
  * caller must append. If the keyspace is unknown, the reply is an error. */
 void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,

@@ -13,8 +13,8 @@ enum { STEP_TEXT_MAX = 256 };
 
 /* Describes the step that led from `before` to the current record. Returns false if the
  * step only started or abandoned a round. */
-static bool describe_step(const struct meta *m, const struct meta_reshard *before,
-                          char text[STEP_TEXT_MAX])
+static bool describe_reshard_step(const struct meta *m, const struct meta_reshard *before,
+                                  char text[STEP_TEXT_MAX])
 {
     const struct meta_reshard *r = &m->reshard;
     const uint32_t n = r->destinations.n;
@@ -40,7 +40,7 @@ static bool describe_step(const struct meta *m, const struct meta_reshard *befor
     return true;
 }
 
-void reshard_log_step(struct server *s, const struct meta_reshard *before)
+void reshard_log_phase_change(struct server *s, const struct meta_reshard *before)
 {
     const struct meta_reshard *r = &s->meta.reshard;
     const struct meta_text *name = &s->meta.planned.name;
@@ -50,7 +50,7 @@ void reshard_log_step(struct server *s, const struct meta_reshard *before)
         server_log(s, LOG_INFO,
                    "resharding of keyspace '%s' holds requests for the cutover (round %llu)",
                    name->at, (unsigned long long)r->round);
-    if (!describe_step(&s->meta, before, text)) return;
+    if (!describe_reshard_step(&s->meta, before, text)) return;
     const bool has_failed = r->failure != RESHARD_FAILURE_NONE &&
                             r->failure != RESHARD_FAILURE_CANCELLED &&
                             (r->cancelled || r->phase == RESHARD_COPYING);
@@ -66,11 +66,11 @@ void reshard_log_step(struct server *s, const struct meta_reshard *before)
 /* Appends the fields about the resharding of the keyspace with this name, and returns their
  * number. An ADOPT also shows in `default`. The cause of a cancellation stays until the
  * next resharding begins. */
-static uint32_t put_fields(struct server *s, struct bytes name, struct reply *reply)
+static uint32_t append_reshard_fields(struct server *s, struct bytes name, struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
     const struct meta_keyspace *k = meta_reshard_adopting_keyspace(&s->meta, name);
-    const struct reshard_progress progress = reshard_progress(s);
+    const struct reshard_progress progress = reshard_get_progress(s);
 
     if (k == NULL) k = meta_keyspace_by_name(&s->meta, name);
     if (k == NULL || (k->id != r->keyspace && k->id != r->source) ||
@@ -98,7 +98,7 @@ void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pair
     int64_t n;
 
     meta_eval_keyspace_command(&s->meta, NULL, args, 3, NULL, &inner);
-    more_pairs += put_fields(s, name, &inner);
+    more_pairs += append_reshard_fields(s, name, &inner);
     struct cursor in = cursor_of(buf_bytes(&elements));
     if (reply_read_header(&in, '*', &n))
         reply_map(reply, (uint64_t)n / 2 + more_pairs);

@@ -27,17 +27,17 @@ enum {
     /* The pause before the second attempt. Each further attempt waits this much longer. */
     RESTART_PAUSE_MS = 100,
     /* A report that is older than this does not show that its source has caught up. */
-    FRESH_MS = 1000,
+    REPORT_AGE_MAX_MS = 1000,
     NO_PROGRESS_MS = 5 * 60 * 1000,
     /* The time after which the resharding stops waiting for a destination or a former
      * source that has lost its servers. */
-    LOST_MS = 10000,
+    SERVER_LOST_AFTER_MS = 10000,
 };
 
 struct source_state {
     struct reshard_report report; /* The state is 0 until a report has arrived. */
     struct instant received_at;
-    uint64_t last_end; /* The newest round whose END the source has reported, or 0. */
+    uint64_t last_ended_round; /* The newest round whose END the source has reported, or 0. */
 };
 
 /* The meta leader's knowledge of one attempt. */
@@ -52,10 +52,10 @@ struct reshard_leader {
     uint64_t round;
     struct instant phase_at;
     uint32_t n_abandoned;
-    bool is_full; /* A server has reported a full disk. */
+    bool has_full_disk; /* A server has reported a full disk. */
     /* When the copy last advanced or the lag last reached a new minimum. */
     struct instant advanced_at;
-    uint64_t least_lag_bytes;
+    uint64_t min_lag_bytes;
     struct instant destinations_usable_at; /* When no destination had lost its servers. */
 };
 
@@ -72,7 +72,7 @@ void reshard_leader_free(struct server *s)
 }
 
 /* Returns the state of the current attempt, or NULL if no resharding is running. */
-static struct reshard_leader *leader_of(struct server *s)
+static struct reshard_leader *get_attempt_state(struct server *s)
 {
     const struct meta_reshard *r = &s->meta.reshard;
     struct reshard_leader *l = s->controller->reshard_leader;
@@ -85,7 +85,7 @@ static struct reshard_leader *leader_of(struct server *s)
         l->began_at = l->advanced_at = l->destinations_usable_at = s->now;
         l->n_sources = r->sources.n;
         l->sources = mem_alloc_zeroed(s->mem, l->n_sources * sizeof *l->sources);
-        l->least_lag_bytes = UINT64_MAX;
+        l->min_lag_bytes = UINT64_MAX;
     }
     if (l->phase != r->phase || l->round != r->round) {
         l->phase = r->phase;
@@ -95,14 +95,14 @@ static struct reshard_leader *leader_of(struct server *s)
     return l;
 }
 
-static bool has_passed(const struct server *s, struct instant since, uint64_t ns)
+static bool has_elapsed(const struct server *s, struct instant since, uint64_t ns)
 {
     return s->now.ns >= since.ns + ns;
 }
 
 /* Returns the record of source `i`. The sources are in the staging keyspace after the
  * cutover of ALTER ... SHARDS. */
-static const struct meta_shard *source_at(const struct meta *m, uint32_t i)
+static const struct meta_shard *source_shard_at(const struct meta *m, uint32_t i)
 {
     const bool is_staged = m->reshard.phase == RESHARD_CLEANING && m->staging.id != 0;
 
@@ -111,16 +111,16 @@ static const struct meta_shard *source_at(const struct meta *m, uint32_t i)
 
 /* ---- reports ---- */
 
-static void store_report(struct server *s, struct reshard_leader *l,
-                         const struct reshard_report *report)
+static void store_source_report(struct server *s, struct reshard_leader *l,
+                                const struct reshard_report *report)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, report->group);
 
     if (shard == NULL || report->staging != l->staging) return;
-    l->is_full |= report->state == RESHARD_STATE_NO_SPACE;
+    l->has_full_disk |= report->state == RESHARD_STATE_NO_SPACE;
     const uint32_t i = meta_shard_index_for_slot(shard->slot_first, l->n_sources);
     struct source_state *source = &l->sources[i];
-    if (source_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
+    if (source_shard_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
         source->report.state == RESHARD_STATE_CLEANED)
         return;
     if (report->state == RESHARD_STATE_CLEANED) {
@@ -130,10 +130,10 @@ static void store_report(struct server *s, struct reshard_leader *l,
     if (report->state == RESHARD_STATE_COPYING && (report->bytes_sent > source->report.bytes_sent ||
                                                    report->keys_sent > source->report.keys_sent)) {
         l->advanced_at = s->now;
-        l->least_lag_bytes = UINT64_MAX;
+        l->min_lag_bytes = UINT64_MAX;
     }
-    if (report->state == RESHARD_STATE_ENDED && report->round > source->last_end)
-        source->last_end = report->round;
+    if (report->state == RESHARD_STATE_ENDED && report->round > source->last_ended_round)
+        source->last_ended_round = report->round;
     source->report = *report;
     source->received_at = s->now;
 }
@@ -160,15 +160,15 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
     else if (sum.keys_total > 0)
         sum.percent = (uint32_t)(99.0 * (double)sum.keys_sent / (double)sum.keys_total *
                                  n_reported / l->n_sources);
-    if (is_copied && sum.lag_bytes < l->least_lag_bytes) {
-        l->least_lag_bytes = sum.lag_bytes;
+    if (is_copied && sum.lag_bytes < l->min_lag_bytes) {
+        l->min_lag_bytes = sum.lag_bytes;
         l->advanced_at = s->now;
     }
     l->progress = sum;
 }
 
 /* Returns a report that asks for a restart, or NULL if there is none. */
-static const struct reshard_report *restart_report(const struct reshard_leader *l)
+static const struct reshard_report *find_restart_report(const struct reshard_leader *l)
 {
     for (uint32_t i = 0; i < l->n_sources; i++)
         if (l->sources[i].report.state == RESHARD_STATE_RESTART) return &l->sources[i].report;
@@ -182,11 +182,11 @@ static uint32_t count_alive(const struct server *s, const struct server_id *ids,
     uint32_t alive = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        alive += reconcile_alive(s, ids[i]);
+        alive += reconcile_is_server_alive(s, ids[i]);
     return alive;
 }
 
-static bool has_majority(const struct server *s, const struct meta_shard *shard)
+static bool has_live_majority(const struct server *s, const struct meta_shard *shard)
 {
     return count_alive(s, shard->voters, shard->n_voters) > shard->n_voters / 2u;
 }
@@ -198,8 +198,9 @@ static bool are_destinations_usable(const struct server *s)
     const struct meta_shard *d;
 
     for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
-        if (!has_majority(s, d) || (meta_shard_is_unstarted(d) &&
-                                    count_alive(s, d->learners, d->n_learners) < d->n_learners))
+        if (!has_live_majority(s, d) ||
+            (meta_shard_is_unstarted(d) &&
+             count_alive(s, d->learners, d->n_learners) < d->n_learners))
             return false;
     return true;
 }
@@ -208,23 +209,25 @@ static bool are_destinations_usable(const struct server *s)
 
 /* Restarts or cancels the attempt if it has failed. Returns true if the attempt must not
  * continue. */
-static bool step_failure(struct server *s, struct reshard_leader *l, struct meta_change *change)
+static bool handle_failed_attempt(struct server *s, struct reshard_leader *l,
+                                  struct meta_change *change)
 {
-    const struct meta_observer judge = reconcile_judge(s);
-    const struct reshard_report *restart = restart_report(l);
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
+    const struct reshard_report *restart = find_restart_report(l);
     const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * NS_PER_MS;
 
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
-    if (l->is_full)
+    if (l->has_full_disk)
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_SPACE, change);
     else if (restart != NULL && l->phase == RESHARD_COPYING &&
-             !has_passed(s, l->began_at, pause_ns))
+             !has_elapsed(s, l->began_at, pause_ns))
         return true;
     else if (restart != NULL)
-        meta_reshard_restart(&s->meta, &judge, restart->failure, change);
-    else if (has_passed(s, l->destinations_usable_at, server_timeout_ns(s, LOST_MS, 32)))
-        meta_reshard_restart(&s->meta, &judge, RESHARD_FAILURE_SERVER_LOST, change);
-    else if (has_passed(s, l->advanced_at, (uint64_t)NO_PROGRESS_MS * NS_PER_MS))
+        meta_reshard_restart(&s->meta, &callbacks, restart->failure, change);
+    else if (has_elapsed(s, l->destinations_usable_at,
+                         server_timeout_ns(s, SERVER_LOST_AFTER_MS, 32)))
+        meta_reshard_restart(&s->meta, &callbacks, RESHARD_FAILURE_SERVER_LOST, change);
+    else if (has_elapsed(s, l->advanced_at, (uint64_t)NO_PROGRESS_MS * NS_PER_MS))
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_PROGRESS, change);
     else
         return false;
@@ -236,18 +239,18 @@ static uint32_t backoff_steps(const struct reshard_leader *l)
     return l->n_abandoned < BACKOFF_STEPS_MAX ? l->n_abandoned : BACKOFF_STEPS_MAX;
 }
 
-static void step_copying(struct server *s, const struct reshard_leader *l,
-                         struct meta_change *change)
+static void advance_copying_phase(struct server *s, const struct reshard_leader *l,
+                                  struct meta_change *change)
 {
-    const uint64_t fresh_ns = server_timeout_ns(s, FRESH_MS, 4);
+    const uint64_t report_age_max_ns = server_timeout_ns(s, REPORT_AGE_MAX_MS, 4);
     const struct meta_shard *d;
 
     if (l->n_abandoned > 0 &&
-        !has_passed(s, l->phase_at, (BACKOFF_MS * NS_PER_MS) << (backoff_steps(l) - 1)))
+        !has_elapsed(s, l->phase_at, (BACKOFF_MS * NS_PER_MS) << (backoff_steps(l) - 1)))
         return;
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];
-        if (has_passed(s, source->received_at, fresh_ns) ||
+        if (has_elapsed(s, source->received_at, report_age_max_ns) ||
             (source->report.state != RESHARD_STATE_CAUGHT_UP &&
              source->report.state != RESHARD_STATE_ENDED))
             return;
@@ -260,14 +263,14 @@ static void step_copying(struct server *s, const struct reshard_leader *l,
 
 /* Returns the index of a source that has not reported the END of the running round, or
  * l->n_sources if all have. */
-static uint32_t first_unended(const struct server *s, const struct reshard_leader *l)
+static uint32_t first_unfinished_source(const struct server *s, const struct reshard_leader *l)
 {
     const bool counts_old = s->config.mutant == MUTANT_reshard_counts_old_report;
 
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];
-        if (counts_old && source->last_end > 0) continue;
-        if (source->last_end != l->round) return i;
+        if (counts_old && source->last_ended_round > 0) continue;
+        if (source->last_ended_round != l->round) return i;
     }
     return l->n_sources;
 }
@@ -277,67 +280,69 @@ static uint32_t first_unended(const struct server *s, const struct reshard_leade
 static bool has_new_source_leader(const struct reshard_leader *l)
 {
     for (uint32_t i = 0; i < l->n_sources; i++)
-        if (l->sources[i].last_end != l->round &&
+        if (l->sources[i].last_ended_round != l->round &&
             l->sources[i].report.state == RESHARD_STATE_COPYING)
             return true;
     return false;
 }
 
-static void step_sealing(struct server *s, struct reshard_leader *l, struct meta_change *change)
+static void advance_sealing_phase(struct server *s, struct reshard_leader *l,
+                                  struct meta_change *change)
 {
-    const struct meta_observer judge = reconcile_judge(s);
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
     const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) * (2 + backoff_steps(l)) /
                               2;
-    const uint32_t unended = first_unended(s, l);
+    const uint32_t unended = first_unfinished_source(s, l);
 
     if (unended == l->n_sources) {
-        meta_reshard_cut_over(&s->meta, &judge, change);
+        meta_reshard_cut_over(&s->meta, &callbacks, change);
     } else if (has_new_source_leader(l)) {
         meta_reshard_abandon_round(&s->meta, change);
-    } else if (has_passed(s, l->phase_at, limit_ns)) {
+    } else if (has_elapsed(s, l->phase_at, limit_ns)) {
         server_log(s, LOG_WARNING,
                    "resharding of keyspace '%s': the cutover is postponed, because shard %u "
                    "did not finish round %llu within %llu ms",
-                   s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
+                   s->meta.planned.name.at, source_shard_at(&s->meta, unended)->group.v,
                    (unsigned long long)l->round, (unsigned long long)(limit_ns / NS_PER_MS));
         l->n_abandoned++;
         meta_reshard_abandon_round(&s->meta, change);
     }
 }
 
-/* A source of ALTER ... SHARDS that cannot commit is not waited for after LOST_MS. The
+/* A source of ALTER ... SHARDS that cannot commit is not waited for after SERVER_LOST_AFTER_MS. The
  * sources of an ADOPT keep serving, so each must delete its copies of the keys. */
-static void step_cleaning(struct server *s, const struct reshard_leader *l,
-                          struct meta_change *change)
+static void advance_cleaning_phase(struct server *s, const struct reshard_leader *l,
+                                   struct meta_change *change)
 {
     const bool skips_lost = s->meta.reshard.kind == RESHARD_SHARDS &&
-                            has_passed(s, l->phase_at, server_timeout_ns(s, LOST_MS, 32));
+                            has_elapsed(s, l->phase_at,
+                                        server_timeout_ns(s, SERVER_LOST_AFTER_MS, 32));
 
     for (uint32_t i = 0; i < l->n_sources; i++) {
-        const struct meta_shard *shard = source_at(&s->meta, i);
+        const struct meta_shard *shard = source_shard_at(&s->meta, i);
         if (l->sources[i].report.state == RESHARD_STATE_CLEANED) continue;
-        if (!skips_lost || closings_can_commit(s, &s->meta.staging.policy, shard)) return;
+        if (!skips_lost || controller_shard_can_commit(s, &s->meta.staging.policy, shard)) return;
     }
     meta_reshard_finish(&s->meta, change);
 }
 
-bool reshard_leader_plan(struct server *s, struct meta_change *change)
+bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change)
 {
-    struct reshard_leader *l = leader_of(s);
+    struct reshard_leader *l = get_attempt_state(s);
     const size_t before = change->effects->len;
 
     if (l == NULL) return false;
-    const bool has_failed = l->phase != RESHARD_CLEANING && step_failure(s, l, change);
-    if (l->phase == RESHARD_CLEANING) step_cleaning(s, l, change);
-    if (l->phase == RESHARD_COPYING && !has_failed) step_copying(s, l, change);
-    if (l->phase == RESHARD_SEALING && !has_failed) step_sealing(s, l, change);
+    const bool has_failed = l->phase != RESHARD_CLEANING && handle_failed_attempt(s, l, change);
+    if (l->phase == RESHARD_CLEANING) advance_cleaning_phase(s, l, change);
+    if (l->phase == RESHARD_COPYING && !has_failed) advance_copying_phase(s, l, change);
+    if (l->phase == RESHARD_SEALING && !has_failed) advance_sealing_phase(s, l, change);
     return change->effects->len > before;
 }
 
-void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_change *change,
-                            struct reply *reply)
+void reshard_leader_receive_reports(struct server *s, struct bytes reports,
+                                    struct meta_change *change, struct reply *reply)
 {
-    struct reshard_leader *l = leader_of(s);
+    struct reshard_leader *l = get_attempt_state(s);
     struct cursor in = cursor_of(reports), first = in;
     struct reshard_report report;
     /* Such a report is sent alone, and belongs to no running resharding. */
@@ -350,10 +355,10 @@ void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_
         return;
     }
     while (reshard_report_decode(&in, &report))
-        store_report(s, l, &report);
+        store_source_report(s, l, &report);
     if (reports.len > 0) {
         sum_progress(s, l);
-        (void)reshard_leader_plan(s, change);
+        (void)reshard_leader_plan_next_step(s, change);
     }
-    reshard_progress_reply(reply, l->staging, &l->progress);
+    reshard_write_progress_reply(reply, l->staging, &l->progress);
 }

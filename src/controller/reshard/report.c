@@ -7,7 +7,7 @@
 
 enum {
     REPEAT_MS = 200,
-    ASK_PROGRESS_MS = 500,
+    PROGRESS_QUERY_INTERVAL_MS = 500,
     /* A new state is sent without waiting for the replies to earlier commands, because one
      * lost reply would otherwise make the round fail. */
     IN_FLIGHT_MAX = 4,
@@ -24,7 +24,7 @@ struct reshard_reporter {
 
 /* ---- encoding ---- */
 
-static void report_encode(struct buf *out, const struct reshard_report *r)
+static void encode_reshard_report(struct buf *out, const struct reshard_report *r)
 {
     buf_put_u32(out, r->group.v);
     buf_put_u32(out, r->staging);
@@ -53,8 +53,8 @@ bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
            get_u64(in, &out->lag_bytes);
 }
 
-void reshard_progress_reply(struct reply *reply, uint32_t staging,
-                            const struct reshard_progress *progress)
+void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
+                                  const struct reshard_progress *progress)
 {
     struct buf out = buf_new(reply->out->mem);
 
@@ -68,7 +68,8 @@ void reshard_progress_reply(struct reply *reply, uint32_t staging,
     buf_free(&out);
 }
 
-static bool progress_decode(struct bytes reply, uint32_t *staging, struct reshard_progress *out)
+static bool decode_reshard_progress(struct bytes reply, uint32_t *staging,
+                                    struct reshard_progress *out)
 {
     struct cursor in = cursor_of(reply);
     struct bytes bulk;
@@ -94,7 +95,7 @@ static void clear_reports(struct server *s, struct reshard_reporter *reporter)
 }
 
 /* Returns the reporter, without anything that is left from an earlier attempt. */
-static struct reshard_reporter *reporter_of(struct server *s)
+static struct reshard_reporter *get_reporter(struct server *s)
 {
     struct reshard_reporter *reporter = s->controller->reshard_reporter;
 
@@ -113,7 +114,7 @@ static struct reshard_reporter *reporter_of(struct server *s)
 void reshard_report_send(struct server *s, const struct reshard_report *report)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE || report->staging != s->meta.reshard.staging) return;
-    struct reshard_reporter *reporter = reporter_of(s);
+    struct reshard_reporter *reporter = get_reporter(s);
     struct reshard_report *stored = hmap_find(&reporter->reports, report->group.v);
 
     if (stored == NULL) {
@@ -124,7 +125,7 @@ void reshard_report_send(struct server *s, const struct reshard_report *report)
     *stored = *report;
 }
 
-struct reshard_progress reshard_progress(const struct server *s)
+struct reshard_progress reshard_get_progress(const struct server *s)
 {
     const struct reshard_reporter *reporter = s->controller->reshard_reporter;
     struct reshard_progress progress = {.percent = 0};
@@ -151,8 +152,8 @@ void reshard_reporter_free(struct server *s)
 /* ---- sending ---- */
 
 /* Errors are ignored, because the command is repeated. */
-static void on_reply(struct server *s, struct request *r, const struct forward_reply *reply,
-                     enum error_code outcome)
+static void on_report_reply(struct server *s, struct request *r, const struct forward_reply *reply,
+                            enum error_code outcome)
 {
     struct reshard_reporter *reporter = s->controller->reshard_reporter;
     struct reshard_progress progress;
@@ -161,25 +162,25 @@ static void on_reply(struct server *s, struct request *r, const struct forward_r
     (void)r;
     if (reporter == NULL) return;
     reporter->n_in_flight--;
-    if (outcome == ERROR_NONE && progress_decode(reply->bytes, &staging, &progress) &&
+    if (outcome == ERROR_NONE && decode_reshard_progress(reply->bytes, &staging, &progress) &&
         staging == reporter->staging)
         reporter->progress = progress;
 }
 
-static bool still_leads(const struct server *s, const struct reshard_report *report)
+static bool leads_in_reported_term(const struct server *s, const struct reshard_report *report)
 {
     const struct group_state *gs = server_group_state_find(s, report->group);
 
-    return group_state_leads(gs) && shard_term(gs->shard).v == report->term.v;
+    return group_state_is_leader(gs) && shard_term(gs->shard).v == report->term.v;
 }
 
 /* Returns a destination that this server cannot write for lack of disk space, or NULL. The
  * sources do not notice a full disk of a follower. */
-static const struct meta_shard *full_destination(const struct server *s)
+static const struct meta_shard *find_full_destination(const struct server *s)
 {
     const struct meta_shard *d;
 
-    if ((s->wal_full == 0 && s->store_lacks == 0) || !meta_reshard_is_copying(&s->meta))
+    if ((s->wal_errno == 0 && s->store_errno == 0) || !meta_reshard_is_copying(&s->meta))
         return NULL;
     for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
         if (meta_shard_has_member(d, s->identity.server)) return d;
@@ -188,18 +189,18 @@ static const struct meta_shard *full_destination(const struct server *s)
 
 static void send_reports(struct server *s, struct reshard_reporter *reporter)
 {
-    const struct meta_shard *full = full_destination(s);
+    const struct meta_shard *full = find_full_destination(s);
     struct buf encoded = buf_new(s->mem);
     uint64_t at = 0, group;
     void *report;
 
     while (hmap_next(&reporter->reports, &at, &group, &report))
-        if (still_leads(s, report)) report_encode(&encoded, report);
+        if (leads_in_reported_term(s, report)) encode_reshard_report(&encoded, report);
     if (full != NULL)
-        report_encode(&encoded, &(struct reshard_report){.group = full->group,
-                                                         .staging = reporter->staging,
-                                                         .state = RESHARD_STATE_NO_SPACE});
-    struct request *r = request_meta_command(
+        encode_reshard_report(&encoded, &(struct reshard_report){.group = full->group,
+                                                                 .staging = reporter->staging,
+                                                                 .state = RESHARD_STATE_NO_SPACE});
+    struct request *r = request_new_meta_command(
         s, 2,
         &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
                                .reports = buf_bytes(&encoded)});
@@ -207,20 +208,20 @@ static void send_reports(struct server *s, struct reshard_reporter *reporter)
     reporter->is_urgent = false;
     reporter->sent_at = s->now;
     reporter->n_in_flight++;
-    r->done = on_reply;
+    r->on_done = on_report_reply;
     request_submit(s, r);
 }
 
-void reshard_report_expired(struct server *s, struct group_id group)
+void reshard_report_expired_shard(struct server *s, struct group_id group)
 {
     struct buf encoded = buf_new(s->mem);
 
-    report_encode(&encoded,
-                  &(struct reshard_report){.group = group, .state = RESHARD_STATE_EXPIRED});
-    request_submit(s,
-                   request_meta_command(s, 2,
-                                        &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
-                                                               .reports = buf_bytes(&encoded)}));
+    encode_reshard_report(&encoded,
+                          &(struct reshard_report){.group = group, .state = RESHARD_STATE_EXPIRED});
+    request_submit(
+        s, request_new_meta_command(s, 2,
+                                    &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
+                                                           .reports = buf_bytes(&encoded)}));
     buf_free(&encoded);
 }
 
@@ -228,8 +229,8 @@ void reshard_reports_on_iteration(struct server *s)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;
 
-    struct reshard_reporter *reporter = reporter_of(s);
-    const uint64_t pause_ms = reporter->reports.count > 0 ? REPEAT_MS : ASK_PROGRESS_MS;
+    struct reshard_reporter *reporter = get_reporter(s);
+    const uint64_t pause_ms = reporter->reports.count > 0 ? REPEAT_MS : PROGRESS_QUERY_INTERVAL_MS;
     const bool is_due = reporter->n_in_flight == 0 &&
                         s->now.ns >= reporter->sent_at.ns + pause_ms * NS_PER_MS;
     if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))

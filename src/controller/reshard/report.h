@@ -53,4 +53,4 @@ struct reshard_progress {
 
 /* Returns the progress of the running resharding, which s->meta.reshard describes. Every
  * server asks the meta leader for the progress several times per second. */
-struct reshard_progress reshard_progress(const struct server *s);
+struct reshard_progress reshard_get_progress(const struct server *s);

@@ -12,25 +12,25 @@
 #define RESHARD_READ_TAG (UINT64_C(1) << 32)
 
 struct reshard_senders {
-    uint32_t first; /* The index of the source that works first in the next iteration. */
-    uint32_t n_led; /* The number of sources that this server led in the last iteration. */
+    uint32_t first_source; /* The index of the source that works first in the next iteration. */
+    uint32_t n_led;        /* The number of sources that this server led in the last iteration. */
     /* The only source that may copy its checkpoint now, or 0 if any source may begin. */
-    struct group_id copier;
-    struct instant wake;
-    struct buf confirmations; /* The replies that wait for a commit (receiver.c). */
+    struct group_id copying_source;
+    struct instant wake_at;
+    struct buf pending_replies; /* The replies that wait for a commit (receiver.c). */
 };
 
 /* ---- sender.c ---- */
 /* Allocates s->controller->reshard_senders, and listens for MESSAGE_RESHARD. */
-void reshard_senders_begin(struct server *s);
+void reshard_senders_init(struct server *s);
 /* Frees that state. */
 void reshard_senders_free(struct server *s);
 /* Sends the due replies, batches and reports. Call this after the groups were stepped. */
 void reshard_senders_on_iteration(struct server *s);
 /* Returns when reshard_senders_on_iteration() must run again, or 0. */
-struct instant reshard_senders_wake(const struct server *s);
+struct instant reshard_senders_next_wakeup(const struct server *s);
 /* Handles the result of a wal_read() whose tag has RESHARD_READ_TAG. */
-void reshard_senders_on_load(struct server *s, const struct wal_read_result *done);
+void reshard_senders_on_wal_read(struct server *s, const struct wal_read_result *done);
 /* Passes a reply of the shard `destination` to the source, if this server leads that. */
 void reshard_senders_on_reply(struct server *s, struct group_id destination,
                               const struct batch_reply *reply);

@@ -14,16 +14,16 @@
 
 enum {
     REPLY_WAIT_MS = 1000,
-    COUNT_STEPS = 4096, /* The number of items that one request counts. */
+    ITEMS_PER_COUNT_REQUEST = 4096, /* The number of items that one request counts. */
     /* A copy needs this percentage of its data size, because the write-ahead log
      * has the newest part of the copy too. */
     COPY_PERCENT = 125,
 };
 
-struct disk {
+struct server_disk {
     struct server_id server;
-    uint32_t slots; /* The hash slots of the destinations that the server would get. */
-    bool is_asked;  /* The server's reply is outstanding. */
+    uint32_t n_hash_slots; /* The hash slots of the destinations that the server would get. */
+    bool awaits_reply;     /* The server's reply is outstanding. */
     bool is_known;
     bool is_counted; /* The upper limit includes `stored_bytes`. */
     uint64_t free_bytes, stored_bytes;
@@ -31,11 +31,11 @@ struct disk {
 
 struct space_check {
     uint64_t id;
-    struct buf text; /* The bytes of `args`. */
+    struct buf args_text; /* The bytes of `args`. */
     struct bytes *args;
     uint32_t n_args;
-    uint32_t source; /* The keyspace whose keys would move. */
-    struct disk *disks;
+    uint32_t source_keyspace; /* The keyspace whose keys would move. */
+    struct server_disk *disks;
     uint32_t n_disks;
     struct instant deadline; /* For the outstanding replies. */
     uint32_t n_counted;      /* The number of sources whose count is complete. */
@@ -47,20 +47,20 @@ struct space_check {
 
 /* ---- on each server: measuring ---- */
 
-static bool host_number(const struct server *s, const char *name, uint64_t *out)
+static bool read_host_number(const struct server *s, const char *name, uint64_t *out)
 {
     char text[32];
     int64_t value;
 
     if (s->config.config_get == NULL ||
-        !s->config.config_get(s->config.world, name, text, sizeof text) ||
+        !s->config.config_get(s->config.host_ctx, name, text, sizeof text) ||
         !parse_i64(bytes_of_str(text), &value))
         return false;
     *out = (uint64_t)value;
     return true;
 }
 
-static uint64_t paged_elements(const struct item *item)
+static uint64_t count_paged_elements(const struct item *item)
 {
     struct collection c;
     struct tree_id id;
@@ -75,8 +75,8 @@ static uint64_t paged_elements(const struct item *item)
     return n;
 }
 
-static bool count_item(void *ctx, struct key_position place, struct bytes key,
-                       const struct item *item)
+static bool add_item_to_count(void *ctx, struct key_position place, struct bytes key,
+                              const struct item *item)
 {
     struct status_space *count = ctx;
     struct bytes prefix;
@@ -85,7 +85,7 @@ static bool count_item(void *ctx, struct key_position place, struct bytes key,
         count->page_bytes += item->value.len;
         return true;
     }
-    const uint64_t elements = paged_elements(item);
+    const uint64_t elements = count_paged_elements(item);
     count->elements += elements;
     if (count->prefix.len == 0 ||
         (meta_key_prefix(key, &prefix) && bytes_equal(prefix, count->prefix))) {
@@ -97,15 +97,15 @@ static bool count_item(void *ctx, struct key_position place, struct bytes key,
 
 /* Continues a count, first through the keys and then through the pages. A server without
  * the replica ends the count. */
-static void count_some(struct server *s, struct status_space *count)
+static void count_next_items(struct server *s, struct status_space *count)
 {
     const uint64_t first_page = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
     struct shard *replica = group_state_replica(
         server_group_state_find(s, (struct group_id){(uint32_t)count->group}));
     struct store_scan scan = {.from = {count->cursor},
-                              .steps = COUNT_STEPS,
+                              .steps = ITEMS_PER_COUNT_REQUEST,
                               .omits_staged = true,
-                              .visit = count_item,
+                              .visit = add_item_to_count,
                               .ctx = count};
     const enum position_kind kind = key_position_kind(scan.from);
 
@@ -119,21 +119,21 @@ static void count_some(struct server *s, struct status_space *count)
 }
 
 /* Turns a request into its reply. */
-static void measure(struct server *s, struct status_space *space)
+static void measure_local_space(struct server *s, struct status_space *space)
 {
-    space->is_known = host_number(s, "disk_free_bytes", &space->free_bytes) &&
-                      host_number(s, "store_used_bytes", &space->stored_bytes);
+    space->is_known = read_host_number(s, "disk_free_bytes", &space->free_bytes) &&
+                      read_host_number(s, "store_used_bytes", &space->stored_bytes);
     /* The store is compressed, but the copy passes through the write-ahead log, which is not. */
     space->stored_bytes += s->config.limits.log_bytes_checkpoint;
     /* The newest data is not in the storage engine yet. */
-    for (uint32_t i = 0; i < s->n_slots; i++)
+    for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->shard != NULL)
             space->stored_bytes += store_memtable_bytes(shard_store(s->all_groups[i]->shard));
-    if (space->group != 0) count_some(s, space);
+    if (space->group != 0) count_next_items(s, space);
 }
 
-static bool send_space(struct server *s, struct server_id to, enum report_kind kind, uint64_t id,
-                       const struct status_space *space)
+static bool send_space_record(struct server *s, struct server_id to, enum report_kind kind,
+                              uint64_t id, const struct status_space *space)
 {
     struct buf record = buf_new(s->mem);
 
@@ -147,17 +147,18 @@ static bool send_space(struct server *s, struct server_id to, enum report_kind k
 
 /* ---- on the client's server: asking ---- */
 
-static struct disk *disk_of(const struct space_check *c, struct server_id server)
+static struct server_disk *find_server_disk(const struct space_check *c, struct server_id server)
 {
     for (uint32_t i = 0; i < c->n_disks; i++)
         if (c->disks[i].server.v == server.v) return &c->disks[i];
     return NULL;
 }
 
-static void store_reply(struct space_check *c, struct disk *d, struct status_space space)
+static void store_space_reply(struct space_check *c, struct server_disk *d,
+                              struct status_space space)
 {
-    if (d == NULL || !d->is_asked || space.group != c->count.group) return;
-    d->is_asked = false;
+    if (d == NULL || !d->awaits_reply || space.group != c->count.group) return;
+    d->awaits_reply = false;
     d->is_known = space.is_known != 0;
     d->free_bytes = space.free_bytes;
     d->stored_bytes = space.stored_bytes;
@@ -165,24 +166,24 @@ static void store_reply(struct space_check *c, struct disk *d, struct status_spa
     c->count = space;
 }
 
-static void ask(struct server *s, struct space_check *c, struct disk *d)
+static void query_server_space(struct server *s, struct space_check *c, struct server_disk *d)
 {
     struct status_space space = c->count;
 
     c->deadline.ns = s->now.ns + server_timeout_ns(s, REPLY_WAIT_MS, 4);
     d->is_known = false;
     if (d->server.v != s->identity.server.v) {
-        d->is_asked = reconcile_alive(s, d->server) &&
-                      send_space(s, d->server, REPORT_GET_SPACE, c->id, &space);
+        d->awaits_reply = reconcile_is_server_alive(s, d->server) &&
+                          send_space_record(s, d->server, REPORT_GET_SPACE, c->id, &space);
         return;
     }
-    d->is_asked = true;
-    measure(s, &space);
-    store_reply(c, d, space);
-    task_pause(s, s->now);
+    d->awaits_reply = true;
+    measure_local_space(s, &space);
+    store_space_reply(c, d, space);
+    task_schedule_wakeup(s, s->now);
 }
 
-void space_check_message(struct server *s, struct server_id from, const struct report *r)
+void space_check_handle_message(struct server *s, struct server_id from, const struct report *r)
 {
     struct space_check *c = s->controller->space_checks;
     struct cursor in = cursor_of(r->records);
@@ -190,13 +191,13 @@ void space_check_message(struct server *s, struct server_id from, const struct r
 
     if (!status_record_find(&in, STATUS_RECORD_SPACE, &record)) return;
     if (r->kind == REPORT_GET_SPACE) {
-        measure(s, &record.as.space);
-        (void)send_space(s, from, REPORT_SPACE, r->id, &record.as.space);
+        measure_local_space(s, &record.as.space);
+        (void)send_space_record(s, from, REPORT_SPACE, r->id, &record.as.space);
         return;
     }
     while (c != NULL && c->id != r->id)
         c = c->next;
-    if (c != NULL) store_reply(c, disk_of(c, from), record.as.space);
+    if (c != NULL) store_space_reply(c, find_server_disk(c, from), record.as.space);
 }
 
 /* ---- beginning and ending ---- */
@@ -205,12 +206,12 @@ static void add_destination(struct space_check *c, const struct meta_shard *shar
 {
     for (uint32_t i = 0; i < c->n_disks; i++)
         if (meta_shard_has_member(shard, c->disks[i].server))
-            c->disks[i].slots += shard->slot_last - shard->slot_first + 1u;
+            c->disks[i].n_hash_slots += shard->slot_last - shard->slot_first + 1u;
 }
 
 /* Evaluates the command without effect, and notes where the destinations would be. Returns
  * false if the command would not start a resharding. */
-static bool plan(struct server *s, struct space_check *c)
+static bool plan_destinations(struct server *s, struct space_check *c)
 {
     struct buf effects = buf_new(s->mem), reply = buf_new(s->mem);
     struct meta_shard shard;
@@ -231,16 +232,17 @@ static bool plan(struct server *s, struct space_check *c)
     return reshards;
 }
 
-static struct space_check *check_new(struct server *s, const struct bytes *args, uint32_t n_args)
+static struct space_check *new_space_check(struct server *s, const struct bytes *args,
+                                           uint32_t n_args)
 {
     struct space_check *c = mem_alloc_zeroed(s->mem, sizeof *c);
 
-    c->text = buf_new(s->mem);
+    c->args_text = buf_new(s->mem);
     c->n_args = n_args;
     c->args = mem_alloc(s->mem, n_args * sizeof *c->args);
     for (uint32_t i = 0; i < n_args; i++)
-        buf_put_blob(&c->text, args[i]);
-    struct cursor in = cursor_of(buf_bytes(&c->text));
+        buf_put_blob(&c->args_text, args[i]);
+    struct cursor in = cursor_of(buf_bytes(&c->args_text));
     for (uint32_t i = 0; i < n_args; i++)
         check(get_blob(&in, &c->args[i]));
     c->n_disks = s->meta.n_servers;
@@ -256,23 +258,23 @@ struct space_check *space_check_begin(struct server *s, const struct bytes *args
 {
     if (!s->meta.has_cluster || s->meta.n_servers == 0) return NULL;
 
-    struct space_check *c = check_new(s, args, n_args);
-    if (!plan(s, c)) {
+    struct space_check *c = new_space_check(s, args, n_args);
+    if (!plan_destinations(s, c)) {
         space_check_free(s, c);
         return NULL;
     }
     const struct meta_keyspace *altered = meta_keyspace_by_name(&s->meta, args[2]);
-    c->source = altered != NULL ? altered->id : KEYSPACE_DEFAULT;
+    c->source_keyspace = altered != NULL ? altered->id : KEYSPACE_DEFAULT;
     if (altered == NULL) c->count.prefix = c->args[2];
     c->id = prng_next(&s->prng);
     for (uint32_t i = 0; i < c->n_disks; i++)
-        ask(s, c, &c->disks[i]);
+        query_server_space(s, c, &c->disks[i]);
     return c;
 }
 
-struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp)
+struct request *space_check_new_request(struct server *s, const struct space_check *c, uint8_t resp)
 {
-    return request_to_meta(s, resp, c->args, c->n_args);
+    return request_new_for_meta_leader(s, resp, c->args, c->n_args);
 }
 
 void space_check_free(struct server *s, struct space_check *c)
@@ -284,30 +286,32 @@ void space_check_free(struct server *s, struct space_check *c)
     *at = c->next;
     mem_free(s->mem, c->disks, c->n_disks * sizeof *c->disks);
     mem_free(s->mem, c->args, c->n_args * sizeof *c->args);
-    buf_free(&c->text);
+    buf_free(&c->args_text);
     mem_free(s->mem, c, sizeof *c);
 }
 
 /* ---- deciding ---- */
 
-static uint64_t needed_bytes(const struct disk *d, uint64_t data_bytes)
+static uint64_t needed_bytes(const struct server_disk *d, uint64_t data_bytes)
 {
-    return (uint64_t)((double)data_bytes * d->slots / SLOTS * COPY_PERCENT / 100);
+    return (uint64_t)((double)data_bytes * d->n_hash_slots / SLOTS * COPY_PERCENT / 100);
 }
 
 /* Returns a disk that lacks the space for its part of `data_bytes`, or NULL. */
-static const struct disk *lacking_disk(const struct space_check *c, uint64_t data_bytes)
+static const struct server_disk *find_too_small_disk(const struct space_check *c,
+                                                     uint64_t data_bytes)
 {
-    for (const struct disk *d = c->disks; d < c->disks + c->n_disks; d++)
+    for (const struct server_disk *d = c->disks; d < c->disks + c->n_disks; d++)
         if (d->is_known && d->free_bytes < needed_bytes(d, data_bytes)) return d;
     return NULL;
 }
 
 /* Returns the disk of a voter of the shard that has replied, or NULL. */
-static struct disk *holder_of(const struct space_check *c, const struct meta_shard *shard)
+static struct server_disk *find_voter_disk(const struct space_check *c,
+                                           const struct meta_shard *shard)
 {
     for (uint32_t i = 0; i < shard->n_voters; i++) {
-        struct disk *d = disk_of(c, shard->voters[i]);
+        struct server_disk *d = find_server_disk(c, shard->voters[i]);
         if (d != NULL && d->is_known) return d;
     }
     return NULL;
@@ -319,8 +323,9 @@ static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
     const struct meta_shard *shard;
     uint64_t bytes = 0;
 
-    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, c->source, i)) != NULL; i++) {
-        struct disk *d = holder_of(c, shard);
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, c->source_keyspace, i)) != NULL;
+         i++) {
+        struct server_disk *d = find_voter_disk(c, shard);
         if (d == NULL || d->is_counted) continue;
         d->is_counted = true;
         bytes += d->stored_bytes;
@@ -330,7 +335,7 @@ static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
 
 /* Returns the size of the moving keys in a complete count. A page does not name its key,
  * so the pages are divided among the keys by their numbers of elements. */
-static uint64_t moving_bytes(const struct status_space *count)
+static uint64_t estimate_moving_bytes(const struct status_space *count)
 {
     if (count->elements == 0) return count->moving_key_bytes;
     return count->moving_key_bytes +
@@ -340,25 +345,25 @@ static uint64_t moving_bytes(const struct status_space *count)
 
 /* Requests the next step of the count. Returns false if all sources have been counted. A
  * source without a reachable replica counts as empty. */
-static bool continue_count(struct server *s, struct space_check *c)
+static bool request_next_count(struct server *s, struct space_check *c)
 {
     const struct meta_shard *shard;
 
-    while ((shard = meta_keyspace_shard_at(&s->meta, c->source, c->n_counted)) != NULL) {
-        struct disk *d = holder_of(c, shard);
+    while ((shard = meta_keyspace_shard_at(&s->meta, c->source_keyspace, c->n_counted)) != NULL) {
+        struct server_disk *d = find_voter_disk(c, shard);
         if (c->count.group != shard->group.v)
             c->count = (struct status_space){.group = shard->group.v, .prefix = c->count.prefix};
         if (d != NULL && c->count.cursor != DATA_SIZE_COMPLETE) {
-            ask(s, c, d);
+            query_server_space(s, c, d);
             return true;
         }
-        c->counted_bytes += moving_bytes(&c->count);
+        c->counted_bytes += estimate_moving_bytes(&c->count);
         c->n_counted++;
     }
     return false;
 }
 
-static unsigned long long megabytes(uint64_t bytes)
+static unsigned long long megabytes_rounded_up(uint64_t bytes)
 {
     return (bytes + 999999) / 1000000;
 }
@@ -366,20 +371,20 @@ static unsigned long long megabytes(uint64_t bytes)
 enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply)
 {
     for (uint32_t i = 0; i < c->n_disks; i++) {
-        if (c->disks[i].is_asked && s->now.ns < c->deadline.ns) return SPACE_PENDING;
-        c->disks[i].is_asked = false;
+        if (c->disks[i].awaits_reply && s->now.ns < c->deadline.ns) return SPACE_PENDING;
+        c->disks[i].awaits_reply = false;
     }
-    if (c->count.group == 0 && lacking_disk(c, upper_limit_bytes(s, c)) == NULL)
+    if (c->count.group == 0 && find_too_small_disk(c, upper_limit_bytes(s, c)) == NULL)
         return SPACE_SUFFICIENT;
-    if (continue_count(s, c)) return SPACE_PENDING;
+    if (request_next_count(s, c)) return SPACE_PENDING;
 
-    const struct disk *d = lacking_disk(c, c->counted_bytes);
+    const struct server_disk *d = find_too_small_disk(c, c->counted_bytes);
     if (d == NULL) return SPACE_SUFFICIENT;
     reply_errorf(reply,
                  "FULL the resharding needs about %llu MB of disk space on server '%s', "
                  "but only %llu MB are free; nothing was changed",
-                 megabytes(needed_bytes(d, c->counted_bytes)),
+                 megabytes_rounded_up(needed_bytes(d, c->counted_bytes)),
                  meta_server_name(&s->meta, d->server),
                  (unsigned long long)d->free_bytes / 1000000);
-    return SPACE_LACKING;
+    return SPACE_INSUFFICIENT;
 }

@@ -18,16 +18,17 @@
 struct server;
 struct space_check;
 
-enum space_result { SPACE_PENDING = 1, SPACE_SUFFICIENT, SPACE_LACKING };
+enum space_result { SPACE_PENDING = 1, SPACE_SUFFICIENT, SPACE_INSUFFICIENT };
 
 /* Starts a check for a KEYSPACE command. Returns NULL if the command would not start a
  * resharding. */
 struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args);
 /* Advances the check. Call this from a task in each event loop iteration. With
- * SPACE_LACKING, the function has written an error to `reply`. */
+ * SPACE_INSUFFICIENT, the function has written an error to `reply`. */
 enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply);
 /* Returns a new request that sends the checked command to the meta leader. */
-struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp);
+struct request *space_check_new_request(struct server *s, const struct space_check *c,
+                                        uint8_t resp);
 void space_check_free(struct server *s, struct space_check *c);
 /* Handles REPORT_GET_SPACE or REPORT_SPACE from another server. */
-void space_check_message(struct server *s, struct server_id from, const struct report *r);
+void space_check_handle_message(struct server *s, struct server_id from, const struct report *r);

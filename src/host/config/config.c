@@ -68,7 +68,7 @@ void config_default(struct config *c)
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
-            put_number(c, id, setting_limit(&settings[id], &limits));
+            put_number(c, id, setting_get_limit(&settings[id], &limits));
     c->memory_bytes = c->read_cache_bytes_max = CONFIG_MEMORY_HALF;
 }
 
@@ -276,7 +276,7 @@ static bool set_output_limits(const struct place *p, struct bytes v, struct outp
 {
     uint8_t spaced[CONFIG_LINE_MAX];
 
-    if (v.len <= sizeof spaced && output_limits_read(plain_spaces(v, spaced), out) == NULL)
+    if (v.len <= sizeof spaced && output_limits_parse(plain_spaces(v, spaced), out) == NULL)
         return true;
     return config_refuse(
         why,
@@ -298,7 +298,7 @@ static bool defaults_to_seconds(const struct setting *at)
            at == &settings[SETTING_MAX_CLOCK_SKEW];
 }
 
-/* Parses a value like setting_read(), except that the time flags of version 0.1.0 read a
+/* Parses a value like setting_parse(), except that the time flags of version 0.1.0 read a
  * number without a unit as seconds.
  *
  * Some builds after 0.1.0 read such a number as milliseconds. To keep their
@@ -307,11 +307,11 @@ static bool defaults_to_seconds(const struct setting *at)
  * warning. */
 static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
 {
-    const bool valid = setting_read(at, v, out);
+    const bool valid = setting_parse(at, v, out);
     uint64_t ns;
 
     if (!defaults_to_seconds(at) || (valid && !lacks_unit(v))) return valid;
-    if (!parse_duration(v, &ns) || ns < at->least || ns > at->most) return valid;
+    if (!parse_duration(v, &ns) || ns < at->min || ns > at->max) return valid;
     *out = ns;
     return true;
 }
@@ -330,11 +330,11 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
                        struct config_error *why)
 {
     const struct setting *at = p->setting;
-    char wanted[SETTING_WANTED_MAX];
+    char wanted[SETTING_DESCRIPTION_MAX];
     uint64_t number;
 
     if (!read_number(at, at->kind == SETTING_IS_SWITCH ? yes_or_no(v) : v, &number)) {
-        setting_wanted(at, wanted);
+        setting_describe_valid_values(at, wanted);
         /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
          * number. Some flags assume another unit, so ask for an explicit one instead. */
         return config_refuse(
@@ -354,7 +354,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
 
     switch (p->setting->kind) {
     case SETTING_IS_FIXED:
-    case SETTING_IS_WORLDS: break;
+    case SETTING_IS_DERIVED: break;
     case SETTING_IS_NAME: return set_name(p, v, field, why);
     case SETTING_IS_PATH: return set_path(p, v, field, why);
     case SETTING_IS_PASSPHRASE: return set_passphrase(p, v, field, why);
@@ -365,7 +365,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
         return c->http_off || set_endpoint(p, v, field, why);
     case SETTING_IS_OUTPUT_LIMITS: return set_output_limits(p, v, field, why);
     case SETTING_IS_SIZE:
-    case SETTING_IS_SHARE:
+    case SETTING_IS_SIZE_OR_PERCENT:
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:
     case SETTING_IS_COUNT:
@@ -397,7 +397,7 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
 
     check(at->is_flag);
     if (setting_is_number(at)) {
-        setting_text(at, number_in(c, id), text);
+        setting_format(at, number_in(c, id), text);
     } else if (at->kind == SETTING_IS_NAME || at->kind == SETTING_IS_PATH ||
                at->kind == SETTING_IS_ENDPOINTS) {
         snprintf(out, out_bytes, "%s", (const char *)field);
@@ -406,7 +406,7 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
         if (*(const char *)field != 0) snprintf(text, sizeof text, SETTING_HIDDEN);
     } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
         static_assert(sizeof text >= OUTPUT_LIMITS_TEXT_MAX, "the limits must fit");
-        output_limits_text(field, text);
+        output_limits_format(field, text);
     } else if (at->kind == SETTING_IS_ENDPOINT_OR_OFF && c->http_off) {
         snprintf(text, sizeof text, "off");
     } else if (((const struct endpoint *)field)->host[0] != 0) {
@@ -425,7 +425,7 @@ void config_value_with_unit(const struct config *c, enum setting_id id, char *ou
         return;
     }
     if (at->kind != SETTING_IS_SIZE || number_in(c, id) != CONFIG_MEMORY_HALF)
-        setting_plain(at, number_in(c, id), text);
+        setting_format_with_unit(at, number_in(c, id), text);
     snprintf(out, out_bytes, "%s", text);
 }
 
@@ -434,7 +434,7 @@ void config_limits(const struct config *c, struct server_limits *out)
     out->client_output_limits = c->client_output_limits;
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
-            setting_limit_set(&settings[id], out, number_in(c, id));
+            setting_set_limit(&settings[id], out, number_in(c, id));
 }
 
 /* ---- derived values and checks ---- */

@@ -63,14 +63,14 @@ static void put_flag(struct buf *out, enum setting_id id)
     const size_t start = out->len;
 
     buf_putf(out, "  --%s", at->name);
-    if (at->wants != NULL) buf_putf(out, " %s", at->wants);
+    if (at->placeholder != NULL) buf_putf(out, " %s", at->placeholder);
     size_t column = out->len - start;
     if (column + 2 > INDENT) {
         buf_putf(out, "\n");
         column = 0;
     }
     config_default_text(id, value);
-    if (value[0] != 0 && at->wants != NULL)
+    if (value[0] != 0 && at->placeholder != NULL)
         snprintf(text, sizeof text, "%s (default: %.100s)", at->help, value);
     else
         snprintf(text, sizeof text, "%s", at->help);
@@ -110,12 +110,12 @@ static void put_description(struct buf *out, const char *help)
 }
 
 /* Describes the valid values of a setting. */
-static void describe_values(const struct setting *at, char out[SETTING_WANTED_MAX])
+static void describe_values(const struct setting *at, char out[SETTING_DESCRIPTION_MAX])
 {
-    const char *text = at->wants;
+    const char *text = at->placeholder;
 
     if (setting_is_number(at)) {
-        setting_wanted(at, out);
+        setting_describe_valid_values(at, out);
         out[strcspn(out, ";")] = 0; /* The rest is advice for CONFIG SET. */
         return;
     }
@@ -124,13 +124,13 @@ static void describe_values(const struct setting *at, char out[SETTING_WANTED_MA
     if (at->kind == SETTING_IS_PASSPHRASE) text = "any text";
     if (at->kind == SETTING_IS_ENDPOINT_OR_OFF) text = "HOST:PORT or off";
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) text = "groups such as pubsub 64mb 16mb 60";
-    snprintf(out, SETTING_WANTED_MAX, "%s", text);
+    snprintf(out, SETTING_DESCRIPTION_MAX, "%s", text);
 }
 
 static void put_sample_setting(struct buf *out, enum setting_id id)
 {
     const struct setting *at = &settings[id];
-    char value[CONFIG_PATH_MAX + 1], wanted[SETTING_WANTED_MAX];
+    char value[CONFIG_PATH_MAX + 1], wanted[SETTING_DESCRIPTION_MAX];
 
     buf_putf(out, "\n");
     put_description(out, at->help);

@@ -77,7 +77,8 @@ const struct setting *config_nearest_setting(struct bytes name)
     for (size_t i = 0; i < SETTINGS; i++)
         if (settings[i].is_flag) names[n++] = settings[i].name;
     for (size_t i = 0; i < SETTINGS; i++)
-        if (settings[i].is_flag && settings[i].redis != NULL) names[n++] = settings[i].redis;
+        if (settings[i].is_flag && settings[i].redis_name != NULL)
+            names[n++] = settings[i].redis_name;
     const char *nearest = config_nearest(word, names, n);
     return nearest != NULL ? setting_find(bytes_of_str(nearest)) : NULL;
 }

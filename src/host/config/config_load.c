@@ -96,7 +96,7 @@ static void derive_memory(struct config *c, struct config_problems *problems)
     const uint64_t half = available->bytes / 2 >> 20 << 20;
     if (c->memory_bytes == CONFIG_MEMORY_HALF) c->memory_bytes = half;
     if (c->read_cache_bytes_max == CONFIG_MEMORY_HALF)
-        c->read_cache_bytes_max = half > 0 ? half : server_limits_default().kept_bytes_max;
+        c->read_cache_bytes_max = half > 0 ? half : server_limits_default().read_cache_bytes_max;
 
     config_where(c, SETTING_MEMORY, where);
     if (available->limit_file[0] != 0 && c->memory_bytes >= available->bytes)

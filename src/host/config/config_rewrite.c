@@ -141,8 +141,8 @@ static bool memory_is_valid(const struct entry *e)
     uint64_t bytes;
 
     return !e->is_unsaved ||
-           !setting_read(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) || bytes == 0 ||
-           bytes >= CONFIG_MEMORY_LEAST;
+           !setting_parse(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) ||
+           bytes == 0 || bytes >= CONFIG_MEMORY_LEAST;
 }
 
 static void start_run(struct config_rewrite *r)

@@ -64,11 +64,11 @@ static int write_lines(int fd, const struct rollback *r)
     struct buf text = buf_new(&mem);
     struct cursor in = cursor_of((struct bytes){r->entries, r->len});
     uint32_t shard;
-    bool more = server_rollback_shard(&in, &shard);
+    bool more = rollback_decode_shard_id(&in, &shard);
     int error = 0;
 
     while (more && error == 0) {
-        more = server_rollback_lines(&in, shard, &text);
+        more = rollback_format_next_entry(&in, shard, &text);
         if (more && text.len < WRITE_BYTES) continue;
         error = write_all(fd, text.at, text.len);
         text.len = 0;

@@ -90,7 +90,7 @@ static uint8_t *space(struct host_conn *c, size_t *room)
 
     if (conn_is_client(c)) return server_client_space(server, c->id, room);
     return c->kind == CONN_HTTP ? server_http_space(server, c->id, room)
-                                : server_peer_space(server, c->id, room);
+                                : server_peer_read_buffer(server, c->id, room);
 }
 
 static bool on_data(struct host_conn *c, size_t len)
@@ -103,7 +103,7 @@ static bool on_data(struct host_conn *c, size_t len)
     else if (c->kind == CONN_HTTP)
         server_http_data(loop->server, c->id, len);
     else
-        server_peer_data(loop->server, c->id, len);
+        server_peer_received(loop->server, c->id, len);
     return true;
 }
 

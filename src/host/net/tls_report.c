@@ -10,9 +10,9 @@
 static uint64_t subject_of(enum conn_kind kind, bool is_dialed, const char *address,
                            const char *text)
 {
-    const uint64_t subject = notice_of(address, text) + kind;
+    const uint64_t subject = notice_subject_of_address(address, text) + kind;
 
-    return is_dialed ? subject + notice_of("", address) : subject;
+    return is_dialed ? subject + notice_subject_of_address("", address) : subject;
 }
 
 void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
@@ -23,10 +23,10 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
 
     loop->tls.n_failed[error->cause]++;
     if (!loop_event(loop, "tls failed", id.v, error->cause)) return;
-    notice_event(loop->server, is_peer ? NOTICE_REFUSED : NOTICE_CLIENT,
-                 subject_of(kind, is_dialed, address, error->text), LOG_WARNING,
-                 "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : name,
-                 is_dialed ? "to" : "from", address, error->text);
+    notice_log_event(loop->server, is_peer ? NOTICE_REFUSED : NOTICE_CLIENT_CLOSED,
+                     subject_of(kind, is_dialed, address, error->text), LOG_WARNING,
+                     "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : name,
+                     is_dialed ? "to" : "from", address, error->text);
 }
 
 void tls_report_fallback(struct host_conn *c)
@@ -34,11 +34,11 @@ void tls_report_fallback(struct host_conn *c)
     struct loop *loop = CONTAINER_OF(c->net, struct loop, net);
 
     if (!loop_event(loop, "tls fallback", c->id.v, 0)) return;
-    notice_event(loop->server, NOTICE_REFUSED, subject_of(c->kind, true, c->address, "fallback"),
-                 LOG_INFO,
-                 "connecting to %s in plain text: that server does not use TLS, and "
-                 "tls-peers is allow",
-                 c->address);
+    notice_log_event(loop->server, NOTICE_REFUSED,
+                     subject_of(c->kind, true, c->address, "fallback"), LOG_INFO,
+                     "connecting to %s in plain text: that server does not use TLS, and "
+                     "tls-peers is allow",
+                     c->address);
 }
 
 void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)

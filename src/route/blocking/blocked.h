@@ -19,7 +19,7 @@
  * sleeping commands: they try again at the next leader. The cost is one round trip, which
  * overlaps with the commit of the push. If this server is the leader, the push and the
  * pop share one log write, and a pop that need not wait is evaluated like any other
- * command (request_pop()).
+ * command (request_try_immediate_pop()).
  *
  * Once per second, this server renews one lease at each shard with waiting commands. If
  * the reply names a different lease, the commands have lost their places in the queues,
@@ -34,75 +34,76 @@
  *      ends, or until its pop has been evaluated on this server in MODE raft or primary.
  *  B3  Elements that were popped for a client that has disconnected are pushed back.
  *  B4  A command waits through elections, but fails with NOQUORUM once this server is
- *      partitioned from one of its shards (outage_is_cut_off()), so that its client can
+ *      partitioned from one of its shards (outage_is_partitioned()), so that its client can
  *      wait on another server. */
 #pragma once
 
 #include "route/blocking/waiters.h"
 
 /* The blocking commands of this server's clients. */
-struct blocked_room {
-    /* Maps an id (`ticket`) to a struct leg, the part of a blocking command that waits at
-     * one leader. */
-    struct hmap legs;
+struct blocked_commands {
+    /* Maps an id (`ticket`) to a struct blocked_subrequest, the part of a blocking command that
+     * waits at one leader. */
+    struct hmap subrequests;
     /* One struct blocked_shard for each shard at which commands wait. */
     struct dlist shards;
-    /* Blocking commands (struct blocked) that blocked_turn() must process, for example
-     * because the leader has replied or the client has disconnected. */
-    struct dlist due;
+    /* Blocking commands (struct blocked_command) that blocked_on_iteration() must process, for
+     * example because the leader has replied or the client has disconnected. */
+    struct dlist runnable;
     /* The blocking commands, ordered by the time at which they time out. */
-    struct heap ends;
+    struct heap timeouts;
     /* The value of meta.version_non_shard when the blocked commands were last checked for
      * keys that have moved to another shard. A different value triggers the next
      * check. */
-    uint64_t keyspaces;
+    uint64_t seen_meta_version;
 };
 
 /* Starts a blocking command. Returns false, having done nothing, if the command cannot
  * block and must be executed as an ordinary command. The client must have no unfinished
  * requests. */
-MUST_USE bool blocked_command(struct server *s, struct client_ctx *c, const struct command *command,
-                              const struct bytes *args, uint32_t n_args);
+MUST_USE bool blocked_start_command(struct server *s, struct client_ctx *c,
+                                    const struct command *command, const struct bytes *args,
+                                    uint32_t n_args);
 
 /* Why a blocking command is ended early. */
-enum unblock {
-    UNBLOCK_NOT = 0,
+enum unblock_reason {
+    UNBLOCK_NONE = 0,
     UNBLOCK_TIMEOUT,
     UNBLOCK_ERROR,
-    UNBLOCK_GONE,
+    UNBLOCK_DISCONNECTED,
     /* This server is partitioned from the shard. The command fails with NOQUORUM, so that
      * its client can wait on another server (B4 at the top of this file). */
-    UNBLOCK_CUT_OFF,
+    UNBLOCK_PARTITIONED,
     UNBLOCK_DENIED, /* The client's user has lost the permission for the command. */
 };
 /* Ends the client's blocking command for the reason `why`. Returns false if the client is
  * not blocked. A pop that is already in flight still gets a reply. */
-bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why);
+bool blocked_unblock_client(struct server *s, struct client_ctx *c, enum unblock_reason why);
 /* Ends the client's blocking command with NOPERM if its user may no longer run it. */
-void blocked_authorize(struct server *s, struct client_ctx *c);
+void blocked_recheck_permissions(struct server *s, struct client_ctx *c);
 
 /* Handles the leader's notification that an element is available for a blocked command.
  * `ticket` is the id under which the leader has queued the command. */
-void blocked_call(struct server *s, uint64_t ticket);
+void blocked_on_element_available(struct server *s, uint64_t ticket);
 
 /* Returns the client whose blocking command the FORWARD_BLOCK request `r` carries, or NULL
  * if `r` only renews a lease. */
-struct client_ctx *blocked_client(const struct request *r);
+struct client_ctx *blocked_client_of_request(const struct request *r);
 
 /* Initializes the state for blocking commands and registers the handler for
  * MESSAGE_WAITER. */
-void blocked_begin(struct server *s);
+void blocked_init(struct server *s);
 /* Processes timeouts and events of blocking commands. Returns true if a client can now
  * continue with further commands. */
-bool blocked_turn(struct server *s);
-/* Returns the time at which blocked_turn() must run next, or 0 if there is no such
+bool blocked_on_iteration(struct server *s);
+/* Returns the time at which blocked_on_iteration() must run next, or 0 if there is no such
  * time. */
-struct instant blocked_wake(const struct server *s);
+struct instant blocked_next_wakeup(const struct server *s);
 /* Does the periodic work for blocked commands. Renews the leases that keep the commands
  * queued at the leaders, reroutes commands whose keys have moved to another shard, and
  * fails commands if this server is partitioned from their shard. */
-void blocked_sweep(struct server *s);
+void blocked_run_periodic(struct server *s);
 /* Makes the blocked commands contact their leaders again if the keyspaces have changed. */
-void blocked_follow_metadata(struct server *s);
+void blocked_on_metadata_change(struct server *s);
 /* Frees all blocking commands and waiter queues at shutdown. */
 void blocked_free(struct server *s);

@@ -8,10 +8,10 @@
 
 /* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
  * id WAIT ms". */
-enum { ARGS_MAX = 8 };
+enum { LOCK_ACQUIRE_ARGS_MAX = 8 };
 
-static struct request *write_of(struct server *s, struct group_id group, const struct bytes *args,
-                                uint32_t n_args)
+static struct request *new_undo_request(struct server *s, struct group_id group,
+                                        const struct bytes *args, uint32_t n_args)
 {
     const struct forward head = {.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1};
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
@@ -21,7 +21,7 @@ static struct request *write_of(struct server *s, struct group_id group, const s
     r->origin = FROM_SERVER;
     r->writes = true;
     /* The key may have moved since the pop or the lock, so have the request routed again. */
-    r->routed = 0;
+    r->routed_meta_version = 0;
     const struct meta_keyspace *successor = meta_keyspace(
         &s->meta, meta_reshard_successor_keyspace(&s->meta, group));
     if (successor != NULL) r->database = meta_keyspace_database(&s->meta, successor);
@@ -30,66 +30,70 @@ static struct request *write_of(struct server *s, struct group_id group, const s
 
 /* ---- locks ---- */
 
-static bool has_owner(const struct bytes *args, uint32_t n_args)
+static bool has_owner_option(const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 4; i < n_args; i += 2)
         if (bytes_equal_nocase(args[i], "owner")) return true;
     return false;
 }
 
-void undo_request(struct server *s, const struct request *r, struct bytes reply)
+void undo_lock_acquire(struct server *s, const struct request *r, struct bytes reply)
 {
-    struct bytes args[ARGS_MAX];
+    struct bytes args[LOCK_ACQUIRE_ARGS_MAX];
     const struct command *container;
     struct forward f;
 
     if (reply.len < 4 || reply.at[0] != ':') return;
     if (!forward_decode(buf_bytes(&r->body), &f) || f.kind != FORWARD_COMMANDS) return;
     const uint32_t n_args = forward_peek_n_args(&f);
-    if (n_args > ARGS_MAX) return;
+    if (n_args > LOCK_ACQUIRE_ARGS_MAX) return;
     forward_next_command(&f, args);
     const struct command *command = command_find(args, n_args, &container);
-    if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner(args, n_args)) return;
+    if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner_option(args, n_args))
+        return;
 
     /* Strip the ':' and the CRLF from the integer reply. */
     const struct bytes token = {reply.at + 1, reply.len - 3};
     const struct bytes release[] = {args[0], BYTES_OF("RELEASE"), args[2], token};
-    request_submit(s, write_of(s, r->group, release, 4));
+    request_submit(s, new_undo_request(s, r->group, release, 4));
 }
 
 /* ---- elements ---- */
 
-struct way_back {
+struct restore_target {
     struct server *server;
     struct group_id group;
 };
 
-static void on_put_back(struct server *s, struct request *r, const struct forward_reply *reply,
-                        enum error_code o)
+static void on_elements_restored(struct server *s, struct request *r,
+                                 const struct forward_reply *reply, enum error_code error)
 {
-    const struct bytes why = o == ERROR_NONE ? reply->bytes : bytes_of_str(error_by_code(o)->text);
+    const struct bytes why = error == ERROR_NONE ? reply->bytes
+                                                 : bytes_of_str(error_by_code(error)->text);
     int64_t n;
 
     if (reply_read_int(why, &n)) return;
     /* Length of the reply's trailing CRLF. */
-    const size_t end = o == ERROR_NONE && why.len >= 2 ? 2 : 0;
+    const size_t end = error == ERROR_NONE && why.len >= 2 ? 2 : 0;
     server_log(s, LOG_WARNING,
                "popped elements may be lost in shard %u: the client disconnected, and "
                "restoring the elements failed: %.*s",
                r->group.v, (int)(why.len - end), (const char *)why.at);
 }
 
-static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
+static void submit_restore_command(void *ctx, const struct bytes *args, uint32_t n_args)
 {
-    const struct way_back *way = ctx;
-    struct request *r = write_of(way->server, way->group, args, n_args);
+    const struct restore_target *target = ctx;
+    struct request *r = new_undo_request(target->server, target->group, args, n_args);
 
-    r->done = on_put_back;
-    request_submit(way->server, r);
+    r->on_done = on_elements_restored;
+    request_submit(target->server, r);
 }
 
-void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply)
+void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
+                       struct bytes reply)
 {
     if (s->config.mutant == MUTANT_waiter_unheard) return;
-    blocking_undo_pop(from, reply, s->mem, put_back, &(struct way_back){s, group});
+    blocking_undo_pop(from, reply, s->mem, submit_restore_command,
+                      &(struct restore_target){s, group});
 }

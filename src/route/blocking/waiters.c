@@ -10,19 +10,19 @@
 enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.
      * This limits the cost of each pass over a queue. */
-    CALLED_MAX = 64,
+    NOTIFIED_MAX = 64,
     /* After the leader has notified a server that an element is available for its blocked
      * command, that server must send the command again within this time. */
-    CALL_MS = 1000,
+    NOTIFY_TIMEOUT_MS = 1000,
     LEASE_MS = 5 * WAITERS_RENEW_MS,
     /* A blocking command with more than this many keys is queued only if the memory limit
      * leaves space for its queues. */
-    FEW_KEYS = 4096,
+    UNCHECKED_KEYS_MAX = 4096,
 };
 
 /* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft
  * term. */
-struct queues {
+struct shard_waiters {
     struct dlist_link link;
     struct server *server;
     struct group_state *gs;
@@ -30,7 +30,7 @@ struct queues {
     /* Random hash seed. The tables below identify a key, or what a command waits for
      * (struct wait_condition), by its hash alone, without comparing bytes. */
     uint64_t seed;
-    /* Maps the hash of a key that commands are blocked on to its struct awaited. */
+    /* Maps the hash of a key that commands are blocked on to its struct awaited_key. */
     struct hmap keys;
     /* Maps the hash of what commands wait for (struct wait_condition) to the queue of those
      * commands. */
@@ -39,151 +39,153 @@ struct queues {
 };
 
 /* A key that commands are waiting for. */
-struct awaited {
-    struct dlist_link changed;
-    struct queues *all;
+struct awaited_key {
+    struct dlist_link changed_link;
+    struct shard_waiters *owner;
     uint64_t hash;
     struct dlist queues;
 };
 
 /* The blocked commands that wait for the same thing (struct wait_condition), such as an element
  * of one list. */
-struct queue {
+struct waiter_queue {
     struct dlist_link link;
-    struct awaited *key;
+    struct awaited_key *key;
     uint64_t hash;
-    struct dlist places;
+    struct dlist entries;
     /* What the blocked commands in this queue wait for, such as an element of one list.
      * The strings of `demand` are stored in `bytes`. */
     struct wait_condition demand;
     uint8_t bytes[];
 };
 
-struct place {
+struct waiter_queue_entry {
     struct dlist_link link;
     /* The queue in which the blocked command waits for this key. NULL if the same key
      * appears earlier in the command's arguments. */
-    struct queue *queue;
+    struct waiter_queue *queue;
     struct waiter *waiter;
 };
 
 struct waiter {
-    struct dlist_link link, called;
+    struct dlist_link link, notified_link;
     struct server_lease *lease;
     uint64_t ticket;
     /* A request to pop for this command may be waiting on this server until commands that
      * blocked earlier have popped. This field is that request's serial number, or 0. */
-    uint64_t parked;
-    struct instant called_at;
-    uint32_t n_places;
-    struct place places[];
+    uint64_t waiting_request_serial;
+    struct instant notified_at;
+    uint32_t n_entries;
+    struct waiter_queue_entry entries[];
 };
 
 struct server_lease {
     struct dlist_link link;
-    struct queues *all;
+    struct shard_waiters *owner;
     struct server_id server;
     uint64_t id;
-    struct instant renewed;
+    struct instant renewed_at;
     struct dlist waiters;
     struct hmap by_ticket;
 };
 
 /* ---- queues ---- */
 
-static void mark_changed(struct awaited *key)
+static void mark_key_changed(struct awaited_key *key)
 {
-    dlist_append(&key->all->server->route->waiters.changed, &key->changed);
+    dlist_append(&key->owner->server->route->waiters.changed_keys, &key->changed_link);
 }
 
-static void on_staged(void *ctx, const struct effect *e)
+static void on_effect_staged(void *ctx, const struct effect *e)
 {
-    const struct queues *all = ctx;
+    const struct shard_waiters *owner = ctx;
     uint64_t at = 0, hash;
     void *key;
 
-    if (all->keys.count == 0) return;
-    while (e->kind == EFFECT_FLUSH && hmap_next(&all->keys, &at, &hash, &key))
-        mark_changed(key);
-    key = hmap_find(&all->keys, hash64_seed(e->key, all->seed));
-    if (key != NULL) mark_changed(key);
+    if (owner->keys.count == 0) return;
+    while (e->kind == EFFECT_FLUSH && hmap_next(&owner->keys, &at, &hash, &key))
+        mark_key_changed(key);
+    key = hmap_find(&owner->keys, hash64_seed(e->key, owner->seed));
+    if (key != NULL) mark_key_changed(key);
     if (e->kind != EFFECT_RENAME) return;
-    key = hmap_find(&all->keys, hash64_seed(e->value, all->seed));
-    if (key != NULL) mark_changed(key);
+    key = hmap_find(&owner->keys, hash64_seed(e->value, owner->seed));
+    if (key != NULL) mark_key_changed(key);
 }
 
-static uint64_t hash_of(const struct queues *all, const struct wait_condition *d)
+static uint64_t hash_demand(const struct shard_waiters *owner, const struct wait_condition *d)
 {
     const uint64_t kind = (uint64_t)d->type << 1 | d->consumes;
 
-    return hash64_seed(d->group_or_id, hash64_seed(d->key, all->seed) + kind);
+    return hash64_seed(d->group_or_id, hash64_seed(d->key, owner->seed) + kind);
 }
 
-static struct awaited *awaited_of(struct queues *all, struct bytes name)
+static struct awaited_key *find_or_add_awaited_key(struct shard_waiters *owner, struct bytes name)
 {
-    const uint64_t hash = hash64_seed(name, all->seed);
-    struct awaited *key = hmap_find(&all->keys, hash);
+    const uint64_t hash = hash64_seed(name, owner->seed);
+    struct awaited_key *key = hmap_find(&owner->keys, hash);
 
     if (key != NULL) return key;
-    key = mem_alloc(all->server->mem, sizeof *key);
-    *key = (struct awaited){.all = all, .hash = hash};
-    hmap_put(&all->keys, hash, key);
+    key = mem_alloc(owner->server->mem, sizeof *key);
+    *key = (struct awaited_key){.owner = owner, .hash = hash};
+    hmap_put(&owner->keys, hash, key);
     return key;
 }
 
-static size_t queue_size(const struct wait_condition *d)
+static size_t waiter_queue_size(const struct wait_condition *d)
 {
-    return sizeof(struct queue) + d->key.len + d->group_or_id.len;
+    return sizeof(struct waiter_queue) + d->key.len + d->group_or_id.len;
 }
 
-static struct queue *queue_of(struct queues *all, const struct wait_condition *d)
+static struct waiter_queue *find_or_add_waiter_queue(struct shard_waiters *owner,
+                                                     const struct wait_condition *d)
 {
-    const uint64_t hash = hash_of(all, d);
-    struct queue *q = hmap_find(&all->by_demand, hash);
+    const uint64_t hash = hash_demand(owner, d);
+    struct waiter_queue *q = hmap_find(&owner->by_demand, hash);
 
     if (q != NULL) return q;
-    q = mem_alloc(all->server->mem, queue_size(d));
-    *q = (struct queue){.key = awaited_of(all, d->key), .hash = hash, .demand = *d};
+    q = mem_alloc(owner->server->mem, waiter_queue_size(d));
+    *q = (struct waiter_queue){
+        .key = find_or_add_awaited_key(owner, d->key), .hash = hash, .demand = *d};
     if (d->key.len > 0) memcpy(q->bytes, d->key.at, d->key.len);
     if (d->group_or_id.len > 0)
         memcpy(q->bytes + d->key.len, d->group_or_id.at, d->group_or_id.len);
     q->demand.key.at = q->bytes;
     q->demand.group_or_id.at = q->bytes + d->key.len;
     dlist_append(&q->key->queues, &q->link);
-    hmap_put(&all->by_demand, hash, q);
+    hmap_put(&owner->by_demand, hash, q);
     return q;
 }
 
-static void queue_free(struct server *s, struct queue *q)
+static void waiter_queue_free(struct server *s, struct waiter_queue *q)
 {
-    struct awaited *key = q->key;
+    struct awaited_key *key = q->key;
 
-    hmap_remove(&key->all->by_demand, q->hash);
+    hmap_remove(&key->owner->by_demand, q->hash);
     dlist_remove(&key->queues, &q->link);
-    mem_free(s->mem, q, queue_size(&q->demand));
+    mem_free(s->mem, q, waiter_queue_size(&q->demand));
     if (key->queues.first != NULL) return;
-    hmap_remove(&key->all->keys, key->hash);
-    dlist_remove(&s->route->waiters.changed, &key->changed);
+    hmap_remove(&key->owner->keys, key->hash);
+    dlist_remove(&s->route->waiters.changed_keys, &key->changed_link);
     mem_free(s->mem, key, sizeof *key);
 }
 
-static struct waiter *waiter_at(struct dlist_link *place)
+static struct waiter *waiter_of_queue_link(struct dlist_link *link)
 {
-    return CONTAINER_OF(place, struct place, link)->waiter;
+    return CONTAINER_OF(link, struct waiter_queue_entry, link)->waiter;
 }
 
 /* Returns how many blocked commands are ahead of `w` in the queue of commands that wait
- * for `d`, such as an element of one list. Counts at most CALLED_MAX. `w` is NULL for a
+ * for `d`, such as an element of one list. Counts at most NOTIFIED_MAX. `w` is NULL for a
  * command that is not queued yet. */
-static uint32_t rank_of(const struct queues *all, const struct wait_condition *d,
-                        const struct waiter *w)
+static uint32_t count_waiters_ahead(const struct shard_waiters *owner,
+                                    const struct wait_condition *d, const struct waiter *w)
 {
-    const struct queue *q = hmap_find(&all->by_demand, hash_of(all, d));
+    const struct waiter_queue *q = hmap_find(&owner->by_demand, hash_demand(owner, d));
     uint32_t rank = 0;
 
-    if (q == NULL || all->server->config.mutant == MUTANT_waiter_passed) return 0;
-    for (struct dlist_link *at = q->places.first;
-         at != NULL && waiter_at(at) != w && rank < CALLED_MAX; at = at->next)
+    if (q == NULL || owner->server->config.mutant == MUTANT_waiter_passed) return 0;
+    for (struct dlist_link *at = q->entries.first;
+         at != NULL && waiter_of_queue_link(at) != w && rank < NOTIFIED_MAX; at = at->next)
         rank++;
     return rank;
 }
@@ -193,20 +195,20 @@ static uint32_t rank_of(const struct queues *all, const struct wait_condition *d
 static struct waiter *waiter_new(struct server *s, struct server_lease *lease, uint64_t ticket,
                                  const struct blocking_call *b)
 {
-    struct waiter *w = mem_alloc_zeroed(s->mem, sizeof *w + b->n_keys * sizeof *w->places);
+    struct waiter *w = mem_alloc_zeroed(s->mem, sizeof *w + b->n_keys * sizeof *w->entries);
 
     w->lease = lease;
     w->ticket = ticket;
-    w->n_places = b->n_keys;
+    w->n_entries = b->n_keys;
     s->route->waiters.n++;
     dlist_append(&lease->waiters, &w->link);
     hmap_put(&lease->by_ticket, ticket, w);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct wait_condition d = blocking_wait_condition(b, i);
-        struct queue *q = queue_of(lease->all, &d);
-        if (q->places.last != NULL && waiter_at(q->places.last) == w) continue;
-        w->places[i] = (struct place){.queue = q, .waiter = w};
-        dlist_append(&q->places, &w->places[i].link);
+        struct waiter_queue *q = find_or_add_waiter_queue(lease->owner, &d);
+        if (q->entries.last != NULL && waiter_of_queue_link(q->entries.last) == w) continue;
+        w->entries[i] = (struct waiter_queue_entry){.queue = q, .waiter = w};
+        dlist_append(&q->entries, &w->entries[i].link);
     }
     return w;
 }
@@ -217,25 +219,25 @@ static struct waiter *waiter_new(struct server *s, struct server_lease *lease, u
 static void waiter_free(struct server *s, struct waiter *w)
 {
     if (w == NULL) return;
-    for (uint32_t i = 0; i < w->n_places; i++) {
-        struct queue *q = w->places[i].queue;
+    for (uint32_t i = 0; i < w->n_entries; i++) {
+        struct waiter_queue *q = w->entries[i].queue;
         if (q == NULL) continue;
-        dlist_remove(&q->places, &w->places[i].link);
-        if (q->places.first == NULL)
-            queue_free(s, q);
+        dlist_remove(&q->entries, &w->entries[i].link);
+        if (q->entries.first == NULL)
+            waiter_queue_free(s, q);
         else if (q->demand.consumes && s->config.mutant != MUTANT_waiter_keeps_turn)
-            mark_changed(q->key);
+            mark_key_changed(q->key);
     }
-    dlist_remove(&s->route->waiters.called, &w->called);
+    dlist_remove(&s->route->waiters.notified, &w->notified_link);
     dlist_remove(&w->lease->waiters, &w->link);
     hmap_remove(&w->lease->by_ticket, w->ticket);
     s->route->waiters.n--;
-    mem_free(s->mem, w, sizeof *w + w->n_places * sizeof *w->places);
+    mem_free(s->mem, w, sizeof *w + w->n_entries * sizeof *w->entries);
 }
 
-static struct server_lease *lease_find(const struct queues *all, struct server_id server)
+static struct server_lease *lease_find(const struct shard_waiters *owner, struct server_id server)
 {
-    for (struct dlist_link *at = all->leases.first; at != NULL; at = at->next) {
+    for (struct dlist_link *at = owner->leases.first; at != NULL; at = at->next) {
         struct server_lease *lease = CONTAINER_OF(at, struct server_lease, link);
         if (lease->server.v == server.v) return lease;
     }
@@ -247,190 +249,194 @@ static void lease_free(struct server *s, struct server_lease *lease)
     while (lease->waiters.first != NULL)
         waiter_free(s, CONTAINER_OF(lease->waiters.first, struct waiter, link));
     hmap_free(&lease->by_ticket);
-    dlist_remove(&lease->all->leases, &lease->link);
+    dlist_remove(&lease->owner->leases, &lease->link);
     mem_free(s->mem, lease, sizeof *lease);
 }
 
-static void queues_free(struct server *s, struct queues *all)
+static void shard_waiters_free(struct server *s, struct shard_waiters *owner)
 {
-    while (all->leases.first != NULL)
-        lease_free(s, CONTAINER_OF(all->leases.first, struct server_lease, link));
-    if (all->gs->shard != NULL) shard_set_staged_callback(all->gs->shard, NULL, NULL);
-    all->gs->route->queues = NULL;
-    hmap_free(&all->keys);
-    hmap_free(&all->by_demand);
-    dlist_remove(&s->route->waiters.shards, &all->link);
-    mem_free(s->mem, all, sizeof *all);
+    while (owner->leases.first != NULL)
+        lease_free(s, CONTAINER_OF(owner->leases.first, struct server_lease, link));
+    if (owner->gs->shard != NULL) shard_set_staged_callback(owner->gs->shard, NULL, NULL);
+    owner->gs->route->waiter_queues = NULL;
+    hmap_free(&owner->keys);
+    hmap_free(&owner->by_demand);
+    dlist_remove(&s->route->waiters.shards, &owner->link);
+    mem_free(s->mem, owner, sizeof *owner);
 }
 
-static bool is_led(const struct queues *all)
+static bool still_leads_in_term(const struct shard_waiters *owner)
 {
-    return group_state_leads(all->gs) && shard_term(all->gs->shard).v == all->term.v;
+    return group_state_is_leader(owner->gs) && shard_term(owner->gs->shard).v == owner->term.v;
 }
 
-static struct queues *queues_of(struct server *s, struct group_state *gs)
+static struct shard_waiters *get_shard_waiters(struct server *s, struct group_state *gs)
 {
-    struct queues *all = gs->route->queues;
+    struct shard_waiters *owner = gs->route->waiter_queues;
 
-    if (all != NULL && is_led(all)) return all;
-    if (all != NULL) queues_free(s, all);
-    all = gs->route->queues = mem_alloc(s->mem, sizeof *all);
-    *all = (struct queues){.server = s,
-                           .gs = gs,
-                           .term = shard_term(gs->shard),
-                           .seed = prng_next(&s->prng),
-                           .keys = hmap_new(s->mem),
-                           .by_demand = hmap_new(s->mem)};
-    dlist_append(&s->route->waiters.shards, &all->link);
-    shard_set_staged_callback(gs->shard, on_staged, all);
-    return all;
+    if (owner != NULL && still_leads_in_term(owner)) return owner;
+    if (owner != NULL) shard_waiters_free(s, owner);
+    owner = gs->route->waiter_queues = mem_alloc(s->mem, sizeof *owner);
+    *owner = (struct shard_waiters){.server = s,
+                                    .gs = gs,
+                                    .term = shard_term(gs->shard),
+                                    .seed = prng_next(&s->prng),
+                                    .keys = hmap_new(s->mem),
+                                    .by_demand = hmap_new(s->mem)};
+    dlist_append(&s->route->waiters.shards, &owner->link);
+    shard_set_staged_callback(gs->shard, on_effect_staged, owner);
+    return owner;
 }
 
 static struct server_lease *lease_renew(struct server *s, struct group_state *gs,
                                         const struct request *r)
 {
     const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
-    struct queues *all = queues_of(s, gs);
-    struct server_lease *lease = lease_find(all, from);
+    struct shard_waiters *owner = get_shard_waiters(s, gs);
+    struct server_lease *lease = lease_find(owner, from);
 
     if (lease == NULL) {
         lease = mem_alloc(s->mem, sizeof *lease);
-        *lease = (struct server_lease){.all = all,
+        *lease = (struct server_lease){.owner = owner,
                                        .server = from,
                                        .id = prng_next(&s->prng) | 1,
                                        .by_ticket = hmap_new(s->mem)};
-        dlist_append(&all->leases, &lease->link);
+        dlist_append(&owner->leases, &lease->link);
     }
-    lease->renewed = s->now;
+    lease->renewed_at = s->now;
     return lease;
 }
 
 /* ---- notifying waiters ---- */
 
-static void hear(struct server *s, struct server_id from, struct group_id group,
-                 enum waiter_word word, uint64_t ticket)
+static void handle_waiter_message(struct server *s, struct server_id from, struct group_id group,
+                                  enum waiter_message_type type, uint64_t ticket)
 {
     const struct group_state *gs = server_group_state_find(s, group);
-    const struct queues *all = gs == NULL ? NULL : gs->route->queues;
-    const struct server_lease *lease = all == NULL ? NULL : lease_find(all, from);
+    const struct shard_waiters *owner = gs == NULL ? NULL : gs->route->waiter_queues;
+    const struct server_lease *lease = owner == NULL ? NULL : lease_find(owner, from);
 
-    if (word == WAITER_CALL)
-        blocked_call(s, ticket);
+    if (type == WAITER_NOTIFY)
+        blocked_on_element_available(s, ticket);
     else if (lease != NULL)
         waiter_free(s, hmap_find(&lease->by_ticket, ticket));
 }
 
-void waiters_say(struct server *s, struct server_id to, struct group_id group,
-                 enum waiter_word word, uint64_t ticket)
+void waiters_send_message(struct server *s, struct server_id to, struct group_id group,
+                          enum waiter_message_type type, uint64_t ticket)
 {
     size_t start;
 
     if (to.v == s->identity.server.v) {
-        hear(s, to, group, word, ticket);
+        handle_waiter_message(s, to, group, type, ticket);
         return;
     }
-    struct buf *body = peer_say(s, to, group, MESSAGE_WAITER, &start);
+    struct buf *body = peer_message_begin(s, to, group, MESSAGE_WAITER, &start);
     /* Losing the message is safe. Without a connection to that server, the leader ends
      * the server's lease and drops its blocked commands, which are then queued again. */
     if (body == NULL) return;
-    buf_put_u8(body, (uint8_t)word);
+    buf_put_u8(body, (uint8_t)type);
     buf_put_u64(body, ticket);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
 }
 
-bool waiters_heard(struct server *s, const struct heard *heard)
+bool waiters_on_message(struct server *s, const struct peer_message *message)
 {
-    struct cursor in = cursor_of(heard->body);
+    struct cursor in = cursor_of(message->body);
     uint64_t ticket;
-    uint8_t word;
+    uint8_t type;
 
-    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_remaining(&in) > 0) return false;
-    if (word != WAITER_CALL && word != WAITER_LEAVE) return false;
-    hear(s, heard->from, heard->group, (enum waiter_word)word, ticket);
+    if (!get_u8(&in, &type) || !get_u64(&in, &ticket) || cursor_remaining(&in) > 0) return false;
+    if (type != WAITER_NOTIFY && type != WAITER_CANCEL) return false;
+    handle_waiter_message(s, message->from, message->group, (enum waiter_message_type)type, ticket);
     return true;
 }
 
-static void expect_back(struct server *s, struct waiter *w)
+static void mark_notified(struct server *s, struct waiter *w)
 {
-    w->called_at = s->now;
-    dlist_append(&s->route->waiters.called, &w->called);
+    w->notified_at = s->now;
+    dlist_append(&s->route->waiters.notified, &w->notified_link);
 }
 
-/* Notifies the first blocked commands in `q` that `supply` elements are available. If a
+/* Notifies the first blocked commands in `q` that `n_available` elements are available. If a
  * command's request already waits on this server, its serial number is appended to
- * `unparked` for the caller to retry, because a retry here would modify `q` during the
+ * `to_retry` for the caller to retry, because a retry here would modify `q` during the
  * loop. */
-static void call_first(struct server *s, const struct queue *q, uint64_t supply,
-                       struct buf *unparked)
+static void notify_first_waiters(struct server *s, const struct waiter_queue *q,
+                                 uint64_t n_available, struct buf *to_retry)
 {
-    const struct group_state *gs = q->key->all->gs;
+    const struct group_state *gs = q->key->owner->gs;
     uint64_t rank = 0;
 
-    for (struct dlist_link *at = q->places.first;
-         at != NULL && (rank < CALLED_MAX || !q->demand.consumes); at = at->next, rank++) {
-        struct waiter *w = waiter_at(at);
-        if (w->parked != 0 && hmap_find(&gs->route->lines, w->parked) != NULL) {
-            if (rank > 0 && rank < supply) continue;
-            expect_back(s, w);
-            buf_put_u64(unparked, w->parked);
-        } else if (rank < supply && !dlist_contains(&s->route->waiters.called, &w->called)) {
-            expect_back(s, w);
-            waiters_say(s, w->lease->server, gs->group, WAITER_CALL, w->ticket);
+    for (struct dlist_link *at = q->entries.first;
+         at != NULL && (rank < NOTIFIED_MAX || !q->demand.consumes); at = at->next, rank++) {
+        struct waiter *w = waiter_of_queue_link(at);
+        if (w->waiting_request_serial != 0 &&
+            hmap_find(&gs->route->wait_lists, w->waiting_request_serial) != NULL) {
+            if (rank > 0 && rank < n_available) continue;
+            mark_notified(s, w);
+            buf_put_u64(to_retry, w->waiting_request_serial);
+        } else if (rank < n_available &&
+                   !dlist_contains(&s->route->waiters.notified, &w->notified_link)) {
+            mark_notified(s, w);
+            waiters_send_message(s, w->lease->server, gs->group, WAITER_NOTIFY, w->ticket);
         }
     }
 }
 
-static struct blocking_context look_at(const struct server *s, const struct group_state *gs,
-                                       bool waited)
+static struct blocking_context make_blocking_context(const struct server *s,
+                                                     const struct group_state *gs, bool waited)
 {
     return (struct blocking_context){shard_uncommitted_view(gs->shard, s->wall), s->mem, s->wall,
                                      waited};
 }
 
-bool waiters_serve(struct server *s)
+bool waiters_notify_next_key(struct server *s)
 {
-    struct dlist *changed = &s->route->waiters.changed;
+    struct dlist *changed = &s->route->waiters.changed_keys;
 
     if (changed->first == NULL) return false;
-    struct awaited *key = CONTAINER_OF(changed->first, struct awaited, changed);
-    struct group_state *gs = key->all->gs;
-    if (!is_led(key->all)) {
-        queues_free(s, key->all);
+    struct awaited_key *key = CONTAINER_OF(changed->first, struct awaited_key, changed_link);
+    struct group_state *gs = key->owner->gs;
+    if (!still_leads_in_term(key->owner)) {
+        shard_waiters_free(s, key->owner);
         return true;
     }
-    const struct blocking_context look = look_at(s, gs, true);
-    struct buf unparked = buf_new(s->mem);
-    dlist_remove(changed, &key->changed);
+    const struct blocking_context context = make_blocking_context(s, gs, true);
+    struct buf to_retry = buf_new(s->mem);
+    dlist_remove(changed, &key->changed_link);
     for (struct dlist_link *at = key->queues.first; at != NULL; at = at->next) {
-        const struct queue *q = CONTAINER_OF(at, struct queue, link);
-        const uint64_t supply = blocking_count_servable(&look, &q->demand);
-        if (supply > 0 || q->demand.consumes) call_first(s, q, supply, &unparked);
+        const struct waiter_queue *q = CONTAINER_OF(at, struct waiter_queue, link);
+        const uint64_t n_available = blocking_count_servable(&context, &q->demand);
+        if (n_available > 0 || q->demand.consumes)
+            notify_first_waiters(s, q, n_available, &to_retry);
     }
-    for (size_t at = 0; at < unparked.len; at += sizeof(uint64_t))
-        request_queues_freed(s, gs, load_u64le(unparked.at + at));
-    buf_free(&unparked);
+    for (size_t at = 0; at < to_retry.len; at += sizeof(uint64_t))
+        wait_list_on_resource_released(s, gs, load_u64le(to_retry.at + at));
+    buf_free(&to_retry);
     return true;
 }
 
-bool waiters_may_pass(const struct server *s, const struct group_state *gs,
-                      const struct blocking_call *b)
+bool waiters_allow_immediate_pop(const struct server *s, const struct group_state *gs,
+                                 const struct blocking_call *b)
 {
-    const struct queues *all = gs->route->queues;
+    const struct shard_waiters *owner = gs->route->waiter_queues;
 
     if (b->type == ITEM_STREAM || shard_is_leaderless(gs->shard) || shard_is_acceptor(gs->shard))
         return false;
-    const struct blocking_context look = look_at(s, gs, false);
+    const struct blocking_context context = make_blocking_context(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct wait_condition d = blocking_wait_condition(b, i);
-        if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0) return false;
-        if (blocking_count_servable(&look, &d) > 0) return true;
+        if (owner != NULL && owner->keys.count > 0 && count_waiters_ahead(owner, &d, NULL) > 0)
+            return false;
+        if (blocking_count_servable(&context, &d) > 0) return true;
     }
     return false;
 }
 
 /* ---- evaluating a try ---- */
 
-struct attempt {
+struct try_context {
     struct group_state *gs;
     struct server_lease *lease;
     /* The blocking command's entry in the leader's queues, or NULL if the command is not
@@ -438,57 +444,60 @@ struct attempt {
     struct waiter *waiter;
     uint64_t ticket;
     uint8_t flags;
-    struct blocking_call call;
-    struct bytes *args; /* The arguments of `call`. */
+    struct blocking_call parsed;
+    struct bytes *args; /* The arguments of `parsed`. */
     struct shard_request request;
     struct reply reply;
     struct shard_reply_condition *condition;
 };
 
 /* Whether a blocking command can be served now. */
-enum turn {
-    TURN_EMPTY = 1, /* The command's keys have no elements. */
+enum pop_order {
+    POP_NO_ELEMENT = 1, /* The command's keys have no elements. */
     /* All available elements are reserved for commands that blocked earlier. */
-    TURN_LATER,
+    POP_ALL_RESERVED,
     /* There is an element for this command, but commands that blocked earlier must pop
      * first. */
-    TURN_SOON,
-    TURN_NOW,
+    POP_AFTER_OTHERS,
+    POP_NOW,
 };
 
-static enum turn turn_of(const struct server *s, const struct attempt *t, uint32_t *nth)
+static enum pop_order check_pop_order(const struct server *s, const struct try_context *t,
+                                      uint32_t *nth)
 {
-    const struct blocking_context look = look_at(s, t->gs, (t->flags & TRY_AGAIN) != 0);
-    enum turn turn = TURN_EMPTY;
+    const struct blocking_context context = make_blocking_context(s, t->gs,
+                                                                  (t->flags & TRY_WAS_QUEUED) != 0);
+    enum pop_order order = POP_NO_ELEMENT;
 
     *nth = 0;
-    if ((t->call.command->flags & CF_WRITE) &&
+    if ((t->parsed.command->flags & CF_WRITE) &&
         shard_has_request_id(t->gs->shard, t->request.request_id))
-        return TURN_NOW;
-    for (; *nth < t->call.n_keys; ++*nth) {
-        const struct wait_condition d = blocking_wait_condition(&t->call, *nth);
-        const uint64_t supply = blocking_count_servable(&look, &d);
-        if (supply == 0) continue;
-        if (supply == BLOCKING_SERVE_ALL) return TURN_NOW;
-        const uint32_t rank = rank_of(t->lease->all, &d, t->waiter);
+        return POP_NOW;
+    for (; *nth < t->parsed.n_keys; ++*nth) {
+        const struct wait_condition d = blocking_wait_condition(&t->parsed, *nth);
+        const uint64_t n_available = blocking_count_servable(&context, &d);
+        if (n_available == 0) continue;
+        if (n_available == BLOCKING_SERVE_ALL) return POP_NOW;
+        const uint32_t rank = count_waiters_ahead(t->lease->owner, &d, t->waiter);
         /* No command that blocked earlier is ahead in the key's queue, so this command
          * may pop (W1 in waiters.h). */
-        if (rank == 0) return TURN_NOW;
-        if (rank < supply && rank < CALLED_MAX) return TURN_SOON;
-        turn = TURN_LATER;
+        if (rank == 0) return POP_NOW;
+        if (rank < n_available && rank < NOTIFIED_MAX) return POP_AFTER_OTHERS;
+        order = POP_ALL_RESERVED;
     }
-    return turn;
+    return order;
 }
 
 /* Executes a blocking command without blocking. A pop is restricted to the command's
  * `nth` key, because the earlier keys may have elements that are reserved for other
  * blocked commands. */
-static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth)
+static enum shard_refusal execute_without_blocking(struct server *s, struct try_context *t,
+                                                   uint32_t nth)
 {
     struct bytes narrow[BLOCKING_SINGLE_KEY_ARGS_MAX];
-    const struct bytes *args = t->call.is_pop ? narrow : t->call.args;
-    const uint32_t n_args = t->call.is_pop ? blocking_single_key_args(&t->call, nth, narrow)
-                                           : t->call.n_args;
+    const struct bytes *args = t->parsed.is_pop ? narrow : t->parsed.args;
+    const uint32_t n_args = t->parsed.is_pop ? blocking_single_key_args(&t->parsed, nth, narrow)
+                                             : t->parsed.n_args;
     struct shard_request q = t->request;
 
     q.args = &args;
@@ -498,30 +507,32 @@ static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth
     return refusal;
 }
 
-static void put_result(const struct server *s, const struct attempt *t, enum try_result result)
+static void write_try_result(const struct server *s, const struct try_context *t,
+                             enum try_result result)
 {
     buf_put_u8(t->reply.out, (uint8_t)result);
     buf_put_u32(t->reply.out, s->identity.server.v);
     buf_put_u64(t->reply.out, t->lease->id);
 }
 
-/* Adds a blocking command to the queues of its keys, unless it is there already. `due`
+/* Adds a blocking command to the queues of its keys, unless it is there already. `has_element`
  * means that an element is available for the command. In that case the request either
  * waits here until earlier commands have popped, or the reply asks the client's server to
  * send the command again. */
-static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
+static enum shard_refusal enqueue_waiter(struct server *s, struct try_context *t, bool has_element)
 {
-    const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
+    const uint64_t bytes_per_key = 2 * (sizeof(struct waiter_queue) + sizeof(struct awaited_key));
     struct waiter *w = t->waiter;
 
-    if (w == NULL && t->call.n_keys > FEW_KEYS && !mem_has_space(s->mem, t->call.n_keys * each))
+    if (w == NULL && t->parsed.n_keys > UNCHECKED_KEYS_MAX &&
+        !mem_has_space(s->mem, t->parsed.n_keys * bytes_per_key))
         return SHARD_NO_MEMORY;
-    if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->call);
-    dlist_remove(&s->route->waiters.called, &w->called);
-    w->parked = due && !(t->flags & TRY_LOOKS) ? t->request.ticket : 0;
-    if (w->parked != 0) return SHARD_KEYS_LOCKED;
-    if (due) expect_back(s, w);
-    put_result(s, t, due ? TRY_COME : TRY_SLEEP);
+    if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->parsed);
+    dlist_remove(&s->route->waiters.notified, &w->notified_link);
+    w->waiting_request_serial = has_element && !(t->flags & TRY_PEEK_ONLY) ? t->request.ticket : 0;
+    if (w->waiting_request_serial != 0) return SHARD_KEYS_LOCKED;
+    if (has_element) mark_notified(s, w);
+    write_try_result(s, t, has_element ? TRY_RETRY_NOW : TRY_QUEUED);
     return SHARD_ACCEPTED;
 }
 
@@ -529,28 +540,28 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
  * evaluation creates the consumer. For XREAD, the argument "$" is replaced with the
  * stream's current last id, which later attempts use. The evaluation delays the reply
  * until that id is committed, so every future leader knows the id. */
-static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
+static enum shard_refusal enqueue_stream_reader(struct server *s, struct try_context *t)
 {
     struct buf *out = t->reply.out;
 
     t->request.request_id.len = 0;
-    enum shard_refusal refusal = take(s, t, 0);
+    enum shard_refusal refusal = execute_without_blocking(s, t, 0);
     if (refusal != SHARD_ACCEPTED || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
     /* XREADGROUP may have created its consumer. That is idempotent, so the request is
      * safe to repeat and need not count as a write. */
     t->condition->wrote = false;
-    if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
+    if (t->parsed.command->flags & CF_WRITE) return enqueue_waiter(s, t, false);
 
-    const struct blocking_context look = look_at(s, t->gs, false);
+    const struct blocking_context context = make_blocking_context(s, t->gs, false);
     struct buf ids = buf_new(s->mem);
     if (s->config.mutant != MUTANT_waiter_unpinned)
-        blocking_resolve_last_ids(&look, &t->call, t->args, &ids);
-    refusal = stand(s, t, false);
+        blocking_resolve_last_ids(&context, &t->parsed, t->args, &ids);
+    refusal = enqueue_waiter(s, t, false);
     forward_encode(out,
                    &(struct forward){.kind = FORWARD_BLOCK, .resp_version = 2, .n_commands = 1});
-    forward_put_command(out, t->args, t->call.n_args);
+    forward_put_command(out, t->args, t->parsed.n_args);
     buf_free(&ids);
     return refusal;
 }
@@ -558,17 +569,17 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 /* Queues a command that has found no element in a MODE paxos replica. The replica may have
  * missed a push, so the reply waits until a majority confirms the keys. Otherwise the try
  * is evaluated again. */
-static enum shard_refusal stand_confirmed(struct server *s, struct attempt *t)
+static enum shard_refusal enqueue_with_quorum_check(struct server *s, struct try_context *t)
 {
     enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request, t->condition);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
-    refusal = stand(s, t, false);
+    refusal = enqueue_waiter(s, t, false);
     if (refusal != SHARD_ACCEPTED) shard_release_reply_condition(t->gs->shard, t->condition);
     return refusal;
 }
 
-static enum shard_refusal try_command(struct server *s, struct attempt *t)
+static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
 {
     struct shard *shard = t->gs->shard;
     const enum shard_refusal refusal = shard_check_can_run(shard, &t->request);
@@ -576,112 +587,121 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
     uint32_t nth;
 
     if (refusal != SHARD_ACCEPTED) return refusal;
-    const enum error_code o = in_paxos ? shard_check_can_block(shard, &t->request, t->call.type)
-                                       : shard_mirror_refusal(shard, &t->request);
-    if (o != ERROR_NONE) {
-        shard_reply_error(shard, &t->reply, o, NULL);
+    const enum error_code error = in_paxos
+                                      ? shard_check_can_block(shard, &t->request, t->parsed.type)
+                                      : shard_mirror_refusal(shard, &t->request);
+    if (error != ERROR_NONE) {
+        shard_reply_error(shard, &t->reply, error, NULL);
         return SHARD_ACCEPTED;
     }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
-    const enum turn turn = turn_of(s, t, &nth);
-    if (turn == TURN_NOW && !(t->flags & TRY_LOOKS)) return take(s, t, nth);
-    if (turn == TURN_EMPTY && t->call.type == ITEM_STREAM && !(t->flags & TRY_AGAIN) &&
-        (t->waiter == NULL || !(t->call.command->flags & CF_WRITE)))
-        return stand_at_end(s, t);
-    if (in_paxos && turn < TURN_SOON) return stand_confirmed(s, t);
-    return stand(s, t, turn >= TURN_SOON);
+    const enum pop_order order = check_pop_order(s, t, &nth);
+    if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return execute_without_blocking(s, t, nth);
+    if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&
+        (t->waiter == NULL || !(t->parsed.command->flags & CF_WRITE)))
+        return enqueue_stream_reader(s, t);
+    if (in_paxos && order < POP_AFTER_OTHERS) return enqueue_with_quorum_check(s, t);
+    return enqueue_waiter(s, t, order >= POP_AFTER_OTHERS);
 }
 
 /* Handles the periodic request with which another server keeps its blocked commands
  * queued at this leader (a lease renewal). The server reports that it has `n` such
  * commands. If the leader has queued more for that server, the server has restarted or a
- * WAITER_LEAVE message was lost. The leader then drops all commands of that server and
+ * WAITER_CANCEL message was lost. The leader then drops all commands of that server and
  * issues a new lease, which makes the server queue its commands again. */
-static void compare_counts(struct server *s, struct attempt *t, const struct request *r, uint64_t n)
+static void handle_lease_renewal(struct server *s, struct try_context *t, const struct request *r,
+                                 uint64_t n)
 {
     if (t->lease->by_ticket.count > n) {
         lease_free(s, t->lease);
         t->lease = lease_renew(s, t->gs, r);
     }
-    put_result(s, t, TRY_SLEEP);
+    write_try_result(s, t, TRY_QUEUED);
 }
 
-static bool attempt_read(const struct server *s, const struct decoded *d, struct attempt *t)
+static bool parse_try(const struct server *s, const struct decoded_request *d,
+                      struct try_context *t)
 {
     if (d->n_watches != 1 || d->watches->key.len != 1) return false;
-    if (d->n != 1) return d->n == 0;
+    if (d->n_commands != 1) return d->n_commands == 0;
     t->ticket = d->watches->change.v;
     t->flags = d->watches->key.at[0];
-    t->args = d->flat;
-    t->call = (struct blocking_call){
-        .command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
-    return blocking_parse(&t->call, s->wall, s->mem);
+    t->args = d->all_args;
+    t->parsed = (struct blocking_call){
+        .command = d->commands[0], .args = d->all_args, .n_args = d->n_all_args};
+    return blocking_parse(&t->parsed, s->wall, s->mem);
 }
 
-enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
-                             struct forward f, struct shard_position position,
-                             struct pending_reply *a, struct shard_reply_condition *condition)
+enum shard_refusal evaluate_blocking_request(struct server *s, struct group_state *gs,
+                                             struct request *r, struct forward f,
+                                             struct shard_position position,
+                                             struct pending_reply *a,
+                                             struct shard_reply_condition *condition)
 {
-    struct attempt t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
+    struct try_context t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
     enum shard_refusal refusal = SHARD_ACCEPTED;
-    struct decoded d;
+    struct decoded_request d;
 
-    if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
+    if (!request_decode(s, f, &d) || !parse_try(s, &d, &t)) {
         reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
     } else if (shard_is_leaderless(gs->shard) && !shard_is_acceptor(gs->shard)) {
         shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
-    } else if (d.n == 0) {
+    } else if (d.n_commands == 0) {
         t.lease = lease_renew(s, gs, r);
-        compare_counts(s, &t, r, d.watches->change.v);
+        handle_lease_renewal(s, &t, r, d.watches->change.v);
     } else {
-        const struct bytes whole = {f.commands.at, cursor_remaining(&f.commands)};
-        struct decoded command = d;
+        const struct bytes encoded_commands = {f.commands.at, cursor_remaining(&f.commands)};
+        struct decoded_request command = d;
         command.n_watches = 0;
         t.lease = lease_renew(s, gs, r);
-        t.request = shard_request_of(s, &command, r);
+        t.request = request_to_shard_request(s, &command, r);
         t.request.position = position;
         t.request.borrowed_block = NULL;
         t.request.request_id = f.dedup_id;
-        t.request.txn_fingerprint = f.dedup_id.len > 0 ? hash64_seed(whole, r->resp) : 0;
-        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t)
-                                                              : SHARD_PREFIX_CLOSED;
+        t.request.txn_fingerprint = f.dedup_id.len > 0 ? hash64_seed(encoded_commands, r->resp) : 0;
+        refusal = request_keys_belong_to_group(s, r->group, &command) ? evaluate_try(s, &t)
+                                                                      : SHARD_PREFIX_CLOSED;
     }
-    decoded_free(s, &d);
+    decoded_request_free(s, &d);
     return refusal;
 }
 
 /* ---- timeouts ---- */
 
-static void leases_sweep(struct server *s, const struct queues *all)
+static void expire_shard_leases(struct server *s, const struct shard_waiters *owner)
 {
-    for (struct dlist_link *at = all->leases.first, *next; at != NULL; at = next) {
+    for (struct dlist_link *at = owner->leases.first, *next; at != NULL; at = next) {
         struct server_lease *lease = CONTAINER_OF(at, struct server_lease, link);
-        const bool cut_off = lease->server.v != s->identity.server.v &&
-                             peer_way(s, lease->server).v == 0;
+        const bool is_disconnected = lease->server.v != s->identity.server.v &&
+                                     peer_send_conn_id(s, lease->server).v == 0;
         next = at->next;
-        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * NS_PER_MS) lease_free(s, lease);
+        if (is_disconnected || s->now.ns > lease->renewed_at.ns + LEASE_MS * NS_PER_MS)
+            lease_free(s, lease);
     }
 }
 
-void waiters_sweep(struct server *s)
+void waiters_expire_leases(struct server *s)
 {
     struct waiters *waiters = &s->route->waiters;
 
-    while (waiters->called.first != NULL) {
-        const struct waiter *w = CONTAINER_OF(waiters->called.first, struct waiter, called);
-        if (s->now.ns <= w->called_at.ns + server_timeout_ns(s, CALL_MS, 4)) break;
+    while (waiters->notified.first != NULL) {
+        const struct waiter *w = CONTAINER_OF(waiters->notified.first, struct waiter,
+                                              notified_link);
+        if (s->now.ns <= w->notified_at.ns + server_timeout_ns(s, NOTIFY_TIMEOUT_MS, 4)) break;
         lease_free(s, w->lease);
     }
     for (struct dlist_link *at = waiters->shards.first, *next; at != NULL; at = next) {
-        struct queues *all = CONTAINER_OF(at, struct queues, link);
+        struct shard_waiters *owner = CONTAINER_OF(at, struct shard_waiters, link);
         next = at->next;
-        leases_sweep(s, all);
-        if (all->leases.first == NULL || !is_led(all)) queues_free(s, all);
+        expire_shard_leases(s, owner);
+        if (owner->leases.first == NULL || !still_leads_in_term(owner))
+            shard_waiters_free(s, owner);
     }
 }
 
 void waiters_free(struct server *s)
 {
     while (s->route->waiters.shards.first != NULL)
-        queues_free(s, CONTAINER_OF(s->route->waiters.shards.first, struct queues, link));
+        shard_waiters_free(
+            s, CONTAINER_OF(s->route->waiters.shards.first, struct shard_waiters, link));
 }

@@ -17,7 +17,7 @@
  *
  *   W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
  *   W2  A waiter sleeps only while its keys have no element for it, or are in the list
- *       of changed keys that are still to be checked (waiters.changed).
+ *       of changed keys that are still to be checked (waiters.changed_keys).
  *
  * Wire formats:
  *
@@ -29,7 +29,7 @@
  *     Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
  *                     lease, optionally followed by a request with the command to use in
  *                     later tries.
- *     MESSAGE_WAITER  u8 enum waiter_word, u64 ticket. */
+ *     MESSAGE_WAITER  u8 enum waiter_message_type, u64 ticket. */
 #pragma once
 
 #include "base/chain.h"
@@ -37,57 +37,59 @@
 
 enum try_flag {
     /* The request only checks for an element and pops nothing, so resending is safe. */
-    TRY_LOOKS = 1,
+    TRY_PEEK_ONLY = 1,
     /* The blocking command was already queued at a leader by an earlier request. */
-    TRY_AGAIN = 2,
+    TRY_WAS_QUEUED = 2,
 };
-/* The leader's reply to a blocking command that it did not execute. TRY_SLEEP: wait for a
- * notification. TRY_COME: send the command again now. No RESP reply begins with these
+/* The leader's reply to a blocking command that it did not execute. TRY_QUEUED: wait for a
+ * notification. TRY_RETRY_NOW: send the command again now. No RESP reply begins with these
  * bytes, so they cannot be mistaken for the command's reply. */
-enum try_result { TRY_SLEEP = 1, TRY_COME };
-/* The types of MESSAGE_WAITER. With WAITER_CALL, the leader asks the client's server to
- * send a blocked command again. With WAITER_LEAVE, the client's server asks the leader to
+enum try_result { TRY_QUEUED = 1, TRY_RETRY_NOW };
+/* The types of MESSAGE_WAITER. With WAITER_NOTIFY, the leader asks the client's server to
+ * send a blocked command again. With WAITER_CANCEL, the client's server asks the leader to
  * remove a blocked command from its queues. */
-enum waiter_word { WAITER_CALL = 1, WAITER_LEAVE };
+enum waiter_message_type { WAITER_NOTIFY = 1, WAITER_CANCEL };
 
 enum { WAITERS_RENEW_MS = 1000 };
 
 /* The blocked commands (waiters) in all shards that this server leads. */
 struct waiters {
-    /* List of struct queues, with one entry for each shard at which commands are
+    /* List of struct shard_waiters, with one entry for each shard at which commands are
      * blocked. */
     struct dlist shards;
-    /* Keys (struct awaited) that have been written to, and whose blocked commands must
+    /* Keys (struct awaited_key) that have been written to, and whose blocked commands must
      * therefore be checked for available elements. */
-    struct dlist changed;
+    struct dlist changed_keys;
     /* Blocked commands whose server was notified of an element and has not sent the
      * command again yet, oldest notification first. */
-    struct dlist called;
+    struct dlist notified;
     uint64_t n;
 };
 
 /* Evaluates a FORWARD_BLOCK request, which carries a blocking command or renews a
  * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or
  * returns the reason why the shard refuses the request. */
-enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
-                             struct forward f, struct shard_position position,
-                             struct pending_reply *a, struct shard_reply_condition *condition);
+enum shard_refusal evaluate_blocking_request(struct server *s, struct group_state *gs,
+                                             struct request *r, struct forward f,
+                                             struct shard_position position,
+                                             struct pending_reply *a,
+                                             struct shard_reply_condition *condition);
 /* Returns whether the new command `b` can pop an element immediately without overtaking a
  * command that is already blocked on the key. Commands pop in order of arrival (W1 at the
  * top of this file). */
-bool waiters_may_pass(const struct server *s, const struct group_state *gs,
-                      const struct blocking_call *b);
+bool waiters_allow_immediate_pop(const struct server *s, const struct group_state *gs,
+                                 const struct blocking_call *b);
 /* Sends a MESSAGE_WAITER to server `to`, or handles the message directly if `to` is this
  * server. */
-void waiters_say(struct server *s, struct server_id to, struct group_id group,
-                 enum waiter_word word, uint64_t ticket);
+void waiters_send_message(struct server *s, struct server_id to, struct group_id group,
+                          enum waiter_message_type type, uint64_t ticket);
 /* Handles MESSAGE_WAITER. Returns false if the message is malformed. */
-heard_fn waiters_heard;
+peer_message_fn waiters_on_message;
 /* Takes one key from the list of changed keys, and notifies the blocked commands for
  * which that key now has elements. Returns false if the list is empty. */
-bool waiters_serve(struct server *s);
+bool waiters_notify_next_key(struct server *s);
 /* Drops the blocked commands of servers whose lease has expired or that did not respond
  * to a notification. Also frees the queues of shards that this server no longer leads. */
-void waiters_sweep(struct server *s);
+void waiters_expire_leases(struct server *s);
 /* Frees all queues and waiters at shutdown. */
 void waiters_free(struct server *s);

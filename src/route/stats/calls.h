@@ -3,9 +3,9 @@
  * which calls were slow. INFO commandstats, latencystats and errorstats, SLOWLOG and
  * LATENCY report these data. A "call" is one execution of a command.
  *
- *    before the command     calls_begin()  reads the clock if the command may run long
- *    after the command      calls_note()   counts the call if its reply is ready
- *    pending_reply_ready()  calls_ended()  counts a call whose reply had to wait
+ *    before the command     calls_start_timer()  reads the clock if the command may run long
+ *    after the command      calls_record_command()   counts the call if its reply is ready
+ *    pending_reply_mark_ready()  calls_on_reply_ready()  counts a call whose reply had to wait
  *
  * A call lasts from the event loop iteration in which it was read until its reply is
  * ready. The duration therefore includes all waiting that the client experiences. The
@@ -13,7 +13,7 @@
  * the command.
  *
  * A call that accesses keys is also a request to a keyspace (context/keyspace_stats.h). The
- * code that routes the command names the keyspace with calls_target(). A transaction is
+ * code that routes the command names the keyspace with calls_set_keyspace(). A transaction is
  * one request, at EXEC.
  *
  * A command with a constant amount of work can be slow only because it waited. Of such
@@ -37,12 +37,12 @@ struct client_ctx;
 struct pending_reply;
 
 enum {
-    CALL_STEPS = 4, /* Number of histogram buckets per power of two. */
+    CALL_BUCKETS_PER_DOUBLING = 4, /* Number of histogram buckets per power of two. */
     /* Size of the latency histogram, in buckets of microseconds. The last bucket takes
      * all longer times. */
-    CALL_BUCKETS = 33 * CALL_STEPS,
-    CALL_CODES_MAX = 64, /* Maximum number of distinct error codes that are counted. */
-    CALL_CODE_MAX = 23,
+    CALL_BUCKETS = 33 * CALL_BUCKETS_PER_DOUBLING,
+    ERROR_STATS_CODES_MAX = 64, /* Maximum number of distinct error codes that are counted. */
+    ERROR_STATS_CODE_LEN_MAX = 23,
     RATE_SAMPLES = 17, /* Number of throughput samples, which are taken 100 ms apart. */
     CALL_BATCHES = 32,
 };
@@ -64,51 +64,51 @@ struct call_batch {
 
 /* Statistics of one command. */
 struct call_stats {
-    uint64_t calls, ns, rejected, failed;
+    uint64_t calls, total_ns, rejected, failed;
     /* Latency histogram with CALL_BUCKETS entries, or NULL before the first call. */
     uint64_t *buckets;
 };
 
 /* Counts the errors that begin with one code, such as "ERR". */
-struct call_code {
-    char text[CALL_CODE_MAX + 1];
+struct error_code_stats {
+    char text[ERROR_STATS_CODE_LEN_MAX + 1];
     uint64_t n;
 };
 
 /* The start times of the commands that share one unfinished pending reply. The commands
  * are counted in the statistics when that reply is ready. */
-struct call_wait;
-struct slow_call;
+struct pending_call;
+struct slowlog_entry;
 
-struct calls {
-    struct call_stats of[COMMAND_END];
+struct command_stats {
+    struct call_stats by_command[COMMAND_END];
     /* For each command, the number of calls that arrived and finished in this event loop
      * iteration. calls_end_iteration() adds them to the statistics. */
-    uint32_t now[COMMAND_END];
-    uint16_t answered[COMMAND_END];
-    /* Number of entries in `answered`, which lists the commands that have a nonzero count
-     * in the array `now`. */
-    uint32_t n_answered;
-    /* Arrival time of the first call that is counted in the array `now`. */
-    struct instant since;
+    uint32_t iteration_counts[COMMAND_END];
+    uint16_t iteration_commands[COMMAND_END];
+    /* Number of entries in `iteration_commands`, which lists the commands that have a nonzero count
+     * in the array `iteration_counts`. */
+    uint32_t n_iteration_commands;
+    /* Arrival time of the first call that is counted in the array `iteration_counts`. */
+    struct instant iteration_start;
     struct call_target target; /* Of the command that is being executed. */
     /* The batch of a keyspace is at the index (keyspace id % CALL_BATCHES). Each batch that
      * is not empty has its bit set in `batches_used`. */
     struct call_batch batches[CALL_BATCHES];
     uint32_t batches_used;
-    /* For each command, the calls that CONFIG RESETSTAT has removed from `of`. */
-    uint64_t before_reset[COMMAND_END];
-    struct call_code codes[CALL_CODES_MAX];
-    uint64_t errors;
+    /* For each command, the calls that CONFIG RESETSTAT has removed from `by_command`. */
+    uint64_t calls_before_reset[COMMAND_END];
+    struct error_code_stats error_codes[ERROR_STATS_CODES_MAX];
+    uint64_t n_errors;
     /* Start time of the command being executed. Set only for commands that may run long,
      * because reading the clock for every command would cost too much. */
-    struct instant began;
+    struct instant command_started_at;
 
-    struct call_wait *free_waits;
-    uint32_t n_free_waits;
-    struct slow_call *newest, *oldest;
-    uint32_t n_slow;
-    uint64_t next_slow;
+    struct pending_call *pending_call_pool;
+    uint32_t n_pooled_calls;
+    struct slowlog_entry *slowlog_newest, *slowlog_oldest;
+    uint32_t slowlog_len;
+    uint64_t slowlog_next_id;
 
     struct {
         struct instant at;
@@ -120,52 +120,54 @@ struct calls {
 
 /* ---- calls.c ---- */
 
-/* Returns the current time. Unlike s->now, this advances within an event loop
+/* Returns the current time. Unlike s->iteration_counts, this advances within an event loop
  * iteration. */
-struct instant calls_clock(const struct server *s);
+struct instant calls_read_clock(const struct server *s);
 
 /* Starts timing a client's command if the command may run long. Call this before
  * executing the command. */
-void calls_begin(struct server *s, const struct command *command, uint32_t n_args);
+void calls_start_timer(struct server *s, const struct command *command, uint32_t n_args);
 /* Names the keyspace that the command being executed accesses. LOCK ACQUIRE with WAIT is
  * not timed, because only the shard's leader knows how long the client was blocked. */
-static inline void calls_target(struct calls *calls, uint32_t keyspace, bool writes,
-                                bool may_wait_for_lock)
+static inline void calls_set_keyspace(struct command_stats *calls, uint32_t keyspace, bool writes,
+                                      bool may_wait_for_lock)
 {
     calls->target = (struct call_target){keyspace, may_wait_for_lock ? CALL_UNTIMED
                                                    : writes          ? CALL_WRITE
                                                                      : CALL_READ};
 }
-/* Calls calls_target() with the keyspace of the command's first key. A command without
+/* Calls calls_set_keyspace() with the keyspace of the command's first key. A command without
  * keys, such as SCAN, counts for the main keyspace of the client's database. */
-void calls_target_first_key(struct server *s, const struct client_ctx *c,
-                            const struct command *command, const struct bytes *args,
-                            uint32_t n_args);
+void calls_set_keyspace_by_first_key(struct server *s, const struct client_ctx *c,
+                                     const struct command *command, const struct bytes *args,
+                                     uint32_t n_args);
 /* Counts the client's command that was just executed. If the reply is not ready, the call
  * is attached to the pending reply and counted later. */
-void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args);
+void calls_record_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                          uint32_t n_args);
 /* Restarts the timing of a blocking command, so that the time for which it was blocked
  * does not count. */
-void calls_restart(const struct server *s, struct pending_reply *a);
+void calls_restart_timer(const struct server *s, struct pending_reply *a);
 /* Counts the calls attached to `a`, whose reply is now ready. a->waits must not be
  * NULL. */
-void calls_ended(struct server *s, struct pending_reply *a);
+void calls_on_reply_ready(struct server *s, struct pending_reply *a);
 /* Discards the timing records of the commands that wait for the reply `a`, without adding
  * those commands to the statistics. */
-void calls_forget(struct server *s, struct pending_reply *a);
+void calls_discard_timings(struct server *s, struct pending_reply *a);
 /* Counts `n` error replies that belong to no command. */
-void calls_failed(struct server *s, const char *error, uint32_t n);
+void calls_count_errors(struct server *s, const char *error, uint32_t n);
 /* Counts the errors that replace the replies that were already written into `a`. */
-void calls_replaced(struct server *s, const struct pending_reply *a, const char *error);
+void calls_count_replaced_replies(struct server *s, const struct pending_reply *a,
+                                  const char *error);
 /* Adds the commands that arrived and finished in this event loop iteration to the
  * statistics. They all get the same duration, which ends now. */
 void calls_end_iteration(struct server *s);
 /* Samples the throughput and the peak memory use. Called periodically. */
-void calls_sweep(struct server *s);
+void calls_sample_rates(struct server *s);
 /* Resets the statistics, for CONFIG RESETSTAT. */
 void calls_reset(struct server *s);
 /* Returns how often clients have sent a command, regardless of CONFIG RESETSTAT. */
-uint64_t calls_since_start(const struct server *s, enum command_id command);
+uint64_t calls_count_since_start(const struct server *s, enum command_id command);
 /* Returns the exclusive upper limit of histogram bucket `at`, in microseconds. */
 uint64_t calls_bucket_end_us(uint32_t at);
 /* Frees the statistics and the slow log. */
@@ -173,25 +175,26 @@ void calls_free(struct server *s);
 
 /* These append the lines of the INFO sections commandstats, latencystats and
  * errorstats. */
-void calls_info_commands(struct server *s, struct buf *out);
-void calls_info_latency(struct server *s, struct buf *out);
-void calls_info_errors(struct server *s, struct buf *out);
+void calls_write_commandstats(struct server *s, struct buf *out);
+void calls_write_latencystats(struct server *s, struct buf *out);
+void calls_write_errorstats(struct server *s, struct buf *out);
 /* Rates per second, averaged over about the last 1.5 seconds. */
 struct call_rates {
     double commands, bytes_in, bytes_out;
 };
 /* Computes the recent rates. Returns false if there are not enough samples yet. */
-bool calls_rates(const struct server *s, struct call_rates *out);
+bool calls_compute_rates(const struct server *s, struct call_rates *out);
 
 /* ---- slowlog.c ---- */
 
 /* Appends a call's arguments to `out` in the truncated form that the slow log stores.
  * Appends nothing for a command that may contain a password. */
-void slowlog_words(struct buf *out, const struct command *command, const struct bytes *args,
-                   uint32_t n_args);
-/* Adds a call that took `ns` to the slow log. `words` comes from slowlog_words(). `c` is
- * NULL if the client has disconnected. */
-void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words, uint64_t ns);
+void slowlog_encode_args(struct buf *out, const struct command *command, const struct bytes *args,
+                         uint32_t n_args);
+/* Adds a call that took `ns` to the slow log. `encoded_args` comes from slowlog_encode_args(). `c`
+ * is NULL if the client has disconnected. */
+void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes encoded_args,
+                 uint64_t ns);
 /* Executes SLOWLOG GET, LEN or RESET. GET and LEN leave out the entries that the client may
  * not see (client_may_see_command()). */
 void slowlog_command(struct server *s, const struct client_ctx *c, const struct command *command,

@@ -6,21 +6,21 @@
 #include "meta/record.h"
 
 /* Returns the keyspace prefix of `key`, which is empty if the key has none. */
-static struct bytes prefix_of(struct bytes key)
+static struct bytes key_prefix_or_empty(struct bytes key)
 {
     struct bytes prefix;
 
     return meta_key_prefix(key, &prefix) ? prefix : BYTES_OF("");
 }
 
-static void filter_add(struct prefix_filter *f, struct bytes prefix)
+static void prefix_filter_add(struct prefix_filter *f, struct bytes prefix)
 {
     const uint64_t bit = hash64(prefix) % (8 * sizeof f->bits);
 
     f->bits[bit / 8] |= (uint8_t)(1u << bit % 8);
 }
 
-static bool filter_has(const struct prefix_filter *f, struct bytes prefix)
+static bool prefix_filter_contains(const struct prefix_filter *f, struct bytes prefix)
 {
     const uint64_t bit = hash64(prefix) % (8 * sizeof f->bits);
 
@@ -28,36 +28,36 @@ static bool filter_has(const struct prefix_filter *f, struct bytes prefix)
 }
 
 /* Notes the prefixes of a command whose first key, args[first], is in keyspace `default`. */
-static void note_prefixes(struct keyspace_stats_table *t, const struct command *command,
-                          const struct bytes *args, uint32_t n_args, uint32_t first,
-                          bool is_cross_slot)
+static void record_key_prefixes(struct keyspace_stats_table *t, const struct command *command,
+                                const struct bytes *args, uint32_t n_args, uint32_t first,
+                                bool is_cross_slot)
 {
-    const struct bytes prefix = prefix_of(args[first]);
+    const struct bytes prefix = key_prefix_or_empty(args[first]);
     bool is_mixed = false;
 
     for (uint32_t at = first; (at = command_next_key(command, at, args, n_args)) != 0;) {
-        if (bytes_equal(prefix_of(args[at]), prefix)) continue;
+        if (bytes_equal(key_prefix_or_empty(args[at]), prefix)) continue;
         is_mixed = true;
-        filter_add(&t->mixed_prefixes, prefix_of(args[at]));
+        prefix_filter_add(&t->mixed_prefixes, key_prefix_or_empty(args[at]));
     }
     if (is_mixed)
-        filter_add(&t->mixed_prefixes, prefix);
+        prefix_filter_add(&t->mixed_prefixes, prefix);
     else if (is_cross_slot)
-        filter_add(&t->cross_slot_prefixes, prefix);
+        prefix_filter_add(&t->cross_slot_prefixes, prefix);
 }
 
 bool cross_slot_has_prefix(const struct server *s, struct bytes prefix)
 {
-    return filter_has(&s->keyspace_stats.cross_slot_prefixes, prefix);
+    return prefix_filter_contains(&s->keyspace_stats.cross_slot_prefixes, prefix);
 }
 
 bool cross_slot_mixes_prefix(const struct server *s, struct bytes prefix)
 {
-    return filter_has(&s->keyspace_stats.mixed_prefixes, prefix);
+    return prefix_filter_contains(&s->keyspace_stats.mixed_prefixes, prefix);
 }
 
-void cross_slot_count(struct server *s, uint8_t database, const struct command *command,
-                      const struct bytes *args, uint32_t n_args)
+void cross_slot_record_command(struct server *s, uint8_t database, const struct command *command,
+                               const struct bytes *args, uint32_t n_args)
 {
     const uint32_t first = command_next_key(command, 0, args, n_args);
     uint32_t at = first == 0 ? 0 : command_next_key(command, first, args, n_args);
@@ -68,12 +68,12 @@ void cross_slot_count(struct server *s, uint8_t database, const struct command *
         at = command_next_key(command, at, args, n_args);
     const struct meta_keyspace *k = meta_keyspace_for_key(&s->meta, database, args[first]);
     if (k == NULL) return;
-    if (at != 0) keyspace_stats_edit(s, k->id)->cross_slot_requests++;
+    if (at != 0) keyspace_stats_for_update(s, k->id)->cross_slot_requests++;
     if (k->id == KEYSPACE_DEFAULT)
-        note_prefixes(&s->keyspace_stats, command, args, n_args, first, at != 0);
+        record_key_prefixes(&s->keyspace_stats, command, args, n_args, first, at != 0);
 }
 
-void cross_slot_info(const struct server *s, struct buf *out)
+void cross_slot_write_info(const struct server *s, struct buf *out)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];

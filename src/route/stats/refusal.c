@@ -4,16 +4,16 @@
 #include "route/route.h"
 #include "route/stats/report.h"
 
-#define OVER_LIMIT "the data size limit is reached, and no key can be evicted"
+#define REFUSAL_OVER_LIMIT "the data size limit is reached, and no key can be evicted"
 
 /* For each reason why a shard refuses writes, `why` explains the reason and `help`
  * advises the operator. `why` is part of the protocol between servers: a server's report
  * on a replica carries only this text, and the receiver looks the text up to find `help`.
- * A new text therefore needs a new feature level (protocol version). `released` is the
+ * A new text therefore needs a new feature level (protocol version). `legacy_why` is the
  * older wording of `why`, which servers below feature level 4 send and recognize. */
 static const struct {
     enum shard_refusal refusal;
-    const char *why, *released, *help;
+    const char *why, *legacy_why, *help;
 } refusals[] = {
     {SHARD_NOT_READY, "the leader was just elected and is not ready yet",
      "it leads since just now, and is not ready yet", "wait a few seconds, then check again"},
@@ -37,7 +37,7 @@ static const struct {
      "the memory bound is reached; writes are refused",
      "delete keys, or raise the limit: CONFIG SET maxmemory applies immediately, and a "
      "larger --memory keeps it after a restart"},
-    {SHARD_OVER_LIMIT, OVER_LIMIT, OVER_LIMIT,
+    {SHARD_OVER_LIMIT, REFUSAL_OVER_LIMIT, REFUSAL_OVER_LIMIT,
      "delete keys, or change MAXMEMORY or EVICT: sennit keyspace alter --help"},
     {SHARD_CLOCK_SKEWED, "its clock is off, and the keyspace uses last-writer-wins",
      "its clock is off, and the latest write is kept",
@@ -47,43 +47,43 @@ static const struct {
      "sennit recover --help explains how to continue with the data before the corrupt "
      "entry"},
 };
-enum { REFUSALS = sizeof refusals / sizeof refusals[0] };
+enum { N_REFUSALS = sizeof refusals / sizeof refusals[0] };
 
 const char *refusal_text(enum shard_refusal refusal)
 {
-    for (size_t i = 0; i < REFUSALS; i++)
+    for (size_t i = 0; i < N_REFUSALS; i++)
         if (refusals[i].refusal == refusal) return refusals[i].why;
     return NULL;
 }
 
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature)
 {
-    for (size_t i = 0; feature < ERROR_TEXTS_FEATURE && i < REFUSALS; i++)
-        if (refusals[i].refusal == refusal) return refusals[i].released;
+    for (size_t i = 0; feature < ERROR_TEXTS_FEATURE && i < N_REFUSALS; i++)
+        if (refusals[i].refusal == refusal) return refusals[i].legacy_why;
     return refusal_text(refusal);
 }
 
 /* Returns the index of the row that `text` belongs to, or REFUSALS. */
-static size_t row_of(struct bytes text)
+static size_t find_refusal_by_text(struct bytes text)
 {
     size_t i = 0;
 
-    while (i < REFUSALS && !bytes_equal(text, bytes_of_str(refusals[i].why)) &&
-           !bytes_equal(text, bytes_of_str(refusals[i].released)))
+    while (i < N_REFUSALS && !bytes_equal(text, bytes_of_str(refusals[i].why)) &&
+           !bytes_equal(text, bytes_of_str(refusals[i].legacy_why)))
         i++;
     return i;
 }
 
-const char *refusal_help(struct bytes text)
+const char *refusal_advice(struct bytes text)
 {
-    const size_t i = row_of(text);
+    const size_t i = find_refusal_by_text(text);
 
-    return i < REFUSALS ? refusals[i].help : "see the log of that server for details";
+    return i < N_REFUSALS ? refusals[i].help : "see the log of that server for details";
 }
 
 enum shard_refusal refusal_of_text(struct bytes text)
 {
-    const size_t i = row_of(text);
+    const size_t i = find_refusal_by_text(text);
 
-    return i < REFUSALS ? refusals[i].refusal : SHARD_ACCEPTED;
+    return i < N_REFUSALS ? refusals[i].refusal : SHARD_ACCEPTED;
 }

@@ -19,49 +19,49 @@ enum {
     DIGESTS_WAIT_MS = 60000,
     /* A status report counts the tombstones (records of deleted keys) in this server's
      * MODE multi replicas. Counting stops at this total over all replicas. */
-    TO_FORGET_COUNTED = 100000,
+    TOMBSTONES_COUNTED_MAX = 100000,
 };
 
-struct digest_one {
+struct replica_digest {
     struct group_id group;
     /* The hash of the replica's data (digest) is accepted only if it includes the log
      * entries up to this index. */
-    struct log_index wanted;
+    struct log_index min_index;
     struct report_row row;
-    bool known;
+    bool is_computed;
 };
 
-struct digests {
+struct digest_job {
     uint32_t keyspace;
-    struct digest_one *all;
+    struct replica_digest *replicas;
     uint32_t n, cap;
     struct instant deadline;
     /* The server that requested these hashes of replica data (digests). Not set if this
      * server computes them for its own clients (gather.c). */
     struct server_id peer;
     uint64_t peer_id;
-    struct digests *next;
+    struct digest_job *next;
 };
 
-static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
+static bool shard_matches_keyspace(const struct meta_shard *shard, uint32_t keyspace)
 {
     return keyspace == REPORT_ALL ? !meta_is_former_shard(shard) : shard->keyspace == keyspace;
 }
 
 /* Returns whether the group has a local replica that is not being removed. */
-static bool is_kept(const struct group_state *gs)
+static bool has_reportable_replica(const struct group_state *gs)
 {
     return gs->shard != NULL &&
            (!gs->withheld || gs->is_site_learner || gs->route->disks.is_withheld ||
             shard_service(gs->shard) == SERVICE_WITHHELD);
 }
 
-/* Returns the group's state if is_kept() is true, else NULL. */
-static struct group_state *group_state_kept(const struct server *s, struct group_id group)
+/* Returns the group's state if has_reportable_replica() is true, else NULL. */
+static struct group_state *find_reportable_group(const struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
 
-    return gs != NULL && is_kept(gs) ? gs : NULL;
+    return gs != NULL && has_reportable_replica(gs) ? gs : NULL;
 }
 
 static int compare_groups(const void *a, const void *b)
@@ -79,17 +79,17 @@ struct local_replicas {
 };
 
 /* Lists the local replicas of a keyspace. The caller frees the result's `memory`. */
-static struct local_replicas list_here(const struct server *s, uint32_t keyspace)
+static struct local_replicas list_local_replicas(const struct server *s, uint32_t keyspace)
 {
     struct local_replicas l = {.memory = buf_new(s->mem)};
     bool is_sorted = true;
 
-    l.at = (struct group_state **)(void *)buf_extend(&l.memory, s->n_slots * sizeof *l.at);
-    for (uint32_t i = 0; i < s->n_slots; i++) {
+    l.at = (struct group_state **)(void *)buf_extend(&l.memory, s->n_groups * sizeof *l.at);
+    for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (!is_kept(gs)) continue;
+        if (!has_reportable_replica(gs)) continue;
         const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
-        if (shard == NULL || !is_of(shard, keyspace)) continue;
+        if (shard == NULL || !shard_matches_keyspace(shard, keyspace)) continue;
         is_sorted &= l.n == 0 || l.at[l.n - 1]->group.v < gs->group.v;
         l.at[l.n++] = gs;
     }
@@ -100,7 +100,7 @@ static struct local_replicas list_here(const struct server *s, uint32_t keyspace
 
 /* ---- replicas ---- */
 
-static enum report_role role_of(const struct raft_info *info, struct server_id self)
+static enum report_role report_role_of(const struct raft_info *info, struct server_id self)
 {
     switch (info->role) {
     case RAFT_LEADER: return REPORT_LEADER;
@@ -124,7 +124,7 @@ bool report_is_clock_warning(struct bytes problem)
 /* Returns the reason why this replica would refuse a write, or NULL. Health checks use
  * the reason that the shard's leader reports. A follower also reports a reason if its
  * write-ahead log is full. */
-static const char *refusal_here(const struct server *s, const struct group_state *gs)
+static const char *local_write_refusal_text(const struct server *s, const struct group_state *gs)
 {
     static const struct bytes set[] = {
         {(const uint8_t *)"SET", 3}, {(const uint8_t *)"k", 1}, {(const uint8_t *)"v", 1}};
@@ -137,39 +137,42 @@ static const char *refusal_here(const struct server *s, const struct group_state
         .n_args = &n_args,
         .n_commands = 1,
         .pressure = s->route->throttle.pressure & PRESSURE_FULL,
-        .log_full = s->wal_full,
+        .log_full = s->wal_errno,
         .log_behind = !wal_has_space(s->wal),
-        .is_clock_skewed = clocks_off(s, s->identity.server),
+        .is_clock_skewed = clock_sync_is_skewed(s, s->identity.server),
     };
     const enum shard_refusal refusal = shard_check_can_write(gs->shard, &write);
 
     if (disk_state_of(s, s->identity.server) == DISK_HUNG) return REFUSAL_DISK_HUNG;
-    if (refusal == SHARD_ACCEPTED && gs->route->disks.quorum_is_full) return REFUSAL_QUORUM_FULL;
+    if (refusal == SHARD_ACCEPTED && gs->route->disks.quorum_needs_full_disk)
+        return REFUSAL_QUORUM_FULL;
     if (refusal == SHARD_THROTTLED && write.log_behind)
         return refusal_report_text(SHARD_BACKLOG_FULL, s->meta.cluster.feature_level);
     if (refusal == SHARD_LOG_CORRUPT && s->meta.n_servers > 1) return NULL;
     if (refusal == SHARD_NOT_READY && shard_is_leaderless(gs->shard))
         return "the replica has just started and is not ready yet";
-    const bool is_full = s->wal_full != 0 || disk_state_of(s, s->identity.server) == DISK_FULL;
-    const bool yields = refusal == SHARD_NOT_LEADER || gs->route->disks.has_better_replicas;
-    return refusal_report_text(yields && is_full ? SHARD_DISK_FULL : refusal,
+    const bool is_full = s->wal_errno != 0 || disk_state_of(s, s->identity.server) == DISK_FULL;
+    const bool another_replica_leads = refusal == SHARD_NOT_LEADER ||
+                                       gs->route->disks.has_better_replicas;
+    return refusal_report_text(another_replica_leads && is_full ? SHARD_DISK_FULL : refusal,
                                s->meta.cluster.feature_level);
 }
 
-static struct report_row replica_here(const struct server *s, const struct group_state *gs)
+static struct report_row build_replica_row(const struct server *s, const struct group_state *gs)
 {
-    const char *refusal = refusal_here(s, gs), *problem = shard_describe_problem(gs->shard);
+    const char *refusal = local_write_refusal_text(s, gs),
+               *problem = shard_describe_problem(gs->shard);
     const struct raft_info info = shard_raft_status(gs->shard);
     const bool is_site = shard_is_leaderless(gs->shard);
     if (shard_integrity(gs->shard) >= INTEGRITY_HALTED) refusal = NULL;
     if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
-        clocks_off(s, s->identity.server))
+        clock_sync_is_skewed(s, s->identity.server))
         problem = LEADER_CLOCK_OFF;
     return (struct report_row){
         .group = gs->group,
         .role = shard_is_acceptor(gs->shard) ? REPORT_ACCEPTOR
                 : is_site                    ? REPORT_SITE
-                                             : role_of(&info, s->identity.server),
+                                             : report_role_of(&info, s->identity.server),
         .leader = info.leader,
         .term = info.term,
         /* See U3 in controller/users.h. */
@@ -183,8 +186,8 @@ static struct report_row replica_here(const struct server *s, const struct group
     };
 }
 
-static void add_usage(const struct server *s, const struct meta_shard *shard,
-                      const struct group_state *gs, struct report_row *row)
+static void add_usage_to_row(const struct server *s, const struct meta_shard *shard,
+                             const struct group_state *gs, struct report_row *row)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
 
@@ -197,18 +200,18 @@ static void add_usage(const struct server *s, const struct meta_shard *shard,
     };
 }
 
-static void add_mirror(const struct server *s, const struct meta_shard *shard,
-                       const struct group_state *gs, struct report_row *row)
+static void add_mirror_to_row(const struct server *s, const struct meta_shard *shard,
+                              const struct group_state *gs, struct report_row *row)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
 
     if (k != NULL && k->policy.mirror) row->mirror = shard_mirror_progress(gs->shard, s->wall);
 }
 
-static void put_site(const struct server *s, const struct group_state *gs, uint64_t count_most,
-                     struct buf *out)
+static void encode_site_details(const struct server *s, const struct group_state *gs,
+                                uint64_t count_max, struct buf *out)
 {
-    const struct shard_site_stats info = shard_get_site_stats(gs->shard, s->wall, count_most);
+    const struct shard_site_stats info = shard_get_site_stats(gs->shard, s->wall, count_max);
     struct causal_peer_status other;
 
     report_put_site(out, &(struct report_site){
@@ -229,7 +232,7 @@ static void put_site(const struct server *s, const struct group_state *gs, uint6
             });
 }
 
-struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs)
+struct report_acceptor report_paxos_stats(const struct server *s, const struct group_state *gs)
 {
     const struct paxos_info info = shard_paxos_info(gs->shard, s->now);
 
@@ -242,48 +245,49 @@ struct report_acceptor report_agreement(const struct server *s, const struct gro
         .round_trips = info.counts.round_trips,
         .reads = info.counts.reads,
         .read_retries = info.counts.read_retries,
-        .n_waiting = info.n_waiting + request_queues_waiting(gs),
+        .n_waiting = info.n_waiting + request_queues_count_waiting(gs),
     };
 }
 
-static void put_acceptor(const struct server *s, const struct meta_shard *shard,
-                         const struct group_state *gs, struct buf *out)
+static void encode_acceptor_details(const struct server *s, const struct meta_shard *shard,
+                                    const struct group_state *gs, struct buf *out)
 {
-    const struct report_acceptor a = report_agreement(s, gs);
+    const struct report_acceptor a = report_paxos_stats(s, gs);
 
     report_put_acceptor(out, &a);
     for (uint32_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v != s->identity.server.v && outage_may_ask(s, shard->voters[i]))
+        if (shard->voters[i].v != s->identity.server.v &&
+            outage_may_send_request(s, shard->voters[i]))
             buf_put_u32(out, shard->voters[i].v);
 }
 
-uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
-                         struct buf *more)
+uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
+                               struct buf *details)
 {
-    struct local_replicas here = list_here(s, keyspace);
-    const uint32_t n = here.n;
+    struct local_replicas local = list_local_replicas(s, keyspace);
+    const uint32_t n = local.n;
 
     *rows = n == 0 ? NULL : mem_alloc(s->mem, n * sizeof **rows);
     for (uint32_t i = 0; i < n; i++) {
-        const struct group_state *gs = here.at[i];
+        const struct group_state *gs = local.at[i];
         const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
         struct report_row *row = &(*rows)[i];
-        const size_t at = more->len;
-        *row = replica_here(s, gs);
-        add_usage(s, shard, gs, row);
-        add_mirror(s, shard, gs, row);
+        const size_t at = details->len;
+        *row = build_replica_row(s, gs);
+        add_usage_to_row(s, shard, gs, row);
+        add_mirror_to_row(s, shard, gs, row);
         if (row->role == REPORT_SITE)
-            put_site(s, gs, TO_FORGET_COUNTED / n, more);
+            encode_site_details(s, gs, TOMBSTONES_COUNTED_MAX / n, details);
         else if (row->role == REPORT_ACCEPTOR)
-            put_acceptor(s, shard, gs, more);
-        row->mode_stats.len = more->len - at;
+            encode_acceptor_details(s, shard, gs, details);
+        row->mode_stats.len = details->len - at;
     }
-    buf_free(&here.memory);
+    buf_free(&local.memory);
     size_t at = 0;
-    /* Point each entry at its details only now, because appending to the buffer `more` in
+    /* Point each entry at its details only now, because appending to the buffer `details` in
      * the loop above may have reallocated it. */
-    for (uint32_t i = 0; i < n && more->len > 0; i++) {
-        (*rows)[i].mode_stats.at = more->at + at;
+    for (uint32_t i = 0; i < n && details->len > 0; i++) {
+        (*rows)[i].mode_stats.at = details->at + at;
         at += (*rows)[i].mode_stats.len;
     }
     return n;
@@ -296,74 +300,74 @@ void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
 
 /* ---- digests ---- */
 
-static void digest_want(struct server *s, struct group_state *gs)
+static void request_shard_digest(struct server *s, struct group_state *gs)
 {
     shard_request_digest(gs->shard);
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
-struct digests *digests_begin(struct server *s, uint32_t keyspace)
+struct digest_job *digest_job_start(struct server *s, uint32_t keyspace)
 {
-    struct digests *d = mem_alloc_zeroed(s->mem, sizeof *d);
-    struct local_replicas here = list_here(s, keyspace);
+    struct digest_job *d = mem_alloc_zeroed(s->mem, sizeof *d);
+    struct local_replicas local = list_local_replicas(s, keyspace);
 
     d->keyspace = keyspace;
     d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * NS_PER_MS;
-    d->cap = here.n;
-    if (d->cap > 0) d->all = mem_alloc_zeroed(s->mem, d->cap * sizeof *d->all);
-    for (uint32_t i = 0; i < here.n; i++) {
-        struct group_state *gs = here.at[i];
-        d->all[d->n++] = (struct digest_one){.group = gs->group,
-                                             .wanted = shard_applied_index(gs->shard)};
-        digest_want(s, gs);
+    d->cap = local.n;
+    if (d->cap > 0) d->replicas = mem_alloc_zeroed(s->mem, d->cap * sizeof *d->replicas);
+    for (uint32_t i = 0; i < local.n; i++) {
+        struct group_state *gs = local.at[i];
+        d->replicas[d->n++] = (struct replica_digest){.group = gs->group,
+                                                      .min_index = shard_applied_index(gs->shard)};
+        request_shard_digest(s, gs);
     }
-    buf_free(&here.memory);
+    buf_free(&local.memory);
     return d;
 }
 
 /* Checks whether the shard has finished hashing the replica's data (its digest), and
- * stores the result in `one`. Returns true if the digest is known or the replica is
+ * stores the result in `replica`. Returns true if the digest is known or the replica is
  * gone. */
-static bool digest_look(struct server *s, struct digest_one *one)
+static bool poll_replica_digest(struct server *s, struct replica_digest *replica)
 {
-    struct group_state *gs = group_state_kept(s, one->group);
+    struct group_state *gs = find_reportable_group(s, replica->group);
     struct store_digest d;
 
-    if (one->known || gs == NULL) return true;
+    if (replica->is_computed || gs == NULL) return true;
     if (!shard_get_digest(gs->shard, &d)) return false;
-    one->known = d.index.v >= one->wanted.v;
-    one->row = (struct report_row){
-        .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
+    replica->is_computed = d.index.v >= replica->min_index.v;
+    replica->row = (struct report_row){
+        .group = replica->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
     /* The shard's hash of its data was computed for an earlier request and lacks log
      * entries that this request needs. Ask the shard for a new hash. */
-    if (!one->known) digest_want(s, gs);
-    return one->known;
+    if (!replica->is_computed) request_shard_digest(s, gs);
+    return replica->is_computed;
 }
 
-bool digests_ready(struct server *s, struct digests *d)
+bool digest_job_poll(struct server *s, struct digest_job *d)
 {
-    bool all = true;
+    bool all_done = true;
 
     for (uint32_t i = 0; i < d->n; i++)
-        all = digest_look(s, &d->all[i]) && all;
-    return all || s->now.ns >= d->deadline.ns;
+        all_done = poll_replica_digest(s, &d->replicas[i]) && all_done;
+    return all_done || s->now.ns >= d->deadline.ns;
 }
 
-uint32_t digests_rows(struct server *s, const struct digests *d, struct report_row **rows)
+uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d, struct report_row **rows)
 {
     uint32_t cap = 0, n = 0;
 
     for (uint32_t i = 0; i < d->n; i++)
-        cap += d->all[i].known;
+        cap += d->replicas[i].is_computed;
     *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
     for (uint32_t i = 0; n < cap; i++)
-        if (d->all[i].known) (*rows)[n++] = d->all[i].row;
+        if (d->replicas[i].is_computed) (*rows)[n++] = d->replicas[i].row;
     return n;
 }
 
-void digests_free(struct server *s, struct digests *d)
+void digest_job_free(struct server *s, struct digest_job *d)
 {
-    mem_free(s->mem, d->all, d->cap * sizeof *d->all);
+    mem_free(s->mem, d->replicas, d->cap * sizeof *d->replicas);
     mem_free(s->mem, d, sizeof *d);
 }
 
@@ -373,38 +377,39 @@ bool report_send(struct server *s, struct server_id to, const struct report *hea
                  const struct report_row *rows)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT, &start);
+    struct buf *body = peer_message_begin(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
+                                          &start);
 
     if (body == NULL) return false;
     report_encode(body, head);
     for (uint32_t i = 0; i < head->n_rows; i++)
         report_put_row(body, head->kind, &rows[i]);
-    peer_said(s, to, start);
+    peer_message_end(s, to, start);
     return true;
 }
 
-static void say_replicas(struct server *s, struct server_id to, const struct report *ask,
-                         struct bytes figures)
+static void send_replica_report(struct server *s, struct server_id to, const struct report *request,
+                                struct bytes status_records)
 {
     struct report_row *rows;
-    struct buf more = buf_new(s->mem);
-    const uint32_t n = report_replicas(s, ask->keyspace, &rows, &more);
-    const struct report head = {.kind = ask->kind == REPORT_GET_REPLICAS ? REPORT_REPLICAS
-                                                                         : REPORT_STATUS,
-                                .id = ask->id,
-                                .records = figures,
+    struct buf details = buf_new(s->mem);
+    const uint32_t n = report_local_replicas(s, request->keyspace, &rows, &details);
+    const struct report head = {.kind = request->kind == REPORT_GET_REPLICAS ? REPORT_REPLICAS
+                                                                             : REPORT_STATUS,
+                                .id = request->id,
+                                .records = status_records,
                                 .n_rows = n};
 
     /* If the report cannot be sent, the server that requested it will time out. */
     (void)report_send(s, to, &head, rows);
     report_rows_free(s, rows, n);
-    buf_free(&more);
+    buf_free(&details);
 }
 
-static void say_digests(struct server *s, const struct digests *d)
+static void send_digest_report(struct server *s, const struct digest_job *d)
 {
     struct report_row *rows;
-    const uint32_t n = digests_rows(s, d, &rows);
+    const uint32_t n = digest_job_get_rows(s, d, &rows);
 
     (void)report_send(
         s, d->peer, &(struct report){.kind = REPORT_DIGESTS, .id = d->peer_id, .n_rows = n}, rows);
@@ -415,59 +420,60 @@ static void say_digests(struct server *s, const struct digests *d)
  * server has at most one such request per keyspace at a time. So an older request from
  * `from` for the same keyspace is dropped: that server has abandoned it or has
  * restarted. */
-static void take_digests(struct server *s, struct server_id from, const struct report *ask)
+static void handle_digest_request(struct server *s, struct server_id from,
+                                  const struct report *request)
 {
-    struct digests **at = &s->route->digests;
+    struct digest_job **at = &s->route->digests;
 
     while (*at != NULL) {
-        struct digests *old = *at;
-        if (old->peer.v == from.v && old->keyspace == ask->keyspace) {
+        struct digest_job *old = *at;
+        if (old->peer.v == from.v && old->keyspace == request->keyspace) {
             *at = old->next;
-            digests_free(s, old);
+            digest_job_free(s, old);
         } else {
             at = &old->next;
         }
     }
-    *at = digests_begin(s, ask->keyspace);
+    *at = digest_job_start(s, request->keyspace);
     (*at)->peer = from;
-    (*at)->peer_id = ask->id;
-    (void)report_send(s, from, &(struct report){.kind = REPORT_DIGESTS_STARTED, .id = ask->id},
+    (*at)->peer_id = request->id;
+    (void)report_send(s, from, &(struct report){.kind = REPORT_DIGESTS_STARTED, .id = request->id},
                       NULL);
 }
 
-void report_handle(struct server *s, struct server_id from, const struct report *r,
-                   struct bytes figures)
+void report_on_message(struct server *s, struct server_id from, const struct report *r,
+                       struct bytes status_records)
 {
     if (r->kind == REPORT_GET_REPLICAS || r->kind == REPORT_GET_STATUS ||
         r->kind == REPORT_GET_ACTIVITY)
-        say_replicas(s, from, r, figures);
+        send_replica_report(s, from, r, status_records);
     else if (r->kind == REPORT_GET_DIGESTS)
-        take_digests(s, from, r);
+        handle_digest_request(s, from, r);
     else
-        gather_answer(s, from, r);
+        gather_on_report(s, from, r);
 }
 
 void reports_on_iteration(struct server *s)
 {
-    struct digests **at = &s->route->digests;
+    struct digest_job **at = &s->route->digests;
 
     while (*at != NULL) {
-        struct digests *d = *at;
-        if (!digests_ready(s, d)) {
+        struct digest_job *d = *at;
+        if (!digest_job_poll(s, d)) {
             at = &d->next;
             continue;
         }
         *at = d->next;
-        say_digests(s, d);
-        digests_free(s, d);
+        send_digest_report(s, d);
+        digest_job_free(s, d);
     }
 }
 
 void reports_free(struct server *s)
 {
     while (s->route->digests != NULL) {
-        struct digests *d = s->route->digests;
+        struct digest_job *d = s->route->digests;
         s->route->digests = d->next;
-        digests_free(s, d);
+        digest_job_free(s, d);
     }
 }

@@ -5,14 +5,14 @@
  * A "gather" asks all servers one question and collects their replies. A "part" is one
  * server's reply, with one row per replica. A digest is a hash of a replica's data.
  *
- *    client ──► gather_ask() ──► ASK ──► each other server: report_handle()
+ *    client ──► gather_start_for_client() ──► ASK ──► each other server: report_on_message()
  *                  │                        │  replicas: replies immediately
  *                  │ local replicas         │  digests:  TAKEN first, rows when computed
  *                  ▼                        ▼
- *               gather_ended() ◄── rows ── gather_answer()
+ *               gather_is_complete() ◄── rows ── gather_on_report()
  *                  └─► each client's gather_reply_fn writes its reply
  *
- *      gather_ask(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
+ *      gather_start_for_client(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
  *
  * Only one gather per kind and keyspace runs at a time. A client that asks meanwhile
  * waits for the next gather, and shares it with all clients that ask before it begins. So
@@ -32,30 +32,31 @@
 /* ---- report.c: this server's report ---- */
 /* A running computation of digests for a keyspace's replicas on this server. A digest is
  * a hash of a replica's data, by which KEYSPACE DIGEST compares replicas. */
-struct digests;
+struct digest_job;
 /* Starts computing a hash of the data (digest) of each replica of `keyspace` on this
  * server. */
-struct digests *digests_begin(struct server *s, uint32_t keyspace);
+struct digest_job *digest_job_start(struct server *s, uint32_t keyspace);
 /* Returns true once the hash of the data (digest) of every replica in `d` is computed, or
  * the time limit has passed. Call this at the end of each event loop iteration until
  * then. */
-bool digests_ready(struct server *s, struct digests *d);
+bool digest_job_poll(struct server *s, struct digest_job *d);
 /* Sets `*rows` to an array with one entry per replica whose data hash (digest) has been
  * computed so far, and returns the number of entries. The caller frees the array with
  * report_rows_free(). */
-uint32_t digests_rows(struct server *s, const struct digests *d, struct report_row **rows);
-/* Frees the state that digests_begin() returned. */
-void digests_free(struct server *s, struct digests *d);
+uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d,
+                             struct report_row **rows);
+/* Frees the state that digest_job_start() returned. */
+void digest_job_free(struct server *s, struct digest_job *d);
 /* Sets `*rows` to an array with the status of each local replica of `keyspace`, ordered
  * by group, and returns the number of entries. An entry's `problem` points to a string
- * literal. Its mode-specific details point into `more`, which must be empty when the
+ * literal. Its mode-specific details point into `details`, which must be empty when the
  * function is called. */
-uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
-                         struct buf *more);
+uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
+                               struct buf *details);
 /* Returns the statistics of this server's MODE paxos replica of the group, for its status
  * report. The result does not include which other servers the replica can reach. */
-struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs);
-/* Frees the rows from report_replicas() or digests_rows(). */
+struct report_acceptor report_paxos_stats(const struct server *s, const struct group_state *gs);
+/* Frees the rows from report_local_replicas() or digest_job_get_rows(). */
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
 /* Sends the finished hashes of replica data (digests) to the servers that requested
  * them. */
@@ -67,10 +68,10 @@ void reports_free(struct server *s);
  * sent now. */
 bool report_send(struct server *s, struct server_id to, const struct report *head,
                  const struct report_row *rows);
-/* Handles a request for a report, or a reply to one. `figures` holds the status records
+/* Handles a request for a report, or a reply to one. `status_records` holds the status records
  * with which to reply to REPORT_GET_STATUS. */
-void report_handle(struct server *s, struct server_id from, const struct report *r,
-                   struct bytes figures);
+void report_on_message(struct server *s, struct server_id from, const struct report *r,
+                       struct bytes status_records);
 /* Returns whether a row's problem is the wrong clock of a leader that still accepts writes. */
 bool report_is_clock_warning(struct bytes problem);
 
@@ -87,19 +88,19 @@ const char *refusal_text(enum shard_refusal refusal);
  * version) `feature` requires that. */
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 /* Returns advice for the operator on the refusal that `text` describes. */
-const char *refusal_help(struct bytes text);
+const char *refusal_advice(struct bytes text);
 /* Returns the refusal that `text` describes, or SHARD_ACCEPTED if the text is unknown. */
 enum shard_refusal refusal_of_text(struct bytes text);
 
 /* ---- gather.c ---- */
-enum part_state {
-    PART_ASKED = 1,
+enum gather_part_state {
+    PART_REQUESTED = 1,
     /* The other server has acknowledged the request, and is still computing the hashes of
      * its replicas' data (digests). */
-    PART_TAKEN,
-    PART_ANSWERED,
-    PART_SILENT, /* The other server did not send its report in time. */
-    PART_BUSY,   /* Like PART_SILENT, but that server is executing a long command. */
+    PART_ACKNOWLEDGED,
+    PART_RECEIVED,
+    PART_TIMED_OUT, /* The other server did not send its report in time. */
+    PART_BUSY,      /* Like PART_TIMED_OUT, but that server is executing a long command. */
     /* The request for the report could not be sent, or the connection was lost before the
      * report arrived. */
     PART_LOST,
@@ -108,7 +109,7 @@ enum part_state {
 /* The report that is expected or was received from one server. */
 struct gather_part {
     struct server_id server;
-    enum part_state state;
+    enum gather_part_state state;
     /* The run of the other server's process (incarnation) to which the request for the
      * report was sent. */
     struct incarnation incarnation;
@@ -126,61 +127,61 @@ struct gather;
 typedef void gather_reply_fn(struct server *s, const struct gather *g, struct reply *r);
 
 struct gather {
-    enum report_kind ask;
+    enum report_kind kind;
     /* Id of the keyspace that the reports are about, or REPORT_ALL for all keyspaces. */
     uint32_t keyspace;
-    bool begun;
+    bool has_started;
     bool is_internal; /* No client waits for the result, and none may queue behind it. */
-    uint32_t wanted;  /* Reference count, which gather_close() decrements. */
+    uint32_t n_refs;  /* Reference count, which gather_release() decrements. */
     uint64_t id;
     /* If the servers were asked for hashes of their replicas' data (REPORT_GET_DIGESTS):
      * this server's own computation of those hashes. */
-    struct digests *own;
+    struct digest_job *local_digests;
     /* The report of each server, expected or received. parts[0] is this server's own
      * report, and the others are sorted by server id. */
     struct gather_part *parts;
     uint32_t n_parts;
-    /* The index of gather_next_holder(), or NULL until all reports are in: for each row,
+    /* The index of gather_next_part_with_group(), or NULL until all reports are in: for each row,
      * the group id in the high half and the index of the part in the low half. Sorted. */
-    uint64_t *holders;
-    uint32_t n_holders;
+    uint64_t *row_index;
+    uint32_t row_index_len;
     struct gather *next;
 };
 
 /* Returns the index of the first part, from index `from` on, that has a row for `group`.
  * Returns g->n_parts if there is none. */
-uint32_t gather_next_holder(const struct gather *g, struct group_id group, uint32_t from);
+uint32_t gather_next_part_with_group(const struct gather *g, struct group_id group, uint32_t from);
 
-/* Asks all servers for a report of kind `ask` on `keyspace`, and then calls `reply` to
+/* Asks all servers for a report of kind `kind` on `keyspace`, and then calls `reply` to
  * write the reply to client `c`. Reports that were requested before this call are never
  * reused, so the reply reflects the client's earlier writes. */
-void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask, uint32_t keyspace,
-                gather_reply_fn *reply);
+void gather_start_for_client(struct server *s, struct client_ctx *c, enum report_kind kind,
+                             uint32_t keyspace, gather_reply_fn *reply);
 /* Asks all servers for the status of their replicas, and then calls `reply` to write the
  * reply to client `c`. The command's optional last argument names the keyspace; the
  * default is all keyspaces. */
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply);
-/* Asks all servers for a report of kind `ask` on `keyspace`, for the server's own use.
- * The caller polls the returned object with gather_ended(), reads the result and calls
- * gather_close(). */
-struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);
-/* Works like gather_open(), but sends the status `records` with the request, and adds this
+/* Asks all servers for a report of kind `kind` on `keyspace`, for the server's own use.
+ * The caller polls the returned object with gather_is_complete(), reads the result and calls
+ * gather_release(). */
+struct gather *gather_start(struct server *s, enum report_kind kind, uint32_t keyspace);
+/* Works like gather_start(), but sends the status `records` with the request, and adds this
  * server's own rows immediately. The parts may be read before the gather has ended. */
-struct gather *gather_open_with(struct server *s, enum report_kind ask, uint32_t keyspace,
-                                struct bytes records);
+struct gather *gather_start_with_records(struct server *s, enum report_kind kind, uint32_t keyspace,
+                                         struct bytes records);
 /* Returns whether the collection of reports `g` is complete: every server has replied,
  * timed out or been disconnected. */
-bool gather_ended(struct server *s, const struct gather *g);
+bool gather_is_complete(struct server *s, const struct gather *g);
 /* Adds this server's own report to `g`, which must have ended. */
-void gather_add_own(struct server *s, struct gather *g);
+void gather_add_local_report(struct server *s, struct gather *g);
 /* Releases a reference to the collection of reports `g`, and frees `g` if that was the
  * last reference. */
-void gather_close(struct server *s, struct gather *g);
+void gather_release(struct server *s, struct gather *g);
 /* Stores the report `r` from server `from` in the struct gather that requested it. */
-void gather_answer(struct server *s, struct server_id from, const struct report *r);
+void gather_on_report(struct server *s, struct server_id from, const struct report *r);
 /* Returns the report of server `id` in `g`, or NULL if that server was not asked. */
-const struct gather_part *gather_part(const struct gather *g, struct server_id id);
+const struct gather_part *gather_find_part(const struct gather *g, struct server_id id);
 /* Returns the entry for the replica of `group` in one server's report (`part`). Returns
  * NULL if there is no such entry or `part` is NULL. */
-const struct report_row *gather_row(const struct gather_part *part, struct group_id group);
+const struct report_row *gather_find_row(const struct gather_part *part, struct group_id group);

@@ -5,11 +5,11 @@
 
 #include "context/context.h"
 
-struct slow_entry {
+struct slowlog_entry_view {
     struct wall_time time;
     uint64_t duration_us;
-    struct bytes words; /* One blob per argument, as slowlog_words() wrote them. */
+    struct bytes encoded_args; /* One blob per argument, as slowlog_encode_args() wrote them. */
 };
 
 /* Returns entry number `i`, where 0 is the newest, or false if there is no such entry. */
-bool slowlog_at(const struct server *s, uint32_t i, struct slow_entry *out);
+bool slowlog_get_entry(const struct server *s, uint32_t i, struct slowlog_entry_view *out);

@@ -6,14 +6,14 @@
 
 struct client_buffers_figures client_buffers_measure(const struct server *s)
 {
-    struct client_buffers_figures f = {.counted_bytes = s->route->memory.bytes -
-                                                        s->route->memory.input};
+    struct client_buffers_figures f = {.counted_bytes = s->route->memory.total_bytes -
+                                                        s->route->memory.input_bytes};
     uint64_t largest = 0;
 
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         uint64_t bytes = 0;
-        for (const struct pending_reply *a = c->client_ctx.answers; a != NULL; a = a->next)
-            bytes += answer_len(a);
+        for (const struct pending_reply *a = c->client_ctx.first_reply; a != NULL; a = a->next)
+            bytes += pending_reply_len(a);
         f.others_bytes += bytes;
         if (bytes > largest) largest = bytes;
         f.n_waiting += c->client_ctx.awaits_space;

@@ -193,7 +193,7 @@ static bool has_right_clock(struct world *w, const struct placement *v, const ch
         const struct machine *m = &w->machines[i];
         const struct server_id id = server_self(m->process->server);
         if (strcmp(m->region, region) == 0 && votes(v->shard, id) &&
-            (leader < 0 || !clocks_off(w->machines[leader].process->server, id)))
+            (leader < 0 || !clock_sync_is_skewed(w->machines[leader].process->server, id)))
             return true;
     }
     return false;

@@ -25,8 +25,8 @@ void rollback_check_note(struct world *w, uint32_t machine, struct group_id grou
     if (shard_is_leaderless(gs->shard)) return;
     if (all->len == 0) *all = buf_new(&w->mem);
     const uint32_t own = term_epoch(shard_term(gs->shard));
-    const uint32_t epoch = own > gs->controller->epoch ? own : gs->controller->epoch;
-    while (server_rollback_entry(&entries, &e)) {
+    const uint32_t epoch = own > gs->controller->retire_epoch ? own : gs->controller->retire_epoch;
+    while (rollback_decode_entry(&entries, &e)) {
         const struct listed listed = {e.term, e.index, group, machine, epoch};
         if (e.is_lost) buf_put(all, &listed, sizeof listed);
     }

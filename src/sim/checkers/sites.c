@@ -761,7 +761,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
     if (s == NULL || group.v != s->group.v) return;
     if (server->meta.cluster.feature_level < META_FEATURE_REPLICATED) return;
     const struct sight all = seen_by_all(s, machine);
-    while (server_rollback_entry(&entries, &saved)) {
+    while (rollback_decode_entry(&entries, &saved)) {
         const struct raft_entry e = {.kind = RAFT_COMMAND, .payload = saved.payload};
         const bool is_write = read_entry(s, &e, &c);
         if (!server->removed && (!is_write || c.n <= all.n[c.writer]))

@@ -279,12 +279,12 @@ void bootstrap_check(struct world *w, uint32_t machine)
     /* A server opens its log only when its identity is on disk. */
     if (s->wal == NULL) {
         b->was_empty = true;
-        w->report.marks[MARK_kept_out] += b->must_not_join && s->waits_for != NULL &&
-                                          strstr(s->waits_for, "existing cluster: ");
+        w->report.marks[MARK_kept_out] += b->must_not_join && s->bootstrap_wait_reason != NULL &&
+                                          strstr(s->bootstrap_wait_reason, "existing cluster: ");
         return;
     }
     if (b->id.v == 0) check_new_identity(w, machine, s);
-    if (run->formed || s->phase != PHASE_RUNNING || s->waits_for != NULL) return;
+    if (run->formed || s->phase != PHASE_RUNNING || s->bootstrap_wait_reason != NULL) return;
     run->formed = true;
     if ((uint32_t)__builtin_popcountll(run->used_ids) < run->n_listed)
         world_fail(w, "s%u serves clients before all listed servers have joined (I3)", machine + 1);

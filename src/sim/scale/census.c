@@ -127,7 +127,8 @@ static const char *flaw_of_metadata(struct world *w, const struct server *leader
         const struct process *l = w->machines[i].process;
         if (l == NULL) continue;
         if (!l->ready || l->stopping) return "a server is not ready";
-        if (reconcile_known(l->server).v + LAG_ENTRIES < reconcile_known(leader).v ||
+        if (reconcile_meta_applied_index(l->server).v + LAG_ENTRIES <
+                reconcile_meta_applied_index(leader).v ||
             l->server->meta.n_shards != leader->meta.n_shards)
             return "a server has old metadata";
     }
@@ -146,7 +147,7 @@ static bool are_connected(const struct world *w)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         for (uint32_t k = 0; l != NULL && k < n; k++)
-            if (ids[k].v != server_self(l->server).v && !peer_reachable(l->server, ids[k]))
+            if (ids[k].v != server_self(l->server).v && !peer_is_reachable(l->server, ids[k]))
                 return false;
     }
     return true;

@@ -62,7 +62,7 @@ static void wait_writers(struct world *w, enum writers_job job)
 /* Returns the number of entries in the meta shard's log. The cluster must be whole. */
 static uint64_t meta_entries(struct world *w)
 {
-    return reconcile_known(census_meta_leader(w)->process->server).v;
+    return reconcile_meta_applied_index(census_meta_leader(w)->process->server).v;
 }
 
 /* The counters of one server, or their sum over all servers. */
@@ -76,9 +76,9 @@ static void add_load(struct load *sum, const struct machine *m)
 
     sum->sends += m->sends;
     sum->bytes += m->sent_bytes;
-    sum->iterations += s->stats.turns;
-    sum->visits += s->peer->visits;
-    sum->groups += s->n_slots;
+    sum->iterations += s->stats.iterations;
+    sum->visits += s->peer->n_conn_visits;
+    sum->groups += s->n_groups;
     sum->memory += m->process->mem.used;
 }
 

@@ -90,7 +90,7 @@ static bool all_have_checkpoints(struct world *w, uint64_t keys)
         if (is_current || store_has_frozen_memtable(store)) continue;
         struct server *s = w->machines[i].process->server;
         shard_request_checkpoint(shard);
-        group_state_touch(s, server_group_state_find(s, shard_group(shard)));
+        group_state_mark_dirty(s, server_group_state_find(s, shard_group(shard)));
         world_wake(&w->machines[i]);
     }
     return all;

@@ -40,7 +40,7 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
         if (w->machines[i].process == NULL) return false;
         struct server *other = w->machines[i].process->server;
         if (last_shared(log, other->incarnation) !=
-            last_shared(event_log_of(other), other->incarnation))
+            last_shared(event_log_ensure(other), other->incarnation))
             return false;
     }
     return true;
@@ -97,8 +97,8 @@ static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (w->machines[i].process == NULL) continue;
         struct server *s = w->machines[i].process->server;
-        check_unique(w, i, event_log_of(s));
-        complete = complete && has_all_events(w, event_log_of(s));
+        check_unique(w, i, event_log_ensure(s));
+        complete = complete && has_all_events(w, event_log_ensure(s));
         /* Most servers have no dashboard open, so that they run checks of their own. */
         if ((run->ends || polls / 32 % w->plan->machines == i) && poll_status(w, s) && run->ends)
             state->healthy |= 1u << i;

@@ -238,7 +238,8 @@ static void note_breaks(struct workload_run *run, const struct machine *m)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *other = w->machines[i].process;
         if (i == m->index || other == NULL) continue;
-        const struct conn_id way = peer_way(m->process->server, other->server->identity.server);
+        const struct conn_id way = peer_send_conn_id(m->process->server,
+                                                     other->server->identity.server);
         if (way.v == 0 || (all->ways[m->index][i].v != 0 && way.v != all->ways[m->index][i].v))
             all->broke_ns = w->time.now_ns;
         all->ways[m->index][i] = way;

@@ -51,7 +51,7 @@ static bool is_connected(const struct world *w, uint32_t machine)
     for (uint32_t i = 0; own != NULL && i < w->plan->machines; i++) {
         const struct process *other = w->machines[i].process;
         if (other == NULL || other == own) continue;
-        if (!other->ready || !peer_reachable(own->server, other->server->identity.server))
+        if (!other->ready || !peer_is_reachable(own->server, other->server->identity.server))
             return false;
         n++;
     }

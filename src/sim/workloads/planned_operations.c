@@ -45,7 +45,7 @@ static bool is_settled(const struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *p = w->machines[i].process;
-        if (p == NULL || !p->ready || p->server->keys_at.ns != 0) return false;
+        if (p == NULL || !p->ready || p->server->serve_keys_at.ns != 0) return false;
         const struct meta *meta = &p->server->meta;
         if (meta->n_servers != w->plan->machines) return false;
         for (uint32_t k = 0; k < meta->n_shards; k++)

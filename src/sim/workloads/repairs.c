@@ -443,7 +443,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     if (shard == NULL && m->process->ready && r->kind == DAMAGE_ALL && r->n_damages > 0)
         world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
     /* A key in the read cache would not be missed. */
-    if (r->kind == DAMAGE_HIDE) m->process->server->config.limits.kept_bytes_max = 0;
+    if (r->kind == DAMAGE_HIDE) m->process->server->config.limits.read_cache_bytes_max = 0;
     r->has_restarted[m->index] |= !m->process->ready && r->n_damages > 0;
     if (shard == NULL || !m->process->ready) return;
     const enum integrity_state state = shard_integrity(shard);

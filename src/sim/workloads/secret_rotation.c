@@ -87,7 +87,7 @@ void secret_rotation_check(struct machine *m)
         if (other == NULL || (other->known_secrets & accepted_by(m)) != 0) continue;
         const struct peer *p = peer_find(m->process->server, other->server->identity.server);
         w->report.marks[MARK_secrets_differed]++;
-        if (p != NULL && p->way != NULL && p->incarnation.v == other->server->incarnation.v)
+        if (p != NULL && p->send_conn != NULL && p->incarnation.v == other->server->incarnation.v)
             world_fail(w, "%s trusts %s, which has none of its secrets (SR1)", m->name,
                        w->machines[i].name);
     }

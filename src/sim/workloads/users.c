@@ -87,7 +87,7 @@ static void check_record(struct workload_run *run, const struct machine *m)
 /* Returns whether the server enforces the changes that a quorum reported at its start. */
 static bool has_caught_up(const struct users *u)
 {
-    return u->catch_up == CATCH_UP_ANSWERED && u->enforced_index.v >= u->catch_up_index.v;
+    return u->catch_up == CATCH_UP_INDEX_KNOWN && u->enforced_index.v >= u->catch_up_index.v;
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)
@@ -122,7 +122,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     if (revision == history->revision) return;
     check_record(run, m);
     history->revision = revision;
-    history->is_unsaved = s->store_lacks != 0;
+    history->is_unsaved = s->store_errno != 0;
 }
 
 static bool have_converged(const struct workload_run *run)

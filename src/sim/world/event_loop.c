@@ -96,7 +96,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
     if (hmap_find(&l->paused, conn.v) != NULL) return;
     for (struct buf *in = net_readable(s, side); in->len > 0 && budget > 0;) {
         size_t room = 0;
-        uint8_t *to = s->peer ? server_peer_space(l->server, conn, &room)
+        uint8_t *to = s->peer ? server_peer_read_buffer(l->server, conn, &room)
                               : server_client_space(l->server, conn, &room);
         size_t len = in->len < room ? in->len : room;
         if (len > budget) len = budget;
@@ -106,7 +106,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
         memcpy(to, in->at, len);
         world_trace(w, s->id * 2 + (uint64_t)side, hash64((struct bytes){in->at, len}));
         if (s->peer)
-            server_peer_data(l->server, conn, len);
+            server_peer_received(l->server, conn, len);
         else
             server_client_data(l->server, conn, len);
         net_took(&w->net, s, side, len);
@@ -176,7 +176,7 @@ static void hand_in(struct machine *m, const struct input *in)
         break;
     case INPUT_FETCH_DONE: server_fetch_done(l->server, in->a); break;
     case INPUT_ROLLBACK_DONE:
-        server_rollback_done(l->server, (struct group_id){(uint32_t)in->a});
+        rollback_on_file_written(l->server, (struct group_id){(uint32_t)in->a});
         break;
     case INPUT_OPEN:
     case INPUT_READ:
@@ -241,7 +241,7 @@ static void run_iteration(struct machine *m)
     }
     l->next_part = ITERATION_INPUTS;
     const struct server_actions out = l->actions;
-    const struct instant wake = out.wake;
+    const struct instant wake = out.wake_at;
     const uint64_t number = l->number;
     perform_all(m, &out);
     if (m->process == NULL || m->process->number != number) return;
@@ -318,7 +318,7 @@ static void perform_send(struct machine *m, const struct server_action *a)
     m->sent_bytes += taken;
     work_sent(m, a->conn, taken == a->bytes.len);
     const bool soon = server_sent(l->server, a->conn, taken);
-    if (soon || (taken > 0 && a->more)) world_wake(m);
+    if (soon || (taken > 0 && a->has_more)) world_wake(m);
 }
 
 static void perform_close(struct machine *m, struct conn_id conn)
@@ -358,7 +358,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
                                                  .side = machine_side_of(m, s, a->conn)});
         break;
     }
-    case SERVER_DIAL:
+    case SERVER_CONNECT:
         if (!m->recovering) dial(m, a->conn, text);
         break;
     case SERVER_WAL: machine_queue_wal_op(m, &a->wal_op); break;

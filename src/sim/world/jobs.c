@@ -140,11 +140,11 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a, co
     rollback->job.run = rollback_run;
     rollback->group = a->group;
     rollback->lines = buf_new(&w->mem);
-    const bool named = server_rollback_shard(&in, &shard);
+    const bool named = rollback_decode_shard_id(&in, &shard);
     check(named && shard == a->group.v);
     rollback_check_note(w, m->index, a->group, in);
     sites_check_rollback(w, m->index, a->group, in);
-    while (server_rollback_lines(&in, shard, &rollback->lines))
+    while (rollback_format_next_entry(&in, shard, &rollback->lines))
         continue;
     world_log(w, "%s: rollback/%s", m->name, name);
     machine_queue_job(m, &rollback->job);

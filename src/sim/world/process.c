@@ -94,14 +94,14 @@ void world_start(struct world *w, uint32_t index)
     m->anchor_ns = w->time.now_ns;
     m->anchor_local_ns = prng_range(&w->servers, 1, 100 * NS_PER_SEC);
     struct server_config config = {
-        .recover = m->recovering ? RECOVER_DO : RECOVER_NOT,
+        .recover = m->recovering ? RECOVER_APPLY : RECOVER_NONE,
         .name = bytes_of_str(m->name),
         .advertise_client = bytes_of_str(m->client_address),
         .advertise_peer = bytes_of_str(m->peer_address),
         .join = index == founder ? (struct bytes){0}
                                  : bytes_of_str(w->machines[founder].peer_address),
         .version = "0.1.0",
-        .feature = m->feature,
+        .feature_level = m->feature,
         .region = bytes_of_str(m->region != NULL ? m->region : ""),
         .zone = bytes_of_str(m->zone),
         .without_relay = !relays(w),
@@ -110,15 +110,15 @@ void world_start(struct world *w, uint32_t index)
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),
-        .boot = boot_of(w, m),
+        .boot_id = boot_of(w, m),
         .limits = m->limits,
         .mutant = w->mutant,
         .kv = kv_memory_as_kv(m->kv),
         .wal_files = files,
         .n_wal_files = n_files,
         .mem = &l->mem,
-        .mac = mac,
-        .world = w,
+        .hmac = mac,
+        .host_ctx = w,
         .on_multi_feed = multi_feed_check_record,
     };
     secret_rotation_configure(m, &config);
@@ -127,7 +127,7 @@ void world_start(struct world *w, uint32_t index)
     checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
     /* In a quarter of the seeds, matching a message against a pattern takes several iterations. */
-    if (w->seed % 4 == 1) l->server->channel->queue.budget = 1;
+    if (w->seed % 4 == 1) l->server->channel->match_queue.budget_steps = 1;
     mem_free(&w->mem, files, FILES_MAX * sizeof *files);
     world_wake(m);
 }

@@ -158,7 +158,7 @@ static void draw_limits(struct world *w, struct machine *m)
     l->wal_keep_bytes = tight ? 0 : pick(&p, small, 4);
     l->log_cache_bytes = pick(&p, small, tight ? 1 : 4);
     l->log_bytes_checkpoint = pick(&p, small, tight ? 1 : 4);
-    l->table_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 2) : 1 << 20;
+    l->memtable_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 2) : 1 << 20;
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
     if (large) l->uncommitted_bytes_max = 16 << 20;
     if ((w->plan->traits & PLAN_REPLACES) != 0) {
@@ -204,7 +204,7 @@ static void draw_limits(struct world *w, struct machine *m)
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
     m->rate_ppm = (int64_t)prng_below(&p, 400) - 200;
     l->idle_after_ns = (200 + prng_below(&p, 1800)) * NS_PER_MS;
-    l->kept_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 4) : 16 << 20;
+    l->read_cache_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 4) : 16 << 20;
     if (prng_chance(&p, 600)) l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 20);
     if ((w->plan->traits & PLAN_HALVES) != 0) {
         l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 4);

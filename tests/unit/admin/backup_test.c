@@ -150,7 +150,7 @@ static void confirm(struct rig *r, enum error_code o)
     struct request *q = r->asked;
 
     r->asked = NULL;
-    task_result(&r->s, q, &(struct forward_reply){0}, o);
+    task_on_request_result(&r->s, q, &(struct forward_reply){0}, o);
     tasks_on_iteration(&r->s);
     buf_free(&q->body);
     mem_free(&r->mem, q, sizeof *q);
@@ -252,7 +252,7 @@ enum shard_service shard_service(const struct shard *s)
     return SERVICE_LAST_RESORT;
 }
 
-void integrity_look(struct server *s, struct group_state *gs)
+void integrity_advance_checks(struct server *s, struct group_state *gs)
 {
     (void)s, (void)gs;
 }
@@ -275,7 +275,7 @@ void shard_request_checkpoint(struct shard *s)
     rig->n_wanted++;
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     assert_ptr_equal(gs, &rig->gs);
@@ -312,7 +312,7 @@ uint32_t meta_reshard_successor_keyspace(const struct meta *m, struct group_id o
     return 0;
 }
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
@@ -362,19 +362,19 @@ struct server_id admin_leader(const struct server *s, struct group_id group)
     return rig->leader;
 }
 
-void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
+void client_reply_error(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
     snprintf(rig->error, sizeof rig->error, "%s", text);
 }
 
-void client_ctx_error_code(struct server *s, struct client_ctx *c, enum error_code o)
+void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error)
 {
-    client_ctx_error(s, c, error_by_code(o)->text);
+    client_reply_error(s, c, error_by_code(error)->text);
 }
 
-void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
+void client_reply_simple(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
@@ -386,7 +386,7 @@ static uint32_t number_of(const struct client_ctx *c)
     return (uint32_t)(c - rig->clients);
 }
 
-struct pending_reply *pending_reply_open(struct client_ctx *c)
+struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
     struct pending_reply *a = &rig->answers[number_of(c)];
 
@@ -396,31 +396,31 @@ struct pending_reply *pending_reply_open(struct client_ctx *c)
     return a;
 }
 
-struct reply pending_reply_now(struct client_ctx *c)
+struct reply immediate_reply_begin(struct client_ctx *c)
 {
     return (struct reply){&rig->answers[number_of(c)].bytes, c->resp};
 }
 
-void pending_reply_now_done(struct server *s, struct client_ctx *c)
+void immediate_reply_end(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
 }
 
-void pending_reply_ready(struct server *s, struct pending_reply *a)
+void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     assert_int_equal(a->state, PENDING_REPLY_FILLING);
     a->state = PENDING_REPLY_READY;
 }
 
-void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
+void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error)
 {
     struct reply reply = {&a->bytes, 2};
 
-    reply_error(&reply, error_by_code(o)->text);
+    reply_error(&reply, error_by_code(error)->text);
     if (a->client_ctx != NULL)
-        pending_reply_ready(s, a);
+        pending_reply_mark_ready(s, a);
     else
         rig->n_freed++;
 }
@@ -432,7 +432,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     rig->n_freed++;
 }
 
-void request_ask_leader(struct server *s, struct group_id group)
+void request_discover_leader(struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
@@ -458,12 +458,12 @@ void request_submit(struct server *s, struct request *q)
     rig->asked = q;
 }
 
-void client_ctx_note_uncertain(struct client_ctx *c)
+void client_record_uncertain_write(struct client_ctx *c)
 {
     (void)c;
 }
 
-void client_ctx_resume(struct server *s, struct client_ctx *c)
+void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -502,7 +502,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     put(r, "b", 10);
     r->last.v++; /* This entry is not committed yet. */
     begin(r, 0);
-    assert_true(r->clients[0].held);
+    assert_true(r->clients[0].awaits_command);
     pass(r, 1000);
     assert_false(is_answered(r, 0));
     confirm(r, ERROR_NONE);
@@ -519,7 +519,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     checkpoint(r);
     pass(r, 10);
     assert_true(is_answered(r, 0));
-    assert_false(r->clients[0].held);
+    assert_false(r->clients[0].awaits_command);
     assert_true(answer_begins(r, 0, "*18\r\n$7\r\ncluster\r\n$16\r\n0000000000000abc\r\n"));
 
     assert_true(next(r, 0) > 0);
@@ -588,7 +588,7 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
     assert_false(is_answered(r, 0));
     pass(r, 1000);
     assert_true(answer_begins(r, 0, "-NOQUORUM"));
-    assert_false(r->clients[0].held);
+    assert_false(r->clients[0].awaits_command);
     rig_free(r);
 }
 

@@ -45,7 +45,7 @@ static void hear(struct rig *r, const char *letters, const char *problem)
         const char c = letters[i];
         const bool damaged = c == 'D' || c == 'X' || c == 'Y';
         r->parts[i] = (struct gather_part){.server = {i + 1},
-                                           .state = c == '.' ? PART_SILENT : PART_ANSWERED,
+                                           .state = c == '.' ? PART_TIMED_OUT : PART_RECEIVED,
                                            .rows = r->rows[i],
                                            .n_rows = c == '.' || c == 'n' ? 0 : GROUPS_MAX};
         for (uint32_t g = 0; g < GROUPS_MAX; g++)
@@ -299,16 +299,16 @@ static void the_command_fits_how_the_server_was_started(void **state)
 {
     static const struct {
         const char *launch;
-        enum part_state state;
+        enum gather_part_state state;
         const char *command;
     } cases[] = {
-        {"systemd\nsennit@a.service\n", PART_SILENT,
+        {"systemd\nsennit@a.service\n", PART_TIMED_OUT,
          "ssh -t h3 'sudo systemctl restart sennit@a.service'"},
         {"systemd\nsennit.service\n", PART_BUSY, ""},
         {"docker\n0123456789ab\n", PART_LOST, "docker restart 0123456789ab"},
         {"kubernetes\nsennit-2\n", PART_LOST, "kubectl describe pod sennit-2"},
         {"command\n/sennit\n$(x)\n", PART_LOST, "ssh -t h3 'env /sennit '\\''$(x)'\\'''"},
-        {"command\n/sennit\n", PART_SILENT, ""},
+        {"command\n/sennit\n", PART_TIMED_OUT, ""},
         {"command\n/sennit\n\x1b[2J\n", PART_LOST, ""},
         {"rm\n-rf\n", PART_LOST, ""},
     };

@@ -94,7 +94,7 @@ static void a_client_that_does_not_read_is_not_served_further(void **state)
         half_turn(h, &out, 0);
     }
     assert_true(c->paused);
-    assert_true(c->client_ctx.choked);
+    assert_true(c->client_ctx.is_backpressured);
     assert_true(h->n_commands < 1000);
     for (int i = 0; i < 2000 && (c->paused || c->in.len > c->in_at); i++)
         half_turn(h, &out, 1000);
@@ -118,7 +118,7 @@ static void a_publisher_waits_for_unreported_sends(void **state)
     for (uint64_t i = 0; i < SUBSCRIBERS; i++) {
         subscribers[i] = half_client(h, 3 + 2 * i);
         /* Any pointer makes the client a subscriber. */
-        subscribers[i]->client_ctx.listeners = (void *)h;
+        subscribers[i]->client_ctx.subscriptions = (void *)h;
         half_data(h, 3 + 2 * i, buf_bytes(&in));
     }
     h->s.route->memory.pushed_bytes = 8 << 20;
@@ -130,7 +130,7 @@ static void a_publisher_waits_for_unreported_sends(void **state)
     assert_int_equal(half_count(h, SERVER_SEND), SUBSCRIBERS);
     for (uint64_t i = 0; i < SUBSCRIBERS; i++) {
         assert_true(client_sent(&h->s, h->actions[i].conn, h->actions[i].bytes.len));
-        subscribers[i]->client_ctx.listeners = NULL;
+        subscribers[i]->client_ctx.subscriptions = NULL;
     }
     assert_true(clients_end_iteration(&h->s));
     assert_false(pacing_pauses(publisher));
@@ -153,7 +153,7 @@ static void what_a_client_sends_is_kept_while_there_is_memory(void **state)
         half_data(h, 1, (struct bytes){in.at, in.len});
         half_turn(h, &out, 0);
     }
-    assert_true(c->client_ctx.choked);
+    assert_true(c->client_ctx.is_backpressured);
     assert_false(c->paused);
     h->mem.limit = h->mem.used + 1;
     half_data(h, 1, (struct bytes){in.at, in.len});
@@ -183,7 +183,7 @@ static void a_command_that_needs_all_before_it_waits_for_them(void **state)
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(h->n_commands, 1);
     buf_put(&h->held->bytes, "+done\r\n", 7);
-    pending_reply_ready(&h->s, h->held);
+    pending_reply_mark_ready(&h->s, h->held);
     half_turn(h, &out, SIZE_MAX);
     half_turn(h, &out, SIZE_MAX);
     expect_out(&out, "+done\r\n$4\r\nwait\r\n$5\r\nthree\r\n");
@@ -266,16 +266,16 @@ static void an_operator_gets_in(void **state)
     h->s.config.limits.clients_max = 2;
     half_client(h, 1);
     half_client(h, 3);
-    for (uint64_t i = 0; i <= CLIENTS_EXTRA_MAX; i++) {
+    for (uint64_t i = 0; i <= CLIENTS_OVER_LIMIT_MAX; i++) {
         h->s.now.ns += NS_PER_MS;
         half_client(h, 5 + 2 * i);
         half_data(h, 5 + 2 * i, BYTES_OF("INFO\r\n"));
     }
     half_turn(h, &out, SIZE_MAX);
     half_turn(h, &out, SIZE_MAX);
-    assert_int_equal(h->n_commands, CLIENTS_EXTRA_MAX + 1);
+    assert_int_equal(h->n_commands, CLIENTS_OVER_LIMIT_MAX + 1);
     assert_int_equal(h->s.stats.rejected, 1);
-    assert_int_equal(h->s.client->n, 2 + CLIENTS_EXTRA_MAX);
+    assert_int_equal(h->s.client->n, 2 + CLIENTS_OVER_LIMIT_MAX);
     assert_null(hmap_find(&h->s.client->by_conn, 5));
 
     /* After a regular client has disconnected, the first extra connection that sends a
@@ -286,7 +286,7 @@ static void an_operator_gets_in(void **state)
     half_data(h, 9, BYTES_OF("GET a\r\n"));
     half_turn(h, &out, SIZE_MAX);
     expect_out(&out, "$3\r\nGET\r\n-ERR max number of clients reached\r\n");
-    assert_int_equal(h->s.client->n_extra, CLIENTS_EXTRA_MAX - 2);
+    assert_int_equal(h->s.client->n_extra, CLIENTS_OVER_LIMIT_MAX - 2);
     buf_free(&out);
     half_free(h);
 }
@@ -302,8 +302,8 @@ static void a_client_owed_too_much_is_dropped(void **state)
     half_data(h, 1, BYTES_OF("one\r\n"));
     buf_extend(&h->held->bytes, (2 << 20) + 1);
     memset(h->held->bytes.at, 'x', h->held->bytes.len);
-    pending_reply_ready(&h->s, h->held);
-    assert_true(c->client_ctx.owed_bytes > h->s.config.limits.client_output_bytes_max);
+    pending_reply_mark_ready(&h->s, h->held);
+    assert_true(c->client_ctx.pending_reply_bytes > h->s.config.limits.client_output_bytes_max);
     half_turn(h, &out, 0);
     assert_int_equal(half_count(h, SERVER_CLOSE), 1);
     buf_free(&out);

@@ -14,7 +14,7 @@ enum { SHARDS_MAX = 256, TEXT_MAX = 20000 };
 
 /* ---- stubs for other modules ---- */
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
@@ -59,7 +59,7 @@ struct shard_position shard_session_position(struct shard *s)
     return (struct shard_position){{site_has}, {1}, true};
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
@@ -100,7 +100,7 @@ static void note(struct client *c, uint32_t group, uint64_t index, uint64_t term
 {
     const struct shard_position p = {{index}, {term}, settled};
 
-    client_ctx_note(&c->client_ctx, (struct group_id){group}, &p, true);
+    client_record_position(&c->client_ctx, (struct group_id){group}, &p, true);
 }
 
 static struct bytes digits_kept(struct bytes token, uint8_t room[TEXT_MAX])
@@ -121,24 +121,24 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     note(a, 4, 1000000, 3, true);
     note(a, 1, UINT64_MAX, UINT64_MAX, false);
     token_give(&h->s, a);
-    assert_true(a->client_ctx.session);
+    assert_true(a->client_ctx.has_session);
     const struct bytes token = digits_kept(told(h), room);
 
     note(b, 9, 5, 5, true);
     assert_true(resumes(h, b, token));
-    assert_true(b->client_ctx.session);
+    assert_true(b->client_ctx.has_session);
     assert_int_equal(b->client_ctx.n_positions, 3);
-    assert_int_equal(client_ctx_position(&b->client_ctx, (struct group_id){9}).index.v, 0);
+    assert_int_equal(client_seen_position(&b->client_ctx, (struct group_id){9}).index.v, 0);
     /* RESUME discards the read position in shard 9, but keeps the position of the
      * connection's own write, which WAIT needs. */
-    assert_int_equal(b->client_ctx.positions[0].wrote.index.v, 5);
-    const struct shard_position four = client_ctx_position(&b->client_ctx, (struct group_id){4});
+    assert_int_equal(b->client_ctx.positions[0].last_write.index.v, 5);
+    const struct shard_position four = client_seen_position(&b->client_ctx, (struct group_id){4});
     assert_int_equal(four.index.v, 1000000);
     assert_int_equal(four.term.v, 3);
     assert_true(four.is_committed);
-    assert_false(client_ctx_position(&b->client_ctx, (struct group_id){1}).is_committed);
+    assert_false(client_seen_position(&b->client_ctx, (struct group_id){1}).is_committed);
     /* Positions from a token do not count as the connection's own writes. */
-    assert_int_equal(b->client_ctx.positions[1].wrote.index.v, 0);
+    assert_int_equal(b->client_ctx.positions[1].last_write.index.v, 0);
 
     h->s.identity.cluster.v = 78;
     assert_false(resumes(h, b, token));
@@ -166,11 +166,11 @@ static void a_sites_token_says_no_less_than_the_session_saw(void **state)
     site_has = 9;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v, 10);
+    assert_int_equal(client_seen_position(&a->client_ctx, (struct group_id){7}).index.v, 10);
     site_has = 12;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v, 12);
+    assert_int_equal(client_seen_position(&a->client_ctx, (struct group_id){7}).index.v, 12);
     site_has = 0;
     half_free(h);
 }

@@ -38,7 +38,7 @@ static void add(struct server *s, int64_t after_ms, enum cluster_event_kind kind
 static void a_flapping_link_does_not_flush_the_log(void **state)
 {
     struct server *s = *state;
-    const struct event_log *log = event_log_of(s);
+    const struct event_log *log = event_log_ensure(s);
     uint64_t total = 0;
 
     add(s, 1000, CLUSTER_EVENT_JOINED);
@@ -56,7 +56,7 @@ static void a_flapping_link_does_not_flush_the_log(void **state)
 static void the_last_thousand_events_are_kept(void **state)
 {
     struct server *s = *state;
-    const struct event_log *log = event_log_of(s);
+    const struct event_log *log = event_log_ensure(s);
 
     for (int i = 0; i < 1500; i++)
         add(s, 3600 * 1000, CLUSTER_EVENT_RESTARTED);

@@ -46,7 +46,8 @@ static struct server *server_at(uint64_t seconds)
 
 static void refuse(struct server *s, const char *address)
 {
-    notice_event(s, NOTICE_REFUSED, notice_of(address, "no"), LOG_WARNING, "refused %s", address);
+    notice_log_event(s, NOTICE_REFUSED, notice_subject_of_address(address, "no"), LOG_WARNING,
+                     "refused %s", address);
 }
 
 static void an_event_is_said_at_once_and_then_once_a_minute(void **state)
@@ -73,12 +74,12 @@ static void an_event_is_said_at_once_and_then_once_a_minute(void **state)
 
 static void lose(struct server *s, enum server_log_level level)
 {
-    notice_state(s, NOTICE_SERVER, 7, level, "s7 is away");
+    notice_log_state(s, NOTICE_SERVER_UNREACHABLE, 7, level, "s7 is away");
 }
 
 static void find(struct server *s)
 {
-    notice_end(s, NOTICE_SERVER, 7, "s7 is back");
+    notice_log_state_end(s, NOTICE_SERVER_UNREACHABLE, 7, "s7 is back");
 }
 
 static void a_state_is_said_with_its_end(void **state)
@@ -161,9 +162,9 @@ static void the_most_severe_suppressed_line_is_logged(void **state)
     struct server *s = server_at(0);
 
     (void)state;
-    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "first");
-    notice_event(s, NOTICE_JOINING, 0, LOG_WARNING, "worst");
-    notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "last");
+    notice_log_event(s, NOTICE_JOINING, 0, LOG_INFO, "first");
+    notice_log_event(s, NOTICE_JOINING, 0, LOG_WARNING, "worst");
+    notice_log_event(s, NOTICE_JOINING, 0, LOG_INFO, "last");
     (void)server_at(60);
     assert_string_equal(said, "worst (2 times since last logged)\n");
 }
@@ -174,7 +175,7 @@ static void a_flood_of_warnings_does_not_hide_an_error(void **state)
 
     (void)state;
     for (uint32_t i = 0; i < 2 * NOTICES_MAX; i++)
-        notice_event(s, NOTICE_SCRIPT, i, LOG_WARNING, "script %u", i);
+        notice_log_event(s, NOTICE_SCRIPT, i, LOG_WARNING, "script %u", i);
     s = server_at(1);
     lose(s, LOG_ERROR);
     find(s);
@@ -184,8 +185,8 @@ static void a_flood_of_warnings_does_not_hide_an_error(void **state)
 static void a_lasting_error_is_repeated_with_its_current_text(void **state)
 {
     (void)state;
-    notice_state(server_at(0), NOTICE_MAJORITY, 0, LOG_ERROR, "1 shard");
-    notice_state(server_at(60), NOTICE_MAJORITY, 0, LOG_ERROR, "9 shards");
+    notice_log_state(server_at(0), NOTICE_NO_MAJORITY, 0, LOG_ERROR, "1 shard");
+    notice_log_state(server_at(60), NOTICE_NO_MAJORITY, 0, LOG_ERROR, "9 shards");
     assert_string_equal(said, "9 shards (for 60 s now)\n");
 }
 

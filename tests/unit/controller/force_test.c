@@ -7,17 +7,17 @@
 
 /* ---- stubs for other modules ---- */
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
 
 static struct request *submitted;
 
-struct request *request_meta_command(struct server *s, uint8_t resp,
-                                     const struct meta_command *order)
+struct request *request_new_meta_command(struct server *s, uint8_t resp,
+                                         const struct meta_command *command)
 {
-    (void)order;
+    (void)command;
     submitted = mem_alloc_zeroed(s->mem, sizeof *submitted);
     submitted->resp = resp;
     return submitted;
@@ -29,36 +29,36 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-bool reconcile_tell(struct server *s, const struct meta_command *order)
+bool reconcile_send_meta_command(struct server *s, const struct meta_command *command)
 {
     (void)s;
-    (void)order;
+    (void)command;
     return false;
 }
 
 /* Index of the last meta shard entry that this server has applied. */
 static uint64_t known;
 
-struct log_index reconcile_known(const struct server *s)
+struct log_index reconcile_meta_applied_index(const struct server *s)
 {
     (void)s;
     return (struct log_index){known};
 }
 
-struct meta_observer reconcile_judge(struct server *s)
+struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     (void)s;
     return (struct meta_observer){0};
 }
 
-const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard)
+const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;
     return NULL;
 }
 
-struct group_state *server_group_state(struct server *s, struct group_id group)
+struct group_state *server_group_state_ensure(struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
@@ -72,13 +72,13 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return NULL;
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-bool peer_reachable(const struct server *s, struct server_id id)
+bool peer_is_reachable(const struct server *s, struct server_id id)
 {
     (void)s;
     (void)id;
@@ -119,7 +119,7 @@ static void tell(struct half *h, struct bytes text)
 {
     const struct forward_reply reply = {.bytes = text};
 
-    task_result(&h->s, submitted, &reply, ERROR_NONE);
+    task_on_request_result(&h->s, submitted, &reply, ERROR_NONE);
     tasks_on_iteration(&h->s);
     mem_free(&h->mem, submitted, sizeof *submitted);
 }
@@ -133,10 +133,10 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
     for (int gone = 0; gone < 2; gone++) {
         struct half *h = half_new();
         struct client_ctx *c = &half_client(h, 1)->client_ctx;
-        force_begin(&h->s, c, &keyspace, (struct server_id){0});
-        submitted->index.v = known + 1;
+        forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
+        submitted->meta_index.v = known + 1;
         tell(h, BYTES_OF("+OK\r\n"));
-        assert_non_null(h->s.route->tasks.waiting.first);
+        assert_non_null(h->s.route->tasks.polling.first);
         if (gone) {
             struct buf out = buf_new(&h->mem);
             server_client_closed(&h->s, c->conn);
@@ -161,11 +161,11 @@ static void what_the_meta_leader_refuses_is_told(void **state)
     struct reply reply = {&text, 2};
 
     /* The meta leader has no keyspace with id 7. */
-    force_evaluate(&h->s, &order, &change, &reply);
+    forced_failover_evaluate(&h->s, &order, &change, &reply);
     assert_int_equal(effects.len, 0);
-    force_move(&h->s, c, &keyspace, (struct server_id){2});
+    forced_failover_move_voter(&h->s, c, &keyspace, (struct server_id){2});
     tell(h, buf_bytes(&text));
-    assert_null(h->s.route->tasks.waiting.first);
+    assert_null(h->s.route->tasks.polling.first);
     half_turn(h, &out, SIZE_MAX);
     assert_true(out.len > 4 && out.len == text.len);
     assert_memory_equal(out.at, "-ERR", 4);
@@ -186,8 +186,8 @@ static void an_older_view_does_not_tell_the_end(void **state)
     struct client_ctx *c = &half_client(h, 1)->client_ctx;
     struct buf out = buf_new(&h->mem);
 
-    force_begin(&h->s, c, &keyspace, (struct server_id){0});
-    submitted->index.v = 5;
+    forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
+    submitted->meta_index.v = 5;
     h->s.config.limits.request_timeout_ns = NS_PER_SEC;
     known = 4;
     tell(h, BYTES_OF("+OK\r\n"));

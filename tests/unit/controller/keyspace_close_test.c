@@ -11,13 +11,13 @@
 static struct meta_world world;
 static uint32_t silent; /* Unreachable servers, one bit per server id. */
 
-bool reconcile_alive(const struct server *s, struct server_id id)
+bool reconcile_is_server_alive(const struct server *s, struct server_id id)
 {
     (void)s;
     return !(silent & 1u << id.v);
 }
 
-struct meta_observer reconcile_judge(struct server *s)
+struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     (void)s;
     return meta_world_judge(&world);
@@ -30,18 +30,18 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return NULL;
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-struct request *request_meta_command(struct server *s, uint8_t resp,
-                                     const struct meta_command *order)
+struct request *request_new_meta_command(struct server *s, uint8_t resp,
+                                         const struct meta_command *command)
 {
     (void)s;
     (void)resp;
-    (void)order;
+    (void)command;
     return NULL;
 }
 
@@ -79,7 +79,7 @@ static void open_rig(struct rig *r, const char *create)
 
 static void close_rig(struct rig *r)
 {
-    closings_free(&r->s);
+    keyspace_close_free(&r->s);
     meta_world_free(&world);
 }
 
@@ -92,8 +92,8 @@ static bool reports(struct rig *r, uint32_t server)
                                    .group = meta_keyspace_shard_at(&r->s.meta, 2, 0)->group};
     struct meta_change change = {&world.effects};
 
-    if (server != 0) closings_report(&r->s, (struct server_id){server}, &o);
-    const bool gone = closings_settle(&r->s, &change);
+    if (server != 0) keyspace_close_record_report(&r->s, (struct server_id){server}, &o);
+    const bool gone = keyspace_close_finish_change(&r->s, &change);
     world.effects.len = 0;
     return gone;
 }

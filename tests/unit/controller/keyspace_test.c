@@ -19,8 +19,8 @@ static struct request *submitted;
 static uint64_t known;
 static bool answered;
 
-struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
-                                uint32_t n_args)
+struct request *request_new_for_meta_leader(struct server *s, uint8_t resp,
+                                            const struct bytes *args, uint32_t n_args)
 {
     (void)resp;
     (void)args;
@@ -29,11 +29,11 @@ struct request *request_to_meta(struct server *s, uint8_t resp, const struct byt
     return submitted;
 }
 
-struct request *request_meta_command(struct server *s, uint8_t resp,
-                                     const struct meta_command *order)
+struct request *request_new_meta_command(struct server *s, uint8_t resp,
+                                         const struct meta_command *command)
 {
-    (void)order;
-    return request_to_meta(s, resp, NULL, 0);
+    (void)command;
+    return request_new_for_meta_leader(s, resp, NULL, 0);
 }
 
 void request_submit(struct server *s, struct request *r)
@@ -42,30 +42,30 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-struct log_index reconcile_known(const struct server *s)
+struct log_index reconcile_meta_applied_index(const struct server *s)
 {
     (void)s;
     return (struct log_index){known};
 }
 
-struct pending_reply *pending_reply_open(struct client_ctx *c)
+struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
     answer = (struct pending_reply){.client_ctx = c, .bytes = buf_new(&mem)};
     answered = false;
     return &answer;
 }
 
-void pending_reply_ready(struct server *s, struct pending_reply *a)
+void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     assert_ptr_equal(a, &answer);
     answered = true;
 }
 
-void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
+void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error)
 {
-    (void)o;
-    pending_reply_ready(s, a);
+    (void)error;
+    pending_reply_mark_ready(s, a);
 }
 
 void pending_reply_free(struct server *s, struct pending_reply *a)
@@ -74,52 +74,52 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     (void)a;
 }
 
-static struct gather_part parts[2] = {{.state = PART_ANSWERED}, {.state = PART_ANSWERED}};
+static struct gather_part parts[2] = {{.state = PART_RECEIVED}, {.state = PART_RECEIVED}};
 static struct gather gather = {.parts = parts, .n_parts = 2};
 /* The other server's report on its replica of the meta shard. */
 static struct report_row other;
 
-struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
+struct gather *gather_start(struct server *s, enum report_kind kind, uint32_t keyspace)
 {
     (void)s;
-    assert_int_equal(ask, REPORT_GET_REPLICAS);
+    assert_int_equal(kind, REPORT_GET_REPLICAS);
     assert_int_equal(keyspace, 0);
-    assert_int_equal(gather.wanted, 0);
-    gather.wanted = 1;
+    assert_int_equal(gather.n_refs, 0);
+    gather.n_refs = 1;
     return &gather;
 }
 
-bool gather_ended(struct server *s, const struct gather *g)
+bool gather_is_complete(struct server *s, const struct gather *g)
 {
     (void)s;
-    return g->wanted > 0;
+    return g->n_refs > 0;
 }
 
-void gather_close(struct server *s, struct gather *g)
+void gather_release(struct server *s, struct gather *g)
 {
     (void)s;
-    g->wanted = 0;
+    g->n_refs = 0;
 }
 
-const struct report_row *gather_row(const struct gather_part *part, struct group_id group)
+const struct report_row *gather_find_row(const struct gather_part *part, struct group_id group)
 {
     assert_ptr_equal(part, &parts[1]);
     assert_int_equal(group.v, META_GROUP);
     return &other;
 }
 
-void client_ctx_note_uncertain(struct client_ctx *c)
+void client_record_uncertain_write(struct client_ctx *c)
 {
     (void)c;
 }
 
-void client_ctx_resume(struct server *s, struct client_ctx *c)
+void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
 }
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
@@ -139,7 +139,7 @@ bool promotion_check_step(struct server *s, struct promotion_check *c, struct ta
     return true;
 }
 
-void promotion_check_end(struct server *s, struct promotion_check *c)
+void promotion_check_free(struct server *s, struct promotion_check *c)
 {
     (void)s, (void)c;
 }
@@ -155,10 +155,10 @@ enum space_result space_check_step(struct server *s, struct space_check *c, stru
 {
     (void)s, (void)c, (void)reply;
     fail();
-    return SPACE_LACKING;
+    return SPACE_INSUFFICIENT;
 }
 
-struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp)
+struct request *space_check_new_request(struct server *s, const struct space_check *c, uint8_t resp)
 {
     (void)s, (void)c, (void)resp;
     fail();
@@ -172,8 +172,8 @@ void space_check_free(struct server *s, struct space_check *c)
 }
 
 /* No command of these tests has side effects. */
-bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
-                      const struct bytes *args, uint32_t n_args)
+bool warnings_handle_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     (void)s, (void)c, (void)command, (void)args, (void)n_args;
     return false;
@@ -242,7 +242,7 @@ static void rig_free(struct server *s)
 {
     buf_free(&answer.bytes);
     meta_free(&s->meta);
-    assert_int_equal(gather.wanted, 0);
+    assert_int_equal(gather.n_refs, 0);
     assert_int_equal(mem.used, 0);
 }
 
@@ -252,9 +252,9 @@ static void begin(struct server *s, struct client_ctx *c)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
-    keyspace_change(s, c, &alter, NULL, 0);
-    submitted->index.v = 5;
-    task_result(s, submitted, &reply, ERROR_NONE);
+    keyspace_run_change_command(s, c, &alter, NULL, 0);
+    submitted->meta_index.v = 5;
+    task_on_request_result(s, submitted, &reply, ERROR_NONE);
     mem_free(s->mem, submitted, sizeof *submitted);
 }
 

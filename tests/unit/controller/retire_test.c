@@ -54,7 +54,7 @@ static struct group_state *open_world(void)
     world.s.config.limits.removed_exit_code = 3;
     rooms_give(&world.rooms, &world.s, &world.gs);
     world.s.group_state_timers = heap_new(&world.mem);
-    world.s.due = heap_new(&world.mem);
+    world.s.expiry_heap = heap_new(&world.mem);
     world.gs.group.v = 7;
     /* A non-NULL placeholder, which is never dereferenced. */
     world.gs.shard = (struct shard *)(void *)&world;
@@ -65,11 +65,11 @@ static struct group_state *open_world(void)
 static void close_world(void)
 {
     heap_free(&world.s.group_state_timers);
-    heap_free(&world.s.due);
+    heap_free(&world.s.expiry_heap);
     assert_int_equal(world.mem.used, 0);
 }
 
-struct server_action *server_act(struct server *s, enum server_action_kind kind)
+struct server_action *server_add_action(struct server *s, enum server_action_kind kind)
 {
     (void)s;
     world.n_rollbacks += kind == SERVER_ROLLBACK;
@@ -79,7 +79,7 @@ struct server_action *server_act(struct server *s, enum server_action_kind kind)
 
 /* Records the index of the first entry in a rollback/ file. The function is also called
  * with the file's name, which does not start with the group id and is ignored. */
-struct bytes server_keep(struct server *s, struct bytes b)
+struct bytes server_copy_for_action(struct server *s, struct bytes b)
 {
     struct cursor in = cursor_of(b);
     struct rollback_entry first;
@@ -87,7 +87,7 @@ struct bytes server_keep(struct server *s, struct bytes b)
 
     (void)s;
     if (get_u32(&in, &group) && group == world.gs.group.v) {
-        assert_true(server_rollback_entry(&in, &first));
+        assert_true(rollback_decode_entry(&in, &first));
         world.kept_from = first.index.v;
         world.is_lost = first.is_lost;
     }
@@ -116,18 +116,18 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return group.v == world.gs.group.v ? &world.gs : NULL;
 }
 
-void group_state_retry(struct server *s, struct group_state *gs)
+void group_state_schedule_retry(struct server *s, struct group_state *gs)
 {
-    group_state_touch(s, gs);
+    group_state_mark_dirty(s, gs);
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     gs->dirty = true;
 }
 
-void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job)
+void group_state_submit_job(struct server *s, struct group_state *gs, struct kv_job *job)
 {
     (void)s;
     (void)gs;
@@ -160,7 +160,7 @@ const struct meta_cutover *meta_reshard_cutover_of_source(const struct meta *m,
 struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id group)
 {
     (void)group;
-    return &s->keyspace_stats.none;
+    return &s->keyspace_stats.unattributed;
 }
 
 bool meta_shard_has_member(const struct meta_shard *shard, struct server_id id)
@@ -434,26 +434,26 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
     world.read_from = from.v;
 }
 
-void pending_replies_check(struct server *s, struct group_state *gs)
+void pending_replies_check_conditions(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-void requests_replica_gone(struct server *s, struct group_state *gs)
+void requests_on_replica_removed(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-void vouch_end(struct server *s, struct group_state *gs)
+void idle_heartbeat_remove_group(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
-                     enum message_kind kind, size_t *start)
+struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
+                               enum message_kind kind, size_t *start)
 {
     (void)s;
     (void)to;
@@ -463,7 +463,7 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
     return NULL;
 }
 
-void peer_said(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to, size_t start)
 {
     (void)s;
     (void)to;
@@ -476,7 +476,7 @@ static void job_done(struct group_state *gs, int error)
 
     world.job = NULL;
     assert_non_null(job);
-    assert_true(retire_job_done(&world.s, gs, job, error));
+    assert_true(retire_on_job_done(&world.s, gs, job, error));
 }
 
 /* ---- tests ---- */
@@ -490,16 +490,16 @@ static void a_tail_is_kept_before_its_log_goes(void **state)
     (void)state;
     world.info.commit.v = 10;
     world.info.last.v = 12;
-    retire_begin(&world.s, gs);
+    retire_replica(&world.s, gs);
     assert_int_equal(world.n_rollbacks, 1);
     assert_int_equal(world.action.group.v, gs->group.v);
     for (int turn = 0; turn < 3; turn++)
-        retire_step(&world.s, gs);
+        retire_advance_removal(&world.s, gs);
     assert_null(world.job);
 
-    server_rollback_done(&world.s, gs->group);
+    rollback_on_file_written(&world.s, gs->group);
     assert_true(gs->dirty);
-    retire_step(&world.s, gs);
+    retire_advance_removal(&world.s, gs);
     job_done(gs, 0); /* This job writes the replica's tombstone. */
     assert_int_equal(world.n_forgets, 0);
     job_done(gs, 0); /* This job deletes the replica's store. */
@@ -510,9 +510,9 @@ static void a_tail_is_kept_before_its_log_goes(void **state)
 
 static bool hears(const struct group_state *gs, const struct buf *body)
 {
-    const struct heard heard = {{2}, gs->group, buf_bytes(body), NULL};
+    const struct peer_message heard = {{2}, gs->group, buf_bytes(body), NULL};
 
-    return retire_message(&world.s, &heard);
+    return retire_handle_status(&world.s, &heard);
 }
 
 /* If the leader reports that the replica's last entry is committed, nothing needs to be
@@ -538,7 +538,7 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
         if (said[i].last > 0) buf_put_u64(&body, said[i].last);
         if (said[i].last > 0) buf_put_u64(&body, said[i].term);
         assert_true(hears(gs, &body));
-        assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
+        assert_int_equal(gs->controller->retire_phase, RETIRE_WAIT_FOR_IO);
         assert_int_equal(world.n_rollbacks, said[i].kept);
         buf_put_u8(&body, 0);
         assert_false(hears(gs, &body));
@@ -572,7 +572,7 @@ static void what_nobody_can_compare_is_counted(void **state)
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 10;
         world.target.epoch = cases[i].epoch;
-        retire_begin(&world.s, gs);
+        retire_replica(&world.s, gs);
         assert_int_equal(world.s.stats.discarded_unknown, cases[i].counted);
         close_world();
     }
@@ -597,7 +597,7 @@ static void a_site_keeps_what_only_it_knows(void **state)
         world.told = cases[i].told;
         /* The last entry came from another replica, which says nothing about the others. */
         world.also = 12;
-        retire_begin(&world.s, gs);
+        retire_replica(&world.s, gs);
         assert_true(gs->withheld);
         assert_int_equal(world.n_rollbacks, cases[i].kept_from != 0);
         assert_int_equal(world.kept_from, cases[i].kept_from);
@@ -616,7 +616,7 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
     (void)state;
     world.of_all[0] = gs;
     world.s.all_groups = world.of_all;
-    world.s.n_slots = 1;
+    world.s.n_groups = 1;
     world.meta_slot = &meta;
     world.s.meta.has_cluster = true;
     world.s.meta.version = 1;
@@ -632,9 +632,9 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
         world.regained = steps[i].regained;
         world.s.now.ns += 2 * NS_PER_SEC;
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retiring != RETIRE_NOT, steps[i].goes);
+        assert_int_equal(gs->controller->retire_phase != RETIRE_NONE, steps[i].goes);
     }
-    retire_step(&world.s, gs);
+    retire_advance_removal(&world.s, gs);
     job_done(gs, 0);
     job_done(gs, 0);
     assert_null(gs->shard);
@@ -653,7 +653,7 @@ static void a_site_asks_before_it_saves_writes(void **state)
         struct buf body = buf_new(&world.mem);
         world.of_all[0] = gs;
         world.s.all_groups = world.of_all;
-        world.s.n_slots = 1;
+        world.s.n_groups = 1;
         world.meta_slot = &meta;
         world.s.meta.has_cluster = world.sites = world.regained = true;
         world.s.meta.version = 1;
@@ -664,15 +664,16 @@ static void a_site_asks_before_it_saves_writes(void **state)
             world.s.now.ns += 2 * NS_PER_SEC;
             retire_on_iteration(&world.s);
         }
-        assert_int_equal(gs->controller->retiring, RETIRE_NOT);
+        assert_int_equal(gs->controller->retire_phase, RETIRE_NONE);
         buf_put_u8(&body, 4); /* STATUS kind 4: a version vector. */
         buf_put_u8(&body, reported);
         assert_true(hears(gs, &body));
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retiring, reported == 12 ? RETIRE_WAIT : RETIRE_ASK);
+        assert_int_equal(gs->controller->retire_phase,
+                         reported == 12 ? RETIRE_WAIT_FOR_IO : RETIRE_QUERY_HOLDINGS);
         world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
+        assert_int_equal(gs->controller->retire_phase, RETIRE_WAIT_FOR_IO);
         assert_int_equal(world.kept_from, reported == 12 ? 0 : 11);
         buf_free(&body);
         close_world();
@@ -689,13 +690,13 @@ static void a_removed_server_saves_what_the_members_lack(void **state)
         const uint8_t refusal[] = {7, 0, 0, 0, 1, is_reported, 9};
         world.of_all[0] = gs;
         world.s.all_groups = world.of_all;
-        world.s.n_slots = 1;
+        world.s.n_groups = 1;
         world.s.removed = world.s.wal_open = true;
         world.s.meta.cluster.feature_level = META_FEATURE_HOLDINGS;
         world.info.base.v = 4;
         world.info.commit.v = world.info.last.v = 12;
-        holdings_on_removed(&world.s, (struct server_id){2},
-                            (struct bytes){refusal, 6u + is_reported});
+        holdings_on_connection_refused(&world.s, (struct server_id){2},
+                                       (struct bytes){refusal, 6u + is_reported});
         assert_int_equal(world.n_rollbacks, is_reported);
         world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
@@ -712,8 +713,8 @@ static void a_replica_without_a_tail_waits_for_nothing(void **state)
     struct group_state *gs = open_world();
     (void)state;
     world.info.commit.v = world.info.last.v = 10;
-    retire_begin(&world.s, gs);
-    retire_step(&world.s, gs);
+    retire_replica(&world.s, gs);
+    retire_advance_removal(&world.s, gs);
     job_done(gs, 0);
     job_done(gs, 0);
     assert_null(gs->shard);
@@ -731,27 +732,27 @@ static void what_is_read_back_is_kept_in_turn(void **state)
     };
     (void)state;
     world.info.is_diverged = true;
-    gs->controller->keep_from.v = 5;
-    gs->controller->keep_upto.v = 6;
-    retire_begin(&world.s, gs);
+    gs->controller->rollback_from.v = 5;
+    gs->controller->rollback_upto.v = 6;
+    retire_replica(&world.s, gs);
     gs->loading = true; /* An earlier log read by the shard is still in progress. */
-    retire_step(&world.s, gs);
+    retire_advance_removal(&world.s, gs);
     assert_int_equal(world.n_reads, 0);
     gs->loading = false;
     for (uint32_t i = 0; i < 2; i++) {
-        retire_step(&world.s, gs);
+        retire_advance_removal(&world.s, gs);
         assert_int_equal(world.n_reads, i + 1);
         assert_int_equal(world.read_from, 5 + i);
         gs->loading = false;
-        retire_loaded(&world.s, gs,
-                      &(struct wal_read_result){.records = &records[i], .n_records = 1});
+        retire_on_wal_read(&world.s, gs,
+                           &(struct wal_read_result){.records = &records[i], .n_records = 1});
         assert_int_equal(world.n_rollbacks, i + 1);
-        retire_step(&world.s, gs);
+        retire_advance_removal(&world.s, gs);
         assert_int_equal(world.n_reads, i + 1);
         assert_null(world.job);
-        server_rollback_done(&world.s, gs->group);
+        rollback_on_file_written(&world.s, gs->group);
     }
-    retire_step(&world.s, gs);
+    retire_advance_removal(&world.s, gs);
     job_done(gs, 0);
     job_done(gs, 0);
     assert_null(gs->shard);
@@ -767,19 +768,19 @@ static void a_removed_server_ends_when_its_tails_are_kept(void **state)
     (void)state;
     world.of_all[0] = gs;
     world.s.all_groups = world.of_all;
-    world.s.n_slots = 1;
+    world.s.n_groups = 1;
     world.s.removed = true;
     world.info.commit.v = 10;
     world.info.last.v = 12;
     for (int turn = 0; turn < 3; turn++) {
-        retire_all(&world.s);
-        retire_step(&world.s, gs);
+        retire_all_replicas(&world.s);
+        retire_advance_removal(&world.s, gs);
     }
     assert_int_equal(world.n_rollbacks, 1);
     assert_int_equal(world.n_exits, 0);
-    server_rollback_done(&world.s, gs->group);
-    retire_step(&world.s, gs);
-    retire_all(&world.s);
+    rollback_on_file_written(&world.s, gs->group);
+    retire_advance_removal(&world.s, gs);
+    retire_all_replicas(&world.s);
     assert_int_equal(world.n_exits, 1);
     assert_null(world.job);
     close_world();

@@ -34,33 +34,33 @@ static struct group_state *open_world(void)
     return &world.gs;
 }
 
-bool outage_hears(const struct server *s, struct server_id id)
+bool outage_has_recent_contact(const struct server *s, struct server_id id)
 {
     (void)s;
     return (world.heard & 1u << id.v) != 0;
 }
 
-void group_state_touch(struct server *s, struct group_state *gs)
+void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-void group_state_retry(struct server *s, struct group_state *gs)
+void group_state_schedule_retry(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
     world.retries++;
 }
 
-void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
-                  const char *format, ...)
+void notice_log_event(struct server *s, enum notice_kind kind, uint64_t subject,
+                      enum server_log_level level, const char *format, ...)
 {
     (void)s;
     (void)level;
     (void)format;
     world.noted = kind;
-    world.noted_of = of;
+    world.noted_of = subject;
 }
 
 void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
@@ -85,8 +85,8 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){.index = index, .is_committed = true};
 }
 
-enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
-                                         struct server_id id)
+enum integrity_state integrity_replica_state(const struct server *s, const struct group_state *gs,
+                                             struct server_id id)
 {
     (void)s;
     (void)gs;
@@ -100,7 +100,7 @@ enum shard_service shard_service(const struct shard *s)
     return SERVICE_NORMAL;
 }
 
-void group_state_watch(struct server *s, struct group_state *gs)
+void group_state_mark_active(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
@@ -133,7 +133,8 @@ bool shard_is_sweeping_slots(const struct shard *s)
     return false;
 }
 
-void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
+void paxos_change_apply_members(struct server *s, struct group_state *gs,
+                                const struct meta_shard *record)
 {
     (void)s;
     (void)gs;
@@ -146,14 +147,14 @@ void shard_set_policy(struct shard *s, const struct policy *p)
     (void)p;
 }
 
-const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard)
+const struct policy *reconcile_shard_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;
     return NULL;
 }
 
-void peers_tell(struct server *s, struct shard *shard)
+void peers_report_connected_to_shard(struct server *s, struct shard *shard)
 {
     (void)s;
     (void)shard;
@@ -186,13 +187,13 @@ static void the_list_has_who_is_to_go_until_the_end(void **state)
     struct group_state *gs = open_world();
     struct meta_shard done = moving;
 
-    sites_follow(&world.s, gs, &moving);
+    sites_apply_shard_record(&world.s, gs, &moving);
     assert_int_equal(world.version, 10);
     assert_int_equal(world.n_listed, 3);
     assert_int_equal(world.listed, 1u << 1 | 1u << 2 | 1u << 3);
     done.settled = true;
     done.n_old = 0;
-    sites_follow(&world.s, gs, &done);
+    sites_apply_shard_record(&world.s, gs, &done);
     assert_int_equal(world.version, 11);
     assert_int_equal(world.listed, 1u << 1 | 1u << 2);
     assert_int_equal(world.retries, 0);
@@ -204,12 +205,12 @@ static void a_site_serves_once_it_is_ready(void **state)
     struct group_state *gs = open_world();
 
     world.ready = 0;
-    sites_follow(&world.s, gs, &moving);
+    sites_apply_shard_record(&world.s, gs, &moving);
     assert_null(group_state_replica(gs));
-    sites_look(&world.s, gs, &moving);
+    sites_update_withheld(&world.s, gs, &moving);
     assert_int_equal(world.retries, 1);
     world.ready = 1u << 1; /* Only this server's replica has to be ready. */
-    sites_look(&world.s, gs, &moving);
+    sites_update_withheld(&world.s, gs, &moving);
     assert_non_null(group_state_replica(gs));
     assert_int_equal(world.retries, 2);
 }
@@ -221,16 +222,16 @@ static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
     struct meta_shard done = moving;
 
     world.s.identity.server.v = 3;
-    sites_follow(&world.s, gs, &moving);
+    sites_apply_shard_record(&world.s, gs, &moving);
     assert_null(group_state_replica(gs));
     assert_int_equal(world.version, 10);
     done.settled = true;
     done.n_old = 0;
     /* A replica is never given a list that excludes it. */
-    sites_follow(&world.s, gs, &done);
+    sites_apply_shard_record(&world.s, gs, &done);
     assert_int_equal(world.version, 10);
-    gs->controller->retiring = RETIRE_WAIT;
-    sites_look(&world.s, gs, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
+    sites_update_withheld(&world.s, gs, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
     /* Even if the shard moves back to this server, the retiring replica must not serve. A
      * new replica will replace it. */
     assert_null(group_state_replica(gs));
@@ -241,14 +242,14 @@ static void a_move_is_done_when_those_that_are_there_have_all(void **state)
     (void)state;
     struct group_state *gs = open_world();
 
-    assert_false(sites_have_settled(&world.s, gs, &moving));
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
     world.emptied = 1u << 3;
-    assert_true(sites_have_settled(&world.s, gs, &moving));
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
     world.ready = 1u << 1;
-    assert_false(sites_have_settled(&world.s, gs, &moving));
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
     /* Server 2 is not ready, but it is unreachable and so does not block the move. */
     world.heard = 1u << 1;
-    assert_true(sites_have_settled(&world.s, gs, &moving));
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
 }
 
 /* A leaving server that is unreachable may hold writes that no other replica has. The
@@ -263,11 +264,11 @@ static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
     world.servers[0] = &world.leaving;
     world.s.meta.servers = world.servers;
     world.s.meta.n_servers = 1;
-    assert_false(sites_have_settled(&world.s, gs, &moving));
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
     world.leaving.state = SERVER_LEAVING;
-    assert_true(sites_have_settled(&world.s, gs, &moving));
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
     world.heard = UINT32_MAX;
-    assert_false(sites_have_settled(&world.s, gs, &moving));
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
 }
 
 static void what_is_not_taken_of_a_server_is_told(void **state)
@@ -275,13 +276,13 @@ static void what_is_not_taken_of_a_server_is_told(void **state)
     (void)state;
     struct group_state *gs = open_world();
 
-    sites_refused(&world.s, gs, &(struct shard_out){.n_leaderless_msgs = 1});
+    sites_log_refused_write(&world.s, gs, &(struct shard_out){.n_leaderless_msgs = 1});
     assert_int_equal(world.noted, 0);
-    sites_refused(&world.s, gs, &(struct shard_out){.clock_ahead_peer = {2}});
-    assert_int_equal(world.noted, NOTICE_EARLY);
+    sites_log_refused_write(&world.s, gs, &(struct shard_out){.clock_ahead_peer = {2}});
+    assert_int_equal(world.noted, NOTICE_CLOCK_AHEAD);
     assert_int_equal(world.noted_of, 2);
-    sites_refused(&world.s, gs, &(struct shard_out){.malformed_peer = {3}});
-    assert_int_equal(world.noted, NOTICE_SENSELESS);
+    sites_log_refused_write(&world.s, gs, &(struct shard_out){.malformed_peer = {3}});
+    assert_int_equal(world.noted, NOTICE_MALFORMED_WRITE);
     assert_int_equal(world.noted_of, 3);
 }
 

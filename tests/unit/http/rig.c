@@ -13,7 +13,7 @@
 
 static struct rig *rig_of(const struct server *s)
 {
-    return s->config.world;
+    return s->config.host_ctx;
 }
 
 static struct instant read_clock(void *world)
@@ -44,10 +44,10 @@ struct rig *rig_new(const char *password)
         .password = bytes_of_str(password),
         .mem = &r->mem,
         .clock = read_clock,
-        .world = r,
+        .host_ctx = r,
     };
-    context_begin(&r->s, &config, (struct instant){NS_PER_SEC}, (struct wall_time){0});
-    users_begin(&r->s, NULL);
+    context_init(&r->s, &config, (struct instant){NS_PER_SEC}, (struct wall_time){0});
+    users_init(&r->s, NULL);
     r->s.phase = PHASE_RUNNING;
     add_keyspace(r, &r->up, BYTES_OF("up"));
     add_keyspace(r, &r->down, BYTES_OF("down"));
@@ -107,7 +107,7 @@ bool rig_iterate(struct rig *r, uint64_t ms)
     r->s.now.ns += r->busy_ns + ms * NS_PER_MS;
     r->busy_ns = 0;
     http_end_iteration(&r->s);
-    context_hand_out(&r->s, &actions);
+    context_take_actions(&r->s, &actions);
     for (uint32_t i = 0; i < actions.n; i++) {
         const struct server_action *a = &actions.at[i];
         struct rig_connection *c = &r->connections[a->conn.v];

@@ -12,7 +12,7 @@ enum { MEMBERS = 5, BOUND_MS = 500, HOUR_MS = 3600000 };
 
 struct one {
     struct clock clock;
-    struct clock_heard heard[MEMBERS];
+    struct clock_estimate heard[MEMBERS];
     bool up;
     int64_t wall_ms; /* Error of this server's wall clock. */
     /* How far this server's monotonic clock lags behind the true time. */
@@ -38,7 +38,7 @@ static struct wall_time wall_of(const struct one *o)
 /* Returns how many ms the server's cluster time is ahead of the true time. */
 static int64_t error_of(struct one *o)
 {
-    return clock_time(&o->clock, now_of(o), wall_of(o)).ms - unix_ms - world_ms;
+    return clock_cluster_time(&o->clock, now_of(o), wall_of(o)).ms - unix_ms - world_ms;
 }
 
 static void start(uint32_t i)
@@ -47,29 +47,29 @@ static void start(uint32_t i)
 
     o->up = true;
     memset(o->heard, 0, sizeof o->heard);
-    clock_begin(&o->clock, now_of(o), wall_of(o));
+    clock_init(&o->clock, now_of(o), wall_of(o));
 }
 
 static void tell(struct one *from, uint32_t i)
 {
     (void)error_of(from);
-    const struct clock_word word = clock_say(&from->clock, now_of(from));
+    const struct clock_reading word = clock_read(&from->clock, now_of(from));
 
     world_ms += from->under_way_ms;
     for (uint32_t k = 0; k < members; k++)
-        if (all[k].up && k != i) clock_hear(&all[k].heard[i], now_of(&all[k]), &word);
+        if (all[k].up && k != i) clock_update_estimate(&all[k].heard[i], now_of(&all[k]), &word);
     world_ms -= from->under_way_ms;
 }
 
 static void agree(struct one *o)
 {
-    struct clock_poll poll = {.n_walls = 0};
+    struct clock_samples poll = {.n_walls = 0};
 
     (void)error_of(o);
     for (uint32_t k = 0; k < members; k++)
-        if (o != &all[k] && all[k].up && o->heard[k].at.ns != 0)
-            clock_poll_add(&poll, &o->heard[k]);
-    clock_agree(&o->clock, now_of(o), &poll, members, BOUND_MS);
+        if (o != &all[k] && all[k].up && o->heard[k].received_at.ns != 0)
+            clock_samples_add(&poll, &o->heard[k]);
+    clock_update_cluster_time(&o->clock, now_of(o), &poll, members, BOUND_MS);
 }
 
 static void pass(int64_t seconds)
@@ -113,8 +113,8 @@ static void one_clock_that_jumps_moves_no_time(void **state)
             all[0].wall_ms = hours[h];
             pass(200);
             assert_right(5);
-            assert_int_equal(all[0].clock.state, CLOCK_OFF);
-            assert_true(all[0].heard[1].at.ns != 0 && all[1].heard[0].off);
+            assert_int_equal(all[0].clock.state, CLOCK_SKEWED);
+            assert_true(all[0].heard[1].received_at.ns != 0 && all[1].heard[0].is_skewed);
             assert_int_equal(all[1].clock.state, CLOCK_GOOD);
             all[0].wall_ms = 0;
             pass(2);
@@ -135,9 +135,9 @@ static void one_that_starts_with_a_wrong_clock_brings_no_time(void **state)
         pass(5);
         all[2].wall_ms = hours[h];
         start(2);
-        assert_true(clock_waits(&all[2].clock, now_of(&all[2])));
+        assert_true(clock_is_waiting(&all[2].clock, now_of(&all[2])));
         pass(1);
-        assert_false(clock_waits(&all[2].clock, now_of(&all[2])));
+        assert_false(clock_is_waiting(&all[2].clock, now_of(&all[2])));
         assert_right(5);
     }
 }
@@ -152,12 +152,12 @@ static void all_that_start_take_the_time_of_most(void **state)
         start(1);
         /* The two running servers are a majority, but their wall clocks disagree. */
         pass(1);
-        assert_true(clock_waits(&all[0].clock, now_of(&all[0])));
+        assert_true(clock_is_waiting(&all[0].clock, now_of(&all[0])));
         /* Until the servers agree, the time is not ahead, so no key expires early. */
         assert_true(error_of(&all[0]) <= 0);
         start(2);
         pass(1);
-        assert_false(clock_waits(&all[0].clock, now_of(&all[0])));
+        assert_false(clock_is_waiting(&all[0].clock, now_of(&all[0])));
         assert_right(5);
     }
 }
@@ -168,15 +168,15 @@ static void nobody_waits_for_ever(void **state)
     world_of(3);
     start(0);
     pass(2);
-    assert_true(clock_waits(&all[0].clock, now_of(&all[0])));
+    assert_true(clock_is_waiting(&all[0].clock, now_of(&all[0])));
     pass(2);
-    assert_false(clock_waits(&all[0].clock, now_of(&all[0])));
+    assert_false(clock_is_waiting(&all[0].clock, now_of(&all[0])));
     all[1].wall_ms = HOUR_MS;
     start(1);
     pass(2);
-    assert_false(all[0].clock.agreed);
+    assert_false(all[0].clock.is_agreed);
     pass(3);
-    assert_true(all[0].clock.agreed && all[1].clock.agreed);
+    assert_true(all[0].clock.is_agreed && all[1].clock.is_agreed);
 }
 
 /* C1 and C5 in peer/clock.h: the cluster time follows the wall clocks by at most 1% of
@@ -234,7 +234,7 @@ static void all_clocks_that_jump_are_not_followed_but_by_a_new_start(void **stat
                 all[i].wall_ms = hours[h];
             pass(100);
             assert_right(5);
-            assert_int_equal(all[0].clock.state, CLOCK_APART);
+            assert_int_equal(all[0].clock.state, CLOCK_DIVERGED);
             for (uint32_t i = 0; i < n; i++)
                 start(i);
             pass(5);
@@ -292,7 +292,7 @@ static void a_server_that_starts_catches_up_after_delayed_first_messages(void **
         for (uint32_t i = 1; i < n; i++)
             all[i].under_way_ms = 400;
         pass(1);
-        assert_true(all[0].clock.agreed);
+        assert_true(all[0].clock.is_agreed);
         for (uint32_t i = 1; i < n; i++)
             all[i].under_way_ms = 0;
         pass(1);
@@ -319,11 +319,11 @@ static void delayed_first_readings_do_not_make_a_correct_clock_wrong(void **stat
         world_ms += 1500;
         agree(o);
         assert_int_equal(o->clock.state, CLOCK_UNKNOWN);
-        assert_true(clock_waits(&o->clock, now_of(o)));
+        assert_true(clock_is_waiting(&o->clock, now_of(o)));
         o->wall_ms = error_ms;
         pass(error_ms == 0 ? 1 : 4);
-        assert_int_equal(o->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_OFF);
-        assert_false(clock_waits(&o->clock, now_of(o)));
+        assert_int_equal(o->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_SKEWED);
+        assert_false(clock_is_waiting(&o->clock, now_of(o)));
     }
 }
 
@@ -359,10 +359,10 @@ static void words_stay_within_what_may_be_said(void **state)
     struct clock c;
 
     (void)state;
-    clock_begin(&c, (struct instant){0}, (struct wall_time){-5});
-    assert_int_equal(clock_say(&c, (struct instant){0}).wall_ms, 0);
-    clock_begin(&c, (struct instant){0}, (struct wall_time){CLOCK_MS_END});
-    assert_int_equal(clock_say(&c, (struct instant){0}).wall_ms, CLOCK_MS_END - 1);
+    clock_init(&c, (struct instant){0}, (struct wall_time){-5});
+    assert_int_equal(clock_read(&c, (struct instant){0}).wall_ms, 0);
+    clock_init(&c, (struct instant){0}, (struct wall_time){CLOCK_MS_END});
+    assert_int_equal(clock_read(&c, (struct instant){0}).wall_ms, CLOCK_MS_END - 1);
 }
 
 int main(void)

@@ -40,15 +40,15 @@ static void compress_plain(void)
     const size_t half = plain.len / 2;
 
     body.len = 0;
-    compressor_put(sender, FRAME_PIECE, (struct bytes){plain.at, half},
-                   (struct bytes){plain.at + half, plain.len - half}, &body);
+    compressor_compress(sender, FRAME_PIECE, (struct bytes){plain.at, half},
+                        (struct bytes){plain.at + half, plain.len - half}, &body);
 }
 
 static void expect_plain(void)
 {
     struct frame f = {.kind = FRAME_COMPRESSED, .body = buf_bytes(&body)};
 
-    assert_null(decompressor_take(receiver, &f, &space));
+    assert_null(decompressor_decompress(receiver, &f, &space));
     assert_int_equal(f.kind, FRAME_PIECE);
     assert_true(bytes_equal(f.body, buf_bytes(&plain)));
 }
@@ -60,7 +60,7 @@ static void expect_error(const char *text)
 
     decompressor_free(receiver);
     receiver = decompressor_new(&mem);
-    const char *error = decompressor_take(receiver, &f, &space);
+    const char *error = decompressor_decompress(receiver, &f, &space);
     assert_non_null(error);
     assert_non_null(strstr(error, text));
     assert_int_equal(f.kind, FRAME_COMPRESSED);

@@ -101,7 +101,7 @@ static void obey(struct lone *l, const struct server_action *a)
     case SERVER_READY: l->ready = true; break;
     case SERVER_BUSY_NOTICE: l->has_notice[a->conn.v % CONNS_MAX] = true; break;
     case SERVER_ROLLBACK:
-    case SERVER_DIAL: l->dialed = a->conn; break;
+    case SERVER_CONNECT: l->dialed = a->conn; break;
     case SERVER_FETCH:
     case SERVER_PAUSE:
     case SERVER_RESUME: break;
@@ -148,7 +148,7 @@ static void lone_start(struct lone *l, const char *secret, uint32_t feature)
         .advertise_peer = BYTES_OF("127.0.0.1:8001"),
         .secret = bytes_of_str(secret),
         .version = "test",
-        .feature = feature,
+        .feature_level = feature,
         .wal_files = files,
         .n_wal_files = n_files,
         .client_port = 7001,
@@ -156,7 +156,7 @@ static void lone_start(struct lone *l, const char *secret, uint32_t feature)
         .limits = server_limits_default(),
         .kv = kv_memory_as_kv(l->kv),
         .mem = &l->mem,
-        .mac = mac_for_test,
+        .hmac = mac_for_test,
     };
     config.limits.wal_segment_bytes = 1 << 20;
     l->server = server_new(&config, l->now, (struct wall_time){1000000});
@@ -208,11 +208,11 @@ static void give(struct lone *l, uint64_t conn, struct bytes bytes)
 {
     while (bytes.len > 0) {
         size_t room = 0;
-        uint8_t *at = server_peer_space(l->server, (struct conn_id){conn}, &room);
+        uint8_t *at = server_peer_read_buffer(l->server, (struct conn_id){conn}, &room);
         const size_t len = room < bytes.len ? room : bytes.len;
         assert_true(len > 0);
         memcpy(at, bytes.at, len);
-        server_peer_data(l->server, (struct conn_id){conn}, len);
+        server_peer_received(l->server, (struct conn_id){conn}, len);
         bytes = (struct bytes){bytes.at + len, bytes.len - len};
     }
 }

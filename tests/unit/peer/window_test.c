@@ -23,7 +23,7 @@ struct link {
 
 static void add_sender(struct link *l)
 {
-    window_begin(&l->senders[l->n_senders++].window, l->rtt_ms * NS_PER_MS);
+    window_init(&l->senders[l->n_senders++].window, l->rtt_ms * NS_PER_MS);
 }
 
 static struct link link_of(uint64_t mbit, uint64_t rtt_ms)
@@ -39,7 +39,7 @@ static void mark_if_due(struct link *l, struct sender *x, bool has_data)
     const struct instant now = {l->now_ns};
 
     if (!window_mark_is_due(&x->window, now)) return;
-    x->arrives_ns[window_mark(&x->window, now, has_data) % WINDOW_MARKS_MAX] =
+    x->arrives_ns[window_add_mark(&x->window, now, has_data) % WINDOW_MARKS_MAX] =
         l->free_at_ns + l->rtt_ms * NS_PER_MS / 2;
 }
 
@@ -52,13 +52,13 @@ static void step(struct link *l, struct sender *x, bool has_data)
     while (w->n_confirmed < w->n_marked) {
         const uint64_t at_ns = x->arrives_ns[(w->n_confirmed + 1) % WINDOW_MARKS_MAX];
         if (at_ns + l->rtt_ms * NS_PER_MS / 2 > now.ns) break;
-        assert_true(window_receipt(w, w->n_confirmed + 1, at_ns + clock_offset_ns, now));
+        assert_true(window_on_receipt(w, w->n_confirmed + 1, at_ns + clock_offset_ns, now));
     }
     window_tick(w, now, (struct wall_time){(int64_t)(now.ns / NS_PER_MS)});
     mark_if_due(l, x, has_data);
-    while (has_data && window_space(w, now) > 0) {
-        const uint64_t bytes = window_slice(w);
-        window_sent(w, bytes);
+    while (has_data && window_bulk_space(w, now) > 0) {
+        const uint64_t bytes = window_slice_bytes(w);
+        window_on_sent(w, bytes);
         x->bytes += bytes;
         l->free_at_ns += bytes * NS_PER_MS / (l->mbit * MBIT_BYTES_PER_MS);
         mark_if_due(l, x, true);
@@ -146,9 +146,9 @@ static void small_messages_may_exceed_a_full_window(void **state)
 
     (void)state;
     run(&l, 3000, true);
-    assert_int_equal(window_space(w, (struct instant){l.now_ns}), 0);
+    assert_int_equal(window_bulk_space(w, (struct instant){l.now_ns}), 0);
     assert_in_range(window_small_space(w), 16 << 10, 128 << 10);
-    window_sent(w, 128 << 10);
+    window_on_sent(w, 128 << 10);
     assert_int_equal(window_small_space(w), 0);
 }
 
@@ -158,17 +158,17 @@ static void only_an_awaited_receipt_is_accepted(void **state)
     struct send_window w;
 
     (void)state;
-    window_begin(&w, 0);
-    assert_false(window_receipt(&w, 1, 0, now));
+    window_init(&w, 0);
+    assert_false(window_on_receipt(&w, 1, 0, now));
     for (uint32_t i = 0; i < WINDOW_MARKS_MAX; i++)
-        window_mark(&w, now, false);
-    window_sent(&w, 1 << 20);
+        window_add_mark(&w, now, false);
+    window_on_sent(&w, 1 << 20);
     assert_false(window_mark_is_due(&w, now));
-    assert_true(window_receipt(&w, 2, UINT64_MAX, now));
+    assert_true(window_on_receipt(&w, 2, UINT64_MAX, now));
     assert_true(window_mark_is_due(&w, now));
-    assert_false(window_receipt(&w, 2, 0, now));
-    assert_false(window_receipt(&w, 1, 0, now));
-    assert_false(window_receipt(&w, WINDOW_MARKS_MAX + 1, 0, now));
+    assert_false(window_on_receipt(&w, 2, 0, now));
+    assert_false(window_on_receipt(&w, 1, 0, now));
+    assert_false(window_on_receipt(&w, WINDOW_MARKS_MAX + 1, 0, now));
 }
 
 int main(void)

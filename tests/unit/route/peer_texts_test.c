@@ -149,11 +149,11 @@ static void refusals_of_both_levels_have_the_same_help(void **state)
 
     (void)state;
     for (size_t i = 0; i < COUNT(all); i++) {
-        const char *help = refusal_help(bytes_of_str(all[i].level_3));
+        const char *help = refusal_advice(bytes_of_str(all[i].level_3));
         assert_string_equal(refusal_report_text(all[i].refusal, 3), all[i].level_3);
         assert_string_equal(refusal_report_text(all[i].refusal, 4), all[i].level_4);
-        assert_string_equal(refusal_help(bytes_of_str(all[i].level_4)), help);
-        assert_string_not_equal(refusal_help(BYTES_OF("unknown")), help);
+        assert_string_equal(refusal_advice(bytes_of_str(all[i].level_4)), help);
+        assert_string_not_equal(refusal_advice(BYTES_OF("unknown")), help);
     }
 }
 

@@ -26,20 +26,20 @@ static struct {
 
 /* ---- stubs for other modules: every key belongs to DESTINATION ---- */
 
-bool decode(struct server *s, struct forward f, struct decoded *d)
+bool request_decode(struct server *s, struct forward f, struct decoded_request *d)
 {
     (void)s, (void)f;
-    *d = (struct decoded){.n = 0};
+    *d = (struct decoded_request){.n_commands = 0};
     return true;
 }
 
-void decoded_free(struct server *s, struct decoded *d)
+void decoded_request_free(struct server *s, struct decoded_request *d)
 {
     (void)s, (void)d;
 }
 
-bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
-                struct group_id *group)
+bool request_find_group_of_keys(const struct server *s, uint8_t database,
+                                const struct decoded_request *d, struct group_id *group)
 {
     (void)s, (void)database, (void)d;
     group->v = DESTINATION;
@@ -52,36 +52,37 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
     return &w.policy;
 }
 
-bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d)
+bool request_keys_belong_to_group(struct server *s, struct group_id group,
+                                  const struct decoded_request *d)
 {
     (void)s, (void)d;
     return group.v == DESTINATION;
 }
 
-bool request_is_swapped(const struct server *s, const struct request *r)
+bool request_database_was_swapped(const struct server *s, const struct request *r)
 {
     (void)s, (void)r;
     return false;
 }
 
-struct group_state *server_group_state(struct server *s, struct group_id group)
+struct group_state *server_group_state_ensure(struct server *s, struct group_id group)
 {
     (void)s, (void)group;
     return &w.gs;
 }
 
-void group_state_retry(struct server *s, struct group_state *gs)
+void group_state_schedule_retry(struct server *s, struct group_state *gs)
 {
     (void)s, (void)gs;
 }
 
-void request_queue_leave(struct server *s, struct request *r)
+void request_queue_remove(struct server *s, struct request *r)
 {
     (void)s;
     r->queue = NULL;
 }
 
-void request_enter(struct server *s, struct request *r, enum request_state state)
+void request_enter_state(struct server *s, struct request *r, enum request_state state)
 {
     (void)s;
     r->state = state;
@@ -90,9 +91,9 @@ void request_enter(struct server *s, struct request *r, enum request_state state
 /* ---- stubs that these tests must not reach ---- */
 
 void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
-                    enum error_code o)
+                    enum error_code error)
 {
-    (void)s, (void)r, (void)reply, (void)o;
+    (void)s, (void)r, (void)reply, (void)error;
     abort();
 }
 
@@ -102,7 +103,7 @@ void request_free(struct server *s, struct request *r)
     abort();
 }
 
-void request_leave(struct server *s, struct request *r)
+void request_leave_state(struct server *s, struct request *r)
 {
     (void)s, (void)r;
     abort();
@@ -114,8 +115,8 @@ void request_submit(struct server *s, struct request *r)
     abort();
 }
 
-void request_refuse(struct server *s, struct group_state *gs, struct request *r,
-                    enum forward_status status)
+void request_refuse_to_peer(struct server *s, struct group_state *gs, struct request *r,
+                            enum forward_status status)
 {
     (void)s, (void)gs, (void)r, (void)status;
     abort();
@@ -133,13 +134,13 @@ void request_queue_insert(struct request_queue *queue, struct request *r)
     abort();
 }
 
-bool request_queue_has_passed(const struct request *r)
+bool request_was_overtaken(const struct request *r)
 {
     (void)r;
     abort();
 }
 
-void request_queue_unpark(struct server *s, struct request *r)
+void request_leave_wait_list(struct server *s, struct request *r)
 {
     (void)s, (void)r;
     abort();
@@ -151,7 +152,7 @@ void reply_flow_end_run(struct server *s, const struct request *r)
     abort();
 }
 
-void blocked_follow_metadata(struct server *s)
+void blocked_on_metadata_change(struct server *s)
 {
     (void)s;
     abort();
@@ -179,8 +180,8 @@ static void begin(uint64_t timeout_ms)
     rooms_give(&w.rooms, &w.s, &w.gs);
     w.rooms.route.timers = heap_new(&w.mem);
     w.queue.client_ctx = &w.client_ctx;
-    w.client_ctx.answers = &w.reply;
-    w.reply.pending = &w.write;
+    w.client_ctx.first_reply = &w.reply;
+    w.reply.source_request = &w.write;
     w.write = (struct request){.kind = FORWARD_COMMANDS,
                                .origin = FROM_CLIENT,
                                .state = REQUEST_WAITING,
@@ -197,7 +198,7 @@ static void end(void)
 {
     buf_free(&w.write.body);
     heap_free(&w.rooms.route.timers);
-    hmap_free(&w.gs.route->lines);
+    hmap_free(&w.gs.route->wait_lists);
     assert_int_equal(w.mem.used, 0);
 }
 
@@ -205,9 +206,9 @@ static void a_write_that_waited_for_locked_keys_is_held_like_others(void **state
 {
     (void)state;
     begin(TIMEOUT_MS / 2);
-    w.write.claimed = true;
+    w.write.hit_key_lock = true;
     pass_ms(100);
-    (void)cutover_refusal(&w.s, &w.write, (struct forward){.kind = FORWARD_COMMANDS});
+    (void)cutover_handle_refusal(&w.s, &w.write, (struct forward){.kind = FORWARD_COMMANDS});
     assert_int_equal(left_ms(), TIMEOUT_MS - 100);
     end();
 }

@@ -24,12 +24,12 @@ static struct {
 
 /* ---- stubs for other modules ---- */
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
 
-struct pending_reply *pending_reply_open(struct client_ctx *c)
+struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
     struct pending_reply *a = &w.answers[c - w.askers];
 
@@ -38,18 +38,18 @@ struct pending_reply *pending_reply_open(struct client_ctx *c)
     return a;
 }
 
-void pending_reply_ready(struct server *s, struct pending_reply *a)
+void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     buf_free(&a->bytes);
     w.n_ready++;
 }
 
-void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
+void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error)
 {
-    (void)o;
+    (void)error;
     w.n_failed++;
-    pending_reply_ready(s, a);
+    pending_reply_mark_ready(s, a);
 }
 
 void pending_reply_free(struct server *s, struct pending_reply *a)
@@ -58,22 +58,22 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     buf_free(&a->bytes);
 }
 
-void client_ctx_note_uncertain(struct client_ctx *c)
+void client_record_uncertain_write(struct client_ctx *c)
 {
     (void)c;
 }
 
-void client_ctx_resume(struct server *s, struct client_ctx *c)
+void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
     (void)s;
-    assert_false(c->held);
+    assert_false(c->awaits_command);
 }
 
 static void tell(struct request *r)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
-    task_result(&w.s, r, &reply, ERROR_NONE);
+    task_on_request_result(&w.s, r, &reply, ERROR_NONE);
 }
 
 void request_submit(struct server *s, struct request *r)
@@ -96,24 +96,24 @@ static bool count_step(struct server *s, struct task *t)
     struct count *c = (struct count *)(void *)t;
 
     assert_int_equal(w.depth++, 0); /* T3: a step never runs inside another step. */
-    if (t->n_calls > 0) assert_true(bytes_equal(t->last.bytes, BYTES_OF(":1\r\n")));
-    if (t->n_calls < c->calls) {
+    if (t->n_requests > 0) assert_true(bytes_equal(t->last_result.bytes, BYTES_OF(":1\r\n")));
+    if (t->n_requests < c->calls) {
         struct request *r = &w.requests[w.n_requests++ % MANY];
         *r = (struct request){.group = {1}};
-        task_call(s, t, r);
+        task_submit_request(s, t, r);
         w.depth--;
         return false;
     }
     w.depth--;
     if (c->waits) return false;
-    buf_put(&t->answer->bytes, "+OK\r\n", 5);
+    buf_put(&t->reply->bytes, "+OK\r\n", 5);
     return true;
 }
 
 static void count_too_late(struct server *s, struct task *t)
 {
     (void)s;
-    buf_put(&t->answer->bytes, "-LATE\r\n", 7);
+    buf_put(&t->reply->bytes, "-LATE\r\n", 7);
 }
 
 static void count_end(struct server *s, struct task *t)
@@ -123,12 +123,16 @@ static void count_end(struct server *s, struct task *t)
     w.n_ended++;
 }
 
-static const struct task_kind plain = {
-    .size = sizeof(struct count), .step = count_step, .too_late = count_too_late, .end = count_end};
-static const struct task_kind stubborn = {
-    .size = sizeof(struct count), .outlives = true, .step = count_step, .end = count_end};
+static const struct task_kind plain = {.size = sizeof(struct count),
+                                       .step = count_step,
+                                       .on_timeout = count_too_late,
+                                       .cleanup = count_end};
+static const struct task_kind stubborn = {.size = sizeof(struct count),
+                                          .outlives_client = true,
+                                          .step = count_step,
+                                          .cleanup = count_end};
 static const struct task_kind walk = {
-    .size = sizeof(struct count), .walks = true, .step = count_step, .end = count_end};
+    .size = sizeof(struct count), .scans_keys = true, .step = count_step, .cleanup = count_end};
 
 static void begin(void)
 {
@@ -149,7 +153,7 @@ static struct count *start(uint32_t client, const struct task_kind *kind, uint32
 {
     struct count *c = task_new(&w.s, &w.askers[client], kind);
 
-    assert_true(w.askers[client].held);
+    assert_true(w.askers[client].awaits_command);
     c->calls = calls;
     return c;
 }
@@ -164,7 +168,7 @@ static void replies_that_come_at_once_are_used_at_once(void **state)
     task_start(&w.s, &start(0, &plain, 5)->task);
     assert_int_equal(w.n_ready, 1);
     assert_int_equal(w.n_ended, 1);
-    assert_false(w.askers[0].held);
+    assert_false(w.askers[0].awaits_command);
     end();
 }
 

@@ -41,7 +41,7 @@ struct half *half_new(void)
     h->gs.shard = (struct shard *)(void *)h;
     h->s.all_groups = mem_alloc(&h->mem, sizeof *h->s.all_groups);
     h->s.all_groups[0] = &h->gs;
-    h->s.n_slots = 1;
+    h->s.n_groups = 1;
     h->term.v = 1;
     half = h;
     return h;
@@ -103,7 +103,7 @@ uint32_t half_count(const struct half *h, enum server_action_kind kind)
 
 /* ---- stubs for other modules ---- */
 
-struct server_action *server_act(struct server *s, enum server_action_kind kind)
+struct server_action *server_add_action(struct server *s, enum server_action_kind kind)
 {
     (void)s;
     assert_true(half->n_actions < HALF_ACTIONS_MAX);
@@ -112,7 +112,7 @@ struct server_action *server_act(struct server *s, enum server_action_kind kind)
     return a;
 }
 
-struct instant server_deadline(const struct server *s, uint64_t bytes)
+struct instant server_request_deadline(const struct server *s, uint64_t bytes)
 {
     return (struct instant){s->now.ns + s->config.limits.request_timeout_ns +
                             bytes * SERVER_NS_PER_BYTE};
@@ -135,7 +135,7 @@ __attribute__((weak)) struct group_state *server_group_state_find(const struct s
     return NULL;
 }
 
-void group_state_watch(struct server *s, struct group_state *gs)
+void group_state_mark_active(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
@@ -161,21 +161,21 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){index, half->term, index.v <= half->applied.v};
 }
 
-void request_expect(const struct server *s, const struct resp_peeked *keys, uint32_t n)
+void request_prefetch_keys(const struct server *s, const struct resp_peeked *keys, uint32_t n)
 {
     (void)s;
     (void)keys;
     (void)n;
 }
 
-void request_condition_result(struct server *s, struct request *r, struct pending_reply *a,
-                              enum error_code o)
+void request_on_condition_result(struct server *s, struct request *r, struct pending_reply *a,
+                                 enum error_code error)
 {
     (void)s;
     (void)a;
     half->n_results++;
     half->result_of = r;
-    half->result = o;
+    half->result = error;
 }
 
 /* These tests have no requests that wait for space for their replies. */
@@ -192,9 +192,9 @@ void reply_flow_end_iteration(struct server *s)
 }
 
 /* No command of these tests has keys in several shards. */
-bool request_route(struct server *s, uint8_t database, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                   const struct meta_keyspace **keyspace, enum error_code *o)
+bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
+                        const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                        const struct meta_keyspace **keyspace, enum error_code *error)
 {
     (void)s;
     (void)database;
@@ -203,23 +203,23 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
     (void)n_args;
     *gs = NULL;
     *keyspace = NULL;
-    *o = ERROR_NOLEADER;
+    *error = ERROR_NOLEADER;
     return false;
 }
 
-void lines_end(struct server *s, struct group_state *gs)
+void wait_lists_fail_all(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
 }
 
-bool request_queue_is_first(const struct request *r)
+bool request_is_first_in_queue(const struct request *r)
 {
     (void)r;
     return true;
 }
 
-void request_queues_client_gone(struct client_ctx *c)
+void request_queues_on_disconnect(struct client_ctx *c)
 {
     (void)c;
 }
@@ -235,7 +235,8 @@ bool session_wants_keys(const struct command *command)
     return command != NULL && command->id == COMMAND_GET;
 }
 
-void undo_pop(struct server *s, struct group_id group, struct pop_source from, struct bytes reply)
+void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
+                       struct bytes reply)
 {
     (void)s;
     (void)group;
@@ -248,7 +249,7 @@ void auth_begin(struct server *s, struct client *c)
     c->client_ctx.authenticated = s->config.password.len == 0;
 }
 
-bool clocks_wait(struct server *s)
+bool clock_sync_is_waiting(struct server *s)
 {
     (void)s;
     return false;
@@ -265,12 +266,12 @@ void session_command(struct server *s, struct client *c, const struct command *c
     c->client_ctx.commands_total++;
     if (half->hold) {
         half->hold = false;
-        half->held = pending_reply_open(&c->client_ctx);
+        half->held = pending_reply_reserve(&c->client_ctx);
         return;
     }
-    struct reply r = pending_reply_now(&c->client_ctx);
+    struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_bulk(&r, args[0]);
-    pending_reply_now_done(s, &c->client_ctx);
+    immediate_reply_end(s, &c->client_ctx);
 }
 
 /* The task stubs are weak symbols, so a test can link the real route/task.c instead. */
@@ -285,7 +286,7 @@ __attribute__((weak)) void tasks_free(struct server *s)
     (void)s;
 }
 
-bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
+bool blocked_unblock_client(struct server *s, struct client_ctx *c, enum unblock_reason why)
 {
     (void)s;
     (void)c;
@@ -298,7 +299,7 @@ void blocked_free(struct server *s)
     (void)s;
 }
 
-bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
+bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock_reason why)
 {
     (void)s;
     (void)c;
@@ -306,7 +307,7 @@ bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
     return false;
 }
 
-void source_positions_cancel(struct client_ctx *c)
+void source_positions_cancel_check(struct client_ctx *c)
 {
     (void)c;
 }
@@ -380,7 +381,7 @@ void exec_steps_free(struct server *s, struct client *c)
 }
 
 /* These tests have no pub/sub subscribers and no client-side caching. */
-void pubsub_leave(struct server *s, struct client_ctx *c)
+void pubsub_remove_client(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -401,14 +402,14 @@ void tracking_end_iteration(struct server *s)
     (void)s;
 }
 
-void route_publish(struct server *s)
+void route_publish_outbox(struct server *s)
 {
-    check(s->route->said.len == 0);
+    check(s->route->pubsub_messages.len == 0);
 }
 
 /* ---- the write throttle, which never makes a client wait ---- */
 
-bool throttle_fits(const struct server *s, uint64_t bytes, bool grows)
+bool throttle_input_can_fit(const struct server *s, uint64_t bytes, bool grows)
 {
     return !grows || s->mem->limit == 0 || bytes <= s->mem->limit;
 }
@@ -482,7 +483,7 @@ bool users_require_login(const struct server *s)
     return false;
 }
 
-bool client_may_see_all(const struct client_ctx *c, enum command_id via)
+bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
 {
     (void)via;
     (void)c;

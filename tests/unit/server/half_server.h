@@ -25,7 +25,7 @@ struct half {
      * differs, and met if its index has been applied. */
     struct term term;
     struct log_index applied;
-    /* The number of calls of request_condition_result(), and the request and error code
+    /* The number of calls of request_on_condition_result(), and the request and error code
      * of the last call. */
     uint32_t n_results;
     struct request *result_of;

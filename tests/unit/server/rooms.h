@@ -26,14 +26,14 @@ static inline void rooms_give(struct rooms *r, struct server *s, struct group_st
     s->controller = &r->controller;
     s->admin = &r->admin;
     s->lifecycle = &r->incarnation;
-    r->route.tasks.calling.end = &r->route.tasks.calling.first;
-    r->route.tasks.due.end = &r->route.tasks.due.first;
-    r->route.tasks.waiting.end = &r->route.tasks.waiting.first;
+    r->route.tasks.suspended.end = &r->route.tasks.suspended.first;
+    r->route.tasks.runnable.end = &r->route.tasks.runnable.first;
+    r->route.tasks.polling.end = &r->route.tasks.polling.first;
     if (gs == NULL) return;
     gs->route = &r->route_group;
     gs->controller = &r->controller_group;
     r->route_group.awaiting_end = &r->route_group.awaiting;
     r->route_group.request_queues_end = &r->route_group.request_queues;
-    r->route_group.rounds_end = &r->route_group.rounds;
-    r->route_group.lines = hmap_new(s->mem);
+    r->route_group.replica_waits_end = &r->route_group.replica_waits;
+    r->route_group.wait_lists = hmap_new(s->mem);
 }

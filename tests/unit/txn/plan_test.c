@@ -38,39 +38,39 @@ bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s)
     return false;
 }
 
-bool request_route(struct server *s, uint8_t database, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
-                   const struct meta_keyspace **keyspace, enum error_code *o)
+bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
+                        const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                        const struct meta_keyspace **keyspace, enum error_code *error)
 {
     const uint32_t first = command_next_key(command, 0, args, n_args);
     uint32_t at = first;
 
     (void)gs;
     (void)keyspace;
-    *o = ERROR_NONE;
+    *error = ERROR_NONE;
     while (at != 0) {
         if (meta_shard_for_key(&s->meta, database, args[at]) !=
             meta_shard_for_key(&s->meta, database, args[first]))
-            *o = ERROR_CROSSSLOT;
+            *error = ERROR_CROSSSLOT;
         at = command_next_key(command, at, args, n_args);
     }
-    return *o == ERROR_NONE;
+    return *error == ERROR_NONE;
 }
 
-struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group)
+struct shard_position client_seen_position(const struct client_ctx *c, struct group_id group)
 {
     (void)c;
     return (struct shard_position){.index = {group.v}};
 }
 
-struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group)
+struct shard_position client_required_position(const struct client_ctx *c, struct group_id group)
 {
     (void)c;
     (void)group;
     return (struct shard_position){0};
 }
 
-struct bytes caller_encode(struct server *s, const struct client_ctx *c)
+struct bytes caller_encode_permissions(struct server *s, const struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -83,7 +83,7 @@ struct rig {
     struct mem mem;
     struct server server;
     struct client_ctx client_ctx;
-    struct plan *plan;
+    struct txn_plan *plan;
     struct buf text;
 };
 
@@ -95,7 +95,7 @@ static struct rig *rig_at_level(uint32_t feature)
     r.server.mem = &r.mem;
     r.server.meta.cluster.feature_level = feature;
     r.text = buf_new(&r.mem);
-    r.plan = plan_new(&r.server, &r.client_ctx, true);
+    r.plan = txn_plan_new(&r.server, &r.client_ctx, true);
     return &r;
 }
 
@@ -106,7 +106,7 @@ static struct rig *rig_new(void)
 
 static void rig_free(struct rig *r)
 {
-    plan_free(r->plan);
+    txn_plan_free(r->plan);
     buf_free(&r->text);
     assert_int_equal(r->mem.used, 0);
 }
@@ -148,7 +148,7 @@ static void expect_part(struct rig *r, uint32_t i, const char *commands)
 
 static void make(struct rig *r, uint32_t n_parts)
 {
-    assert_int_equal(plan_make(r->plan, &r->client_ctx), ERROR_NONE);
+    assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_NONE);
     assert_int_equal(r->plan->n_parts, n_parts);
 }
 
@@ -157,7 +157,7 @@ static void expect_joined(struct rig *r, const char *a, const char *b, const cha
     const struct bytes replies[] = {bytes_of_str(a), bytes_of_str(b)};
 
     r->text.len = 0;
-    assert_true(plan_join(r->plan, replies, &r->text));
+    assert_true(txn_plan_join_replies(r->plan, replies, &r->text));
     buf_put_u8(&r->text, 0);
     assert_string_equal((const char *)r->text.at, whole);
 }
@@ -176,20 +176,20 @@ static void a_value_moves_as_the_commands_before_left_it(void **state)
     queue(r, "RENAME a b");
     queue(r, "GET b");
     make(r, 2);
-    assert_true(r->plan->parts[0].unknown && !r->plan->parts[1].unknown);
+    assert_true(r->plan->parts[0].has_unknown_reply && !r->plan->parts[1].has_unknown_reply);
     expect_part(r, 0, "INCR a, " DUMP_A);
     expect_part(r, 1, "GET b");
 
     const char *first = ":7\r\n$1\r\n7\r\n:90\r\n";
-    assert_true(plan_learn(r->plan, 0, bytes_of_str(first)));
+    assert_true(txn_plan_learn_replies(r->plan, 0, bytes_of_str(first)));
     make(r, 2);
-    assert_false(r->plan->unknown);
+    assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "INCR a, " DUMP_A ", DEL a");
     expect_part(r, 1, "RESTORE b 90 7 REPLACE ABSTTL, GET b");
-    plan_expects(r->plan, 0, &expects);
+    txn_plan_encode_expected(r->plan, 0, &expects);
     assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n", expects.len);
     assert_int_equal(expects.len, 22);
-    assert_false(plan_learn(r->plan, 0, bytes_of_str(first)));
+    assert_false(txn_plan_learn_replies(r->plan, 0, bytes_of_str(first)));
     expect_joined(r, ":7\r\n$1\r\n7\r\n:90\r\n:1\r\n", "+OK\r\n$1\r\n7\r\n",
                   "*3\r\n:7\r\n+OK\r\n$1\r\n7\r\n");
     buf_free(&expects);
@@ -203,12 +203,12 @@ static void a_name_is_taken_for_free_until_its_shard_says_otherwise(void **state
 
     queue(r, "MSETNX a 1 b 2");
     make(r, 2);
-    assert_false(r->plan->unknown);
+    assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "EXISTS a, MSET a 1");
     expect_part(r, 1, "EXISTS b, MSET b 2");
     expect_joined(r, ":0\r\n+OK\r\n", ":0\r\n+OK\r\n", "*1\r\n:1\r\n");
 
-    assert_true(plan_learn(r->plan, 1, BYTES_OF(":1\r\n+OK\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF(":1\r\n+OK\r\n")));
     make(r, 2);
     expect_part(r, 0, "EXISTS a");
     expect_part(r, 1, "EXISTS b");
@@ -227,7 +227,7 @@ static void an_error_of_one_command_is_its_reply(void **state)
     queue(r, "MSET a 1 b");
     queue(r, "SET b 1");
     make(r, 2);
-    assert_true(plan_learn(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n")));
     make(r, 2);
     expect_part(r, 0, DUMP_A);
     expect_joined(r, "$-1\r\n:-2\r\n", "+OK\r\n",
@@ -244,12 +244,12 @@ static void a_source_stays_if_its_destination_refuses_the_value(void **state)
 
     queue(r, "RENAME a b");
     make(r, 1);
-    assert_true(plan_learn(r->plan, 0, BYTES_OF("$1\r\n7\r\n:-1\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$1\r\n7\r\n:-1\r\n")));
     make(r, 2);
-    plan_expects(r->plan, 1, &expects);
+    txn_plan_encode_expected(r->plan, 1, &expects);
     assert_true(bytes_equal(buf_bytes(&expects), BYTES_OF("\0\0\0\0\5+OK\r\n")));
-    assert_true(plan_learn(r->plan, 1, BYTES_OF("-FULL\r\n")));
-    assert_int_equal(plan_make(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
+    assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF("-FULL\r\n")));
+    assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
     buf_free(&expects);
     rig_free(r);
 }
@@ -261,7 +261,7 @@ static void of_a_list_only_the_element_travels(void **state)
 
     queue(r, "RPOPLPUSH a b");
     make(r, 2);
-    assert_true(plan_learn(r->plan, 0, BYTES_OF("$1\r\nx\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$1\r\nx\r\n")));
     make(r, 2);
     expect_part(r, 0, "LINDEX a -1, RPOP a");
     expect_part(r, 1, "LRANGE b 1 0, LPUSH b x");
@@ -277,14 +277,14 @@ static void only_the_smallest_source_of_an_intersection_moves(void **state)
 
     queue(r, "SINTER a b");
     make(r, 2);
-    assert_false(r->plan->unknown);
+    assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "TXSIZE a, TXDUMP a 268435456 1024");
-    assert_true(plan_learn(r->plan, 0, BYTES_OF(":20\r\n-ERR\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF(":20\r\n-ERR\r\n")));
     make(r, 2);
     expect_part(r, 0, "TXSIZE a");
-    assert_true(plan_learn(r->plan, 1, BYTES_OF(":0\r\n$5\r\nsmall\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF(":0\r\n$5\r\nsmall\r\n")));
     make(r, 2);
-    assert_false(r->plan->unknown || r->plan->writes);
+    assert_false(r->plan->has_unknown_reply || r->plan->writes);
     expect_part(r, 0, "TXSIZE a, TXFILTER a small");
     expect_part(r, 1, "TXSIZE b, TXDUMP b 268435456 1024");
     rig_free(r);
@@ -298,7 +298,7 @@ static void only_the_result_moves_if_one_shard_has_all_sources(void **state)
     queue(r, "ZRANGESTORE b a 0 9");
     make(r, 1);
     expect_part(r, 0, "TXRESULT 1 a ZRANGESTORE b a 0 9");
-    assert_true(plan_learn(r->plan, 0, BYTES_OF("$2\r\n\5\12\r\n")));
+    assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$2\r\n\5\12\r\n")));
     make(r, 2);
     expect_part(r, 1, "RESTORE b 0 \5\12 REPLACE ABSTTL");
     expect_joined(r, "$2\r\n\5\12\r\n", "+OK\r\n", "*1\r\n:10\r\n");
@@ -342,7 +342,7 @@ static void evaluate_all(struct scratch_store *w, struct bytes commands, uint32_
  * leader would use. Stores the replies in `replies`. */
 static void run_part(struct rig *r, const struct plan_part *part, struct buf *replies)
 {
-    struct wall_time now = move_latest_time(r->plan, (struct wall_time){DESTINATION_MS});
+    struct wall_time now = move_latest_eval_time(r->plan, (struct wall_time){DESTINATION_MS});
 
     if (part->group.v == 1 && now.ms > SOURCE_MS) now.ms = SOURCE_MS;
     struct scratch_store *w = scratch_store_new(&r->mem, now);
@@ -366,11 +366,11 @@ static void expect_with_skew(const char *const *lines, const char *reply)
         again = false;
         for (uint32_t i = 0; i < 2; i++) {
             run_part(r, &r->plan->parts[i], &replies[i]);
-            again |= plan_learn(r->plan, i, buf_bytes(&replies[i]));
+            again |= txn_plan_learn_replies(r->plan, i, buf_bytes(&replies[i]));
         }
     }
     const struct bytes parts[] = {buf_bytes(&replies[0]), buf_bytes(&replies[1])};
-    assert_true(plan_join(r->plan, parts, &r->text));
+    assert_true(txn_plan_join_replies(r->plan, parts, &r->text));
     buf_put_u8(&r->text, 0);
     assert_string_equal((const char *)r->text.at, reply);
     buf_free(&replies[0]);

@@ -154,7 +154,7 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
 
     switch (at->kind) {
     case SETTING_IS_FIXED:
-    case SETTING_IS_WORLDS: break;
+    case SETTING_IS_DERIVED: break;
     case SETTING_IS_NAME: out[n++] = "rack-1.b_c"; break;
     case SETTING_IS_PASSPHRASE: out[n++] = "open sesame"; break;
     case SETTING_IS_PATH:
@@ -192,18 +192,18 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         out[n++] = "pubsub 64mb 16mb 60";
         out[n++] = "normal 1gb 0 0 replica 0 0 0";
         break;
-    case SETTING_IS_SHARE: out[n++] = "10%"; /* fall through */
+    case SETTING_IS_SIZE_OR_PERCENT: out[n++] = "10%"; /* fall through */
     case SETTING_IS_SIZE:
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:
     case SETTING_IS_COUNT:
-        setting_plain(at, at->most, room[n]);
+        setting_format_with_unit(at, at->max, room[n]);
         out[n] = room[n];
         n++;
-        setting_text(at, at->most, room[n]);
+        setting_format(at, at->max, room[n]);
         out[n] = room[n];
         n++;
-        setting_plain(at, at->most / 2, room[n]);
+        setting_format_with_unit(at, at->max / 2, room[n]);
         out[n] = room[n];
         n++;
         break;
@@ -292,7 +292,7 @@ static void every_flag_is_read_from_every_file(void **state)
         const size_t n = values_of(at, values, room);
         for (size_t i = 0; i < n; i++) {
             try_value(at, at->name, values[i]);
-            if (at->redis != NULL) try_value(at, at->redis, values[i]);
+            if (at->redis_name != NULL) try_value(at, at->redis_name, values[i]);
         }
     }
 }
@@ -335,7 +335,7 @@ static void every_flag_is_in_the_help(void **state)
         if (!settings[id].is_flag) continue;
         snprintf(flag, sizeof flag, "\n  --%s", settings[id].name);
         if (id > 0) assert_non_null(strstr((const char *)text.at, flag));
-        assert_true(settings[id].wants != NULL || settings[id].kind == SETTING_IS_SWITCH);
+        assert_true(settings[id].placeholder != NULL || settings[id].kind == SETTING_IS_SWITCH);
     }
     for (const char *line = strtok((char *)text.at, "\n"); line != NULL; line = strtok(NULL, "\n"))
         assert_in_range(strlen(line), 1, 80);

@@ -113,7 +113,7 @@ static void output_limits_may_be_separated_by_any_whitespace(void **state)
     assert_true(from_text(&c, &why,
                           "client-output-buffer-limit = pubsub\t1mb\xc2\xa0"
                           "0 0"));
-    assert_int_equal(c.client_output_limits.of[CLIENT_CLASS_PUBSUB].hard_bytes, 1 << 20);
+    assert_int_equal(c.client_output_limits.by_class[CLIENT_CLASS_PUBSUB].hard_bytes, 1 << 20);
 }
 
 static void an_unknown_name_is_told_with_its_line(void **state)

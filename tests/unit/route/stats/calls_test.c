@@ -18,9 +18,9 @@ static struct half *slow_new(void)
 {
     struct half *h = half_new();
 
-    h->s.config.limits.slow_ns = 10 * NS_PER_MS;
-    h->s.config.limits.slow_calls_max = 4;
-    h->s.config.limits.latency_ns = 100 * NS_PER_MS;
+    h->s.config.limits.slowlog_threshold_ns = 10 * NS_PER_MS;
+    h->s.config.limits.slowlog_entries_max = 4;
+    h->s.config.limits.latency_threshold_ns = 100 * NS_PER_MS;
     h->s.wall.ms = 1700000000000;
     half_client(h, 1);
     return h;
@@ -35,27 +35,27 @@ static void call(struct half *h, enum command_id id, struct bytes argument,
     struct client *c = hmap_find(&h->s.client->by_conn, 1);
     const struct bytes args[] = {bytes_of_str(command_by_id(id)->name), argument, argument};
 
-    calls_begin(&h->s, command_by_id(id), 2);
+    calls_start_timer(&h->s, command_by_id(id), 2);
     if (answer != NULL) {
-        *answer = pending_reply_open(&c->client_ctx);
+        *answer = pending_reply_reserve(&c->client_ctx);
     } else {
-        struct reply r = pending_reply_now(&c->client_ctx);
+        struct reply r = immediate_reply_begin(&c->client_ctx);
         reply_ok(&r);
-        pending_reply_now_done(&h->s, &c->client_ctx);
+        immediate_reply_end(&h->s, &c->client_ctx);
     }
     c->client_ctx.last_command = command_by_id(id);
-    calls_note(&h->s, &c->client_ctx, args, command_by_id(id)->arity == 2 ? 2 : 3);
+    calls_record_command(&h->s, &c->client_ctx, args, command_by_id(id)->arity == 2 ? 2 : 3);
 }
 
 static void answered(struct half *h, struct pending_reply *a, const char *reply)
 {
     buf_put(&a->bytes, reply, strlen(reply));
-    pending_reply_ready(&h->s, a);
+    pending_reply_mark_ready(&h->s, a);
 }
 
 static const struct call_stats *of(const struct half *h, enum command_id id)
 {
-    return &h->s.route->calls.of[id];
+    return &h->s.route->calls.by_command[id];
 }
 
 static void expect_told(struct half *h, const char *wanted)
@@ -64,7 +64,7 @@ static void expect_told(struct half *h, const char *wanted)
     struct buf out = buf_new(&h->mem);
     struct reply r = {&out, 2};
 
-    slowlog_command(&h->s, &(struct client_ctx){.restricted = false},
+    slowlog_command(&h->s, &(struct client_ctx){.is_restricted = false},
                     command_by_id(COMMAND_SLOWLOG_GET), args, 3, &r);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, wanted);
@@ -81,7 +81,7 @@ static void a_call_lasts_from_its_turn_to_its_answer(void **state)
     h->s.now.ns += 25 * NS_PER_MS;
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);
-    assert_int_equal(of(h, COMMAND_SET)->ns, 25 * NS_PER_MS);
+    assert_int_equal(of(h, COMMAND_SET)->total_ns, 25 * NS_PER_MS);
     expect_told(h, "*1\r\n*6\r\n:0\r\n:1700000000\r\n:25000\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n"
                    "$1\r\nk\r\n$11\r\n127.0.0.1:5\r\n$0\r\n\r\n");
     half_free(h);
@@ -94,13 +94,13 @@ static void what_is_answered_at_once_lasts_as_long_as_its_turn(void **state)
     struct buf out = buf_new(&h->mem);
 
     h->s.config.clock = clock_of_test;
-    h->s.config.world = h;
+    h->s.config.host_ctx = h;
     call(h, COMMAND_GET, BYTES_OF("k"), NULL);
     call(h, COMMAND_GET, BYTES_OF("k"), NULL);
     assert_int_equal(of(h, COMMAND_GET)->calls, 0);
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(of(h, COMMAND_GET)->calls, 2);
-    assert_int_equal(of(h, COMMAND_GET)->ns, 2 * TURN_MS * NS_PER_MS);
+    assert_int_equal(of(h, COMMAND_GET)->total_ns, 2 * TURN_MS * NS_PER_MS);
     /* The GETs are not in the slow log, because other work made the iteration slow. */
     expect_told(h, "*0\r\n");
     buf_free(&out);
@@ -120,15 +120,15 @@ static void a_pipeline_that_waits_together_is_told_once(void **state)
     h->s.now.ns += 7 * NS_PER_MS;
     answered(h, a[1], "+OK\r\n");
     answered(h, a[2], "+OK\r\n");
-    assert_int_equal(h->s.route->calls.n_slow, 1);
+    assert_int_equal(h->s.route->calls.slowlog_len, 1);
     h->s.now.ns += 12 * NS_PER_MS;
     answered(h, a[3], "+OK\r\n");
-    assert_int_equal(h->s.route->calls.n_slow, 2);
+    assert_int_equal(h->s.route->calls.slowlog_len, 2);
     answered(h, a[4], "-ERR no\r\n");
-    assert_int_equal(h->s.route->calls.n_slow, 2);
+    assert_int_equal(h->s.route->calls.slowlog_len, 2);
     assert_int_equal(of(h, COMMAND_SET)->calls, 5);
     assert_int_equal(of(h, COMMAND_SET)->failed, 1);
-    assert_int_equal(h->s.route->calls.errors, 1);
+    assert_int_equal(h->s.route->calls.n_errors, 1);
     half_free(h);
 }
 
@@ -143,9 +143,9 @@ static void the_list_has_the_last_calls_and_no_passwords(void **state)
         h->s.now.ns += NS_PER_SEC;
         answered(h, a, "+OK\r\n");
     }
-    assert_int_equal(h->s.route->calls.n_slow, 4);
+    assert_int_equal(h->s.route->calls.slowlog_len, 4);
     /* Only the five SETs were logged, not AUTH. */
-    assert_int_equal(h->s.route->calls.next_slow, 5);
+    assert_int_equal(h->s.route->calls.slowlog_next_id, 5);
     assert_int_equal(of(h, COMMAND_AUTH)->calls, 4);
     /* The wall clock has not moved, so all samples fall in the same second. */
     assert_int_equal(h->s.latencies[LATENCY_COMMAND].n, 1);
@@ -164,7 +164,7 @@ static void who_goes_leaves_calls_that_are_counted(void **state)
     h->s.now.ns += 20 * NS_PER_MS;
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);
-    assert_int_equal(h->s.route->calls.n_slow, 1);
+    assert_int_equal(h->s.route->calls.slowlog_len, 1);
     half_free(h);
 }
 
@@ -178,7 +178,7 @@ static void buckets_have_no_gaps(void **state)
     uint32_t last = 0;
 
     for (uint64_t us = 1; us < UINT64_C(3600000000); us += us / 7 + 1) {
-        const uint64_t before = h->s.route->calls.of[COMMAND_SET].calls;
+        const uint64_t before = h->s.route->calls.by_command[COMMAND_SET].calls;
         call(h, COMMAND_SET, BYTES_OF("k"), &a);
         h->s.now.ns += us * 1000;
         answered(h, a, "+OK\r\n");

@@ -30,7 +30,7 @@ struct rig {
     struct pending_reply answers[ANSWERS_MAX];
     uint32_t n_answers, n_ready;
     /* Each server's state in the last completed query. */
-    enum part_state ended[1 + OTHERS];
+    enum gather_part_state ended[1 + OTHERS];
     uint64_t term_of_3; /* The term that server 3 reported for group 4. */
 };
 
@@ -55,8 +55,8 @@ static struct rig *rig_new(void)
     for (uint32_t i = 0; i <= OTHERS; i++) {
         r->servers[i].id.v = i + 1;
         r->places[i] = &r->servers[i];
-        r->peers[i] = (struct peer){.id = {i + 1}, .way = &r->way, .incarnation = {9}};
-        r->peers[i].heard = r->s.now;
+        r->peers[i] = (struct peer){.id = {i + 1}, .send_conn = &r->way, .incarnation = {9}};
+        r->peers[i].last_contact = r->s.now;
     }
     rig = r;
     return r;
@@ -82,7 +82,7 @@ static void reply(struct server *s, const struct gather *g, struct reply *r);
 
 static void ask(struct rig *r, enum report_kind kind)
 {
-    gather_ask(&r->s, &r->client, kind, 1, reply);
+    gather_start_for_client(&r->s, &r->client, kind, 1, reply);
 }
 
 static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t id)
@@ -97,37 +97,37 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
     report_encode(&b, &head);
     if (rows) report_put_row(&b, kind, &row);
     assert_true(report_decode(buf_bytes(&b), &got));
-    gather_answer(&r->s, (struct server_id){from}, &got);
-    buf_free(&b); /* gather_answer() must have copied the data that it keeps. */
+    gather_on_report(&r->s, (struct server_id){from}, &got);
+    buf_free(&b); /* gather_on_report() must have copied the data that it keeps. */
     tasks_on_iteration(&r->s);
 }
 
 /* ---- stubs for other modules ---- */
 
-void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 {
     (void)s, (void)c;
 }
 
-struct digests {
+struct digest_job {
     int unused;
 };
 
-struct digests *digests_begin(struct server *s, uint32_t keyspace)
+struct digest_job *digest_job_start(struct server *s, uint32_t keyspace)
 {
     assert_int_equal(keyspace, 1);
     rig->n_own++;
-    return mem_alloc_zeroed(s->mem, sizeof(struct digests));
+    return mem_alloc_zeroed(s->mem, sizeof(struct digest_job));
 }
 
-bool digests_ready(struct server *s, struct digests *d)
+bool digest_job_poll(struct server *s, struct digest_job *d)
 {
     (void)s;
     (void)d;
     return rig->own_ready;
 }
 
-uint32_t digests_rows(struct server *s, const struct digests *d, struct report_row **rows)
+uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d, struct report_row **rows)
 {
     (void)s;
     (void)d;
@@ -135,17 +135,17 @@ uint32_t digests_rows(struct server *s, const struct digests *d, struct report_r
     return 0;
 }
 
-void digests_free(struct server *s, struct digests *d)
+void digest_job_free(struct server *s, struct digest_job *d)
 {
     rig->n_own--;
     mem_free(s->mem, d, sizeof *d);
 }
 
-uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
-                         struct buf *sites)
+uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
+                               struct buf *sites)
 {
     (void)sites;
-    return digests_rows(s, NULL, rows) + (keyspace - 1);
+    return digest_job_get_rows(s, NULL, rows) + (keyspace - 1);
 }
 
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n)
@@ -163,14 +163,14 @@ void reports_free(struct server *s)
     (void)s;
 }
 
-bool outage_may_ask(const struct server *s, struct server_id id)
+bool outage_may_send_request(const struct server *s, struct server_id id)
 {
     (void)s;
     (void)id;
     return true;
 }
 
-uint32_t peer_feature(const struct server *s, struct server_id id)
+uint32_t peer_feature_level(const struct server *s, struct server_id id)
 {
     (void)s;
     (void)id;
@@ -183,17 +183,17 @@ struct peer *peer_find(const struct server *s, struct server_id id)
     return &rig->peers[id.v - 1];
 }
 
-struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
-                     enum message_kind kind, size_t *start)
+struct buf *peer_message_begin(struct server *s, struct server_id to, struct group_id group,
+                               enum message_kind kind, size_t *start)
 {
     (void)s;
     assert_int_equal(group.v, META_GROUP);
     assert_int_equal(kind, MESSAGE_REPORT);
     *start = rig->batch.len = 0;
-    return rig->peers[to.v - 1].way == NULL ? NULL : &rig->batch;
+    return rig->peers[to.v - 1].send_conn == NULL ? NULL : &rig->batch;
 }
 
-void peer_said(struct server *s, struct server_id to, size_t start)
+void peer_message_end(struct server *s, struct server_id to, size_t start)
 {
     (void)s;
     (void)to;
@@ -202,7 +202,7 @@ void peer_said(struct server *s, struct server_id to, size_t start)
     rig->n_asked++;
 }
 
-struct pending_reply *pending_reply_open(struct client_ctx *c)
+struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
     assert_true(rig->n_answers < ANSWERS_MAX);
     struct pending_reply *a = &rig->answers[rig->n_answers++];
@@ -210,7 +210,7 @@ struct pending_reply *pending_reply_open(struct client_ctx *c)
     return a;
 }
 
-void pending_reply_ready(struct server *s, struct pending_reply *a)
+void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
     assert_int_equal(a->state, PENDING_REPLY_FILLING);
@@ -218,19 +218,19 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
     rig->n_ready++;
 }
 
-void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
+void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error)
 {
     /* The client has disconnected, so this error is never sent. */
-    assert_int_equal(o, ERROR_NOLEADER);
-    pending_reply_ready(s, a);
+    assert_int_equal(error, ERROR_NOLEADER);
+    pending_reply_mark_ready(s, a);
 }
 
-void client_ctx_note_uncertain(struct client_ctx *c)
+void client_record_uncertain_write(struct client_ctx *c)
 {
     (void)c;
 }
 
-void client_ctx_resume(struct server *s, struct client_ctx *c)
+void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
@@ -250,7 +250,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
 
 static void note_end(const struct gather *g)
 {
-    const struct report_row *row = gather_row(&g->parts[2], (struct group_id){4});
+    const struct report_row *row = gather_find_row(&g->parts[2], (struct group_id){4});
 
     assert_int_equal(g->n_parts, 1 + OTHERS);
     for (uint32_t i = 0; i < g->n_parts; i++)
@@ -258,8 +258,8 @@ static void note_end(const struct gather *g)
     rig->term_of_3 = row == NULL ? 0 : row->term.v;
     assert_true(row == NULL || row->digest != 0 || row->problem.len == 0 ||
                 bytes_equal(row->problem, BYTES_OF("none")));
-    assert_null(gather_row(&g->parts[2], (struct group_id){3}));
-    assert_null(gather_part(g, (struct server_id){9}));
+    assert_null(gather_find_row(&g->parts[2], (struct group_id){3}));
+    assert_null(gather_find_part(g, (struct server_id){9}));
 }
 
 static void reply(struct server *s, const struct gather *g, struct reply *r)
@@ -285,7 +285,7 @@ static void every_other_server_is_asked_once_and_heard(void **state)
     assert_int_equal(r->n_ready, 0);
     answer(r, 3, REPORT_REPLICAS, r->asked.id);
     assert_int_equal(r->n_ready, 1);
-    assert_int_equal(r->ended[2], PART_ANSWERED);
+    assert_int_equal(r->ended[2], PART_RECEIVED);
     assert_int_equal(r->term_of_3, 30);
     pass(r, 5000);
     assert_int_equal(r->n_asked, OTHERS);
@@ -309,7 +309,7 @@ static void answers_to_other_questions_are_dropped(void **state)
     assert_int_equal(r->n_ready, 0);
     pass(r, 1000);
     assert_int_equal(r->n_ready, 1);
-    assert_int_equal(r->ended[1], PART_SILENT);
+    assert_int_equal(r->ended[1], PART_TIMED_OUT);
     answer(r, 2, REPORT_REPLICAS, id); /* A reply after the timeout. */
     ask(r, REPORT_GET_REPLICAS);
     pass(r, 0);
@@ -326,7 +326,7 @@ static void who_was_silent_is_hardly_waited_for_until_it_is_heard(void **state)
     struct rig *r = rig_new();
 
     for (uint32_t i = 0; i < 3; i++) {
-        if (i == 2) r->peers[1].heard = r->s.now;
+        if (i == 2) r->peers[1].last_contact = r->s.now;
         ask(r, REPORT_GET_REPLICAS);
         pass(r, 0);
         answer(r, 3, REPORT_REPLICAS, r->asked.id);
@@ -356,21 +356,21 @@ static void digests_that_are_taken_are_waited_for(void **state)
     assert_int_equal(r->n_ready, 0);
     pass(r, 1000);
     assert_int_equal(r->n_ready, 1);
-    assert_int_equal(r->ended[1], PART_ANSWERED);
-    assert_int_equal(r->ended[2], PART_SILENT);
+    assert_int_equal(r->ended[1], PART_RECEIVED);
+    assert_int_equal(r->ended[2], PART_TIMED_OUT);
 
     /* No other server acknowledges this query, and the local digests are slow. */
     ask(r, REPORT_GET_DIGESTS);
     r->own_ready = false;
-    r->peers[1].heard = r->peers[2].heard = r->s.now;
+    r->peers[1].last_contact = r->peers[2].last_contact = r->s.now;
     pass(r, 0);
     pass(r, 5000);
     assert_int_equal(r->n_ready, 1);
     r->own_ready = true;
     pass(r, 0);
     assert_int_equal(r->n_ready, 2);
-    assert_int_equal(r->ended[0], PART_ANSWERED);
-    assert_int_equal(r->ended[1], PART_SILENT);
+    assert_int_equal(r->ended[0], PART_RECEIVED);
+    assert_int_equal(r->ended[1], PART_TIMED_OUT);
     rig_free(r);
 }
 
@@ -379,7 +379,7 @@ static void a_lost_or_restarted_server_is_not_waited_for(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    r->peers[1].way = NULL;
+    r->peers[1].send_conn = NULL;
     ask(r, REPORT_GET_DIGESTS);
     pass(r, 0);
     assert_int_equal(r->n_asked, 1);
@@ -450,7 +450,7 @@ static void a_server_alone_answers_in_the_same_turn(void **state)
     (void)state;
     struct rig *r = rig_new();
 
-    r->peers[1].way = r->peers[2].way = NULL;
+    r->peers[1].send_conn = r->peers[2].send_conn = NULL;
     ask(r, REPORT_GET_REPLICAS);
     pass(r, 0);
     assert_int_equal(r->n_ready, 1);
